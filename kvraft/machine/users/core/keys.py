@@ -15,6 +15,7 @@
                                     e <seq>                 its messages
                                     k <collapse key>        the message that has this key
                                     l <seq>                 its dead letters
+                                    r, w                    the indexes of `locators`
                                     s <digest 8>            how much of it a sender or group uses
                                     t <expiry> <seq>        its messages with a custom TTL
                                     v <due> <revision>      its scheduled messages

@@ -1,6 +1,6 @@
 """Former members of groups, whose queues and devices a deletion must still reach.
 
-    04 <S> 02 <group> 00 l <user>       the join and leave revision of each ended membership, oldest first
+    04 <S> 02 <group> 00 l <user>       the `Membership` of each that has ended, oldest first
     04 <S> 01 <user> 00 l <group>       when the user's timer fires, and the last such join revision
 
 Both rows are deleted with the user, or by the user's timer once every message that they received has expired
@@ -12,6 +12,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Generator, Iterator
 from itertools import islice
+from typing import NamedTuple
 
 from kvraft.api.limits import AHEAD_MS_MAX
 from kvraft.machine import features, work
@@ -29,6 +30,15 @@ MEMBERSHIPS_MAX = 16
 """Per group and user. Beyond it, the two oldest are merged."""
 _UNPAUSED_ROWS_MAX = 250
 _PAIR = struct.Struct(">QQ")
+_MEMBERSHIP = struct.Struct(">QQQ")
+
+
+class Membership(NamedTuple):
+    """A membership that has ended."""
+
+    join_revision: int
+    leave_revision: int
+    leave_ms: int
 
 
 def _group_key(group_id: str, user_id: str = "") -> bytes:
@@ -39,13 +49,13 @@ def _user_key(user_id: str, group_id: str) -> bytes:
     return keys.user_key(user_id) + TAG + group_id.encode()
 
 
-def decode_memberships(row: bytes | None) -> list[tuple[int, int]]:
-    """Returns the join and leave revisions in a group's row. Raises struct.error."""
-    return list(_PAIR.iter_unpack(row or b""))
+def decode_memberships(row: bytes | None) -> list[Membership]:
+    """Decodes a group's row. Raises struct.error."""
+    return [Membership(*each) for each in _MEMBERSHIP.iter_unpack(row or b"")]
 
 
-def _store(space: UserSpace, row_key: bytes, memberships: list[tuple[int, int]]) -> None:
-    previous, row = space.get(row_key), b"".join(_PAIR.pack(*each) for each in memberships)
+def _store(space: UserSpace, row_key: bytes, memberships: list[Membership]) -> None:
+    previous, row = space.get(row_key), b"".join(_MEMBERSHIP.pack(*each) for each in memberships)
     if row and row != previous:
         space.put(row_key, row, previous)
     elif not row and previous is not None:
@@ -56,22 +66,24 @@ def add_to_group(space: UserSpace, group_id: str, user_id: str, join_revision: i
     """Records that a membership ends with this command."""
     if space.level >= features.MESSAGE_LIFETIME:
         row_key = _group_key(group_id, user_id)
-        ended = [*decode_memberships(space.get(row_key)), (join_revision, space.revision)]
+        ended = [
+            *decode_memberships(space.get(row_key)),
+            Membership(join_revision, space.revision, space.clock_ms),
+        ]
         if len(ended) > MEMBERSHIPS_MAX:
-            ended[:2] = [(ended[0][0], ended[1][1])]
+            ended[:2] = [ended[1]._replace(join_revision=ended[0].join_revision)]
         _store(space, row_key, ended)
 
 
 def remove_from_group(space: UserSpace, group_id: str, user_id: str, join_revision: int) -> None:
     """Forgets a user's ended memberships, up to the one that began at `join_revision`."""
     row_key = _group_key(group_id, user_id)
-    _store(
-        space, row_key, [each for each in decode_memberships(space.get(row_key)) if each[0] > join_revision]
-    )
+    ended = decode_memberships(space.get(row_key))
+    _store(space, row_key, [each for each in ended if each.join_revision > join_revision])
 
 
 def _covers(row: bytes | None, revision: int) -> bool:
-    return any(joined < revision < left for joined, left in decode_memberships(row))
+    return any(joined < revision < left for joined, left, _ in decode_memberships(row))
 
 
 def is_listed(state: StateReader, group_id: str, user_id: str) -> bool:
@@ -82,6 +94,12 @@ def is_listed(state: StateReader, group_id: str, user_id: str) -> bool:
 def was_member(state: StateReader, group_id: str, user_id: str, revision: int) -> bool:
     """Returns whether one of a user's ended memberships includes a revision."""
     return _covers(state.get(_group_key(group_id, user_id)), revision)
+
+
+def left_between(state: StateReader, group_id: str, user_id: str, revision: int, until_ms: int) -> bool:
+    """Returns whether a user was a member at a revision, and left before a time."""
+    ended = decode_memberships(state.get(_group_key(group_id, user_id)))
+    return any(joined < revision < left and left_ms < until_ms for joined, left, left_ms in ended)
 
 
 def members_at(space: UserSpace, group_id: str, revision: int) -> Generator[int, None, list[str]]:

@@ -8,13 +8,14 @@ The row is deleted with the membership. It spares other departures the search of
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import product
 
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
 from kvraft.machine.users.core import effects, group_rows, keys
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import purges
+from kvraft.machine.users.queues import locators, purges
 from kvraft.v1.message_pb2 import Message
 
 TAG = b"s"
@@ -61,7 +62,8 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
     def is_cancelled(message: Message) -> bool:
         return message.group_id == group_id and message.sender_id in sender_ids
 
-    for user_id in user_ids:
-        yield from purges.cancel_scheduled(space, user_id, is_cancelled)
+    origins = [locators.origin(each, group_id) for each in effect.body.sender_ids]
+    for user_id, origin in product(user_ids, origins):
+        yield from purges.cancel_scheduled(space, user_id, is_cancelled, origin)
         space.looked_at += 1
         yield 0

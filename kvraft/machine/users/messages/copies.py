@@ -40,7 +40,7 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
     event = Message.FromString(effect.message.encoded)
     named = ((row.key.decode().partition("\0"), row.value) for row in effect.body.payloads)
     payloads = {(user_id, device_id): payload for (user_id, _, device_id), payload in named}
-    target, is_edit = revisions.target_of(event), event.event.HasField("edited")
+    is_edit = event.event.HasField("edited")
     if event.group_id and not is_edit:
         # `incarnations` recognizes the new owner of a reused ID only while they are a member.
         former = [
@@ -52,7 +52,7 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
     for user_id in user_ids:
         _change_history(space, user_id, event, effect.revision, is_skipped=user_id in skipped)
         yield 0
-    search = Search(space, target.revision, event.sender_id, target.message_id, effect.body.accept_ms)
+    search = Search(space, event, effect.body.accept_ms)
     found: dict[Device, Versions] = {}
     # The sending device has a copy only of a message to its own user.
     for device in [

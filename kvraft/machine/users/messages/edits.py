@@ -122,10 +122,10 @@ def _is_in_direct_history(space: UserSpace, request: Request, revision: int) -> 
 
 
 def _is_cancelled(space: UserSpace, request: Request, target: _Target) -> bool:
-    """Returns whether the sender of a scheduled group message has left since (`groups.schedules`)."""
-    if not request.group_id or not target.lifetime.due_ms:
-        return False
-    return departures.was_member(space.state, request.group_id, request.sender_id, target.revision)
+    """Returns whether the sender of a scheduled group message left before it was due (`groups.schedules`)."""
+    return bool(request.group_id) and departures.left_between(
+        space.state, request.group_id, request.sender_id, target.revision, target.lifetime.due_ms
+    )
 
 
 @command("delete_message", work=_work, reads=_reads, awaits=_deletion_awaits)

@@ -36,6 +36,11 @@ def internal(purpose: str, *ids: str) -> str:
     return purpose + ":" + blake2b("\0".join(ids).encode(), digest_size=16).hexdigest()
 
 
+def of_edits(sender_id: str, message_id: str, revision: int) -> str:
+    """Returns the key of the `edited` events of a message."""
+    return internal("edit", sender_id, message_id, str(revision))
+
+
 def replaced(space: UserSpace, queue_key: bytes, entry: EntryRow) -> list[tuple[int, bytes]]:
     """Returns the sequence number and row of each message in the queue that `entry` replaces."""
     key = entry.collapse_key

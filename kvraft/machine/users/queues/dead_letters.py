@@ -17,7 +17,7 @@ from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.registry import command
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues import collapse_keys, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue, set_expiry
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.v1 import message_pb2, user_data_pb2
@@ -80,7 +80,7 @@ def redrive(
 ) -> message_pb2.RedriveDeadLettersResponse | Failed:
     """Requeues dead letters in order while they fit, without collapse keys, which newer messages may have.
 
-    An `edited` event keeps its key: a later edit would have removed it."""
+    An `edited` event has its key, by which a later edit or deletion finds it."""
     if not has_device(space.state, request.user_id, request.device_id):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     queue = OpenQueue(space, request.user_id, request.device_id)
@@ -96,8 +96,11 @@ def redrive(
         entry.reason, entry.attempts, entry.dead_ms = "", 0, 0
         if not has_one_lifetime:
             entry.expire_ms, entry.collapse_key = 0, ""
-        elif entry.collapse_key and not queues.message_of(space.state, entry).event.HasField("edited"):
-            entry.collapse_key = ""
+        else:
+            message = queues.message_of(space.state, entry)
+            target = message.event.edited
+            key = collapse_keys.of_edits(message.sender_id, target.message_id, target.revision)
+            entry.collapse_key = key if message.event.HasField("edited") else ""
         set_expiry(entry, space.clock_ms)
         queue.append(entry, entry.encode())
         redriven += 1

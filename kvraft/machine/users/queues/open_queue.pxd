@@ -3,7 +3,7 @@ cimport cython
 from kvraft.machine.plain cimport Outgoing
 from kvraft.machine.users.core cimport keys
 from kvraft.machine.users.queues cimport queues
-from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_entry, decode_queue
+from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_entry, decode_queue, with_locator
 from kvraft.machine.users.core.space cimport UserSpace
 
 cpdef set_expiry(EntryRow entry, clock_ms)
@@ -21,6 +21,7 @@ cdef class OpenQueue:
     @cython.locals(row=QueueRow)
     cpdef bint admits(self, Outgoing message, size_bytes) except -1
     cdef bytes _count(self, EntryRow entry, bytes encoded)
+    cdef bytes _locate(self, EntryRow entry, bytes encoded)
     cpdef append(self, EntryRow entry, bytes encoded)
     cdef _collapse(self, EntryRow entry, seq)
     cdef _add_deadline(self, due_ms)

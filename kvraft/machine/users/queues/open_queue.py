@@ -1,8 +1,8 @@
 """A queue while a command changes it.
 
-Every change goes through `OpenQueue`, which maintains the counters, `ack_floor`, the shares, the expiry and
-collapse key indexes, and the queue's row in the deadline index. `close` writes the queue's row and asserts
-that every sequence number is accounted for. A queue must not be open twice at the same time.
+Every change goes through `OpenQueue`, which maintains the counters, `ack_floor`, the shares, the queue's
+indexes, and its row in the deadline index. `close` writes the queue's row and asserts that every sequence
+number is accounted for. A queue must not be open twice at the same time.
 """
 
 from __future__ import annotations
@@ -19,13 +19,14 @@ from kvraft.machine.users.queues import (
     bodies,
     collapse_keys,
     due_index,
+    locators,
     missed,
     push_feed,
     queues,
     sequences,
     shares,
 )
-from kvraft.machine.users.queues.queue_rows import EntryRow, decode_entry, decode_queue
+from kvraft.machine.users.queues.queue_rows import EntryRow, decode_entry, decode_queue, with_locator
 from kvraft.v1.message_pb2 import Message
 
 DEFAULT_TTL_MS = 30 * 24 * 60 * 60 * 1000
@@ -131,6 +132,8 @@ class OpenQueue:
             self._collapse(entry, seq)
         if self._sources or entry.sources:
             encoded = self._count(entry, encoded)
+        if entry.locator != entry.revision and self._space.level >= features.MESSAGE_LIFETIME:
+            encoded = self._locate(entry, encoded)
         self._space.put(keys.entry_key(self.key, seq), encoded, None)
         if entry.own_expiry:
             self._space.put(keys.expiry_key(self.key, entry.expire_ms, seq), keys.NO_ROW, None)
@@ -140,6 +143,14 @@ class OpenQueue:
         self._appended = True
         self._add_deadline(entry.expire_ms)
         return seq
+
+    def _locate(self, entry: EntryRow, encoded: bytes) -> bytes:
+        """Returns the row of an entry that may be late, and indexes it if so. The first one is never late."""
+        space = self._space
+        if not self.row.live or entry.revision == space.revision:
+            return with_locator(encoded, entry.revision)
+        space.put(locators.late_key(self.key, entry.revision, self.row.next_seq), keys.NO_ROW, None)
+        return with_locator(encoded, space.revision)
 
     def _count(self, entry: EntryRow, encoded: bytes) -> bytes:
         """Counts an entry against its shares, and returns its row. Other queues may get the same entry."""
@@ -172,7 +183,11 @@ class OpenQueue:
         row = self.row
         if self._sources or entry.sources:
             encoded = self._count(entry, encoded)
-        self._space.put(keys.scheduled_key(self.key, due_ms, self._space.revision), encoded, None)
+        row_key = keys.scheduled_key(self.key, due_ms, self._space.revision)
+        self._space.put(row_key, encoded, None)
+        if entry.locator:
+            self._space.put(locators.scheduled_key(self.key, entry, row_key), keys.NO_ROW, None)
+            row.indexed += 1
         row.scheduled += 1
         row.scheduled_bytes += entry.size_bytes
         self._add_deadline(due_ms)
@@ -181,6 +196,10 @@ class OpenQueue:
         """Removes a scheduled message, but does not release its body."""
         entry = decode_entry(encoded)
         self._space.delete(row_key, encoded)
+        if entry.locator:
+            self._space.delete(locators.scheduled_key(self.key, entry, row_key), keys.NO_ROW)
+            self.row.indexed -= 1
+            entry.locator = 0
         self.row.scheduled -= 1
         self.row.scheduled_bytes -= entry.size_bytes
         shares.add(self._space, self.key, entry.sources, -1, -entry.size_bytes)
@@ -221,6 +240,8 @@ class OpenQueue:
             space.delete(keys.expiry_key(self.key, entry.expire_ms, seq), keys.NO_ROW)
         if entry.collapse_key:
             space.delete(keys.collapse_row_key(self.key, entry.collapse_key), _SEQ.pack(seq))
+        if entry.locator > entry.revision:
+            space.delete(locators.late_key(self.key, entry.revision, seq), keys.NO_ROW)
         if entry.sources:
             shares.add(space, self.key, entry.sources, -1, -entry.size_bytes)
         row.live -= 1
@@ -296,6 +317,8 @@ def new_entry(
     entry.collapse_key = collapse_key
     if not due_ms:
         set_expiry(entry, space.clock_ms)
+    if space.level >= features.MESSAGE_LIFETIME:
+        entry.locator = locators.origin(message.sender_id, message.group_id) if due_ms else space.revision
     if queue_count == 1:
         entry.message = message.encoded
     else:

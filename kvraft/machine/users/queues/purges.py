@@ -11,7 +11,7 @@ from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import devices_of, has_device
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import dead_letters, queues
+from kvraft.machine.users.queues import dead_letters, locators, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
@@ -50,14 +50,20 @@ def cancellation_work(state: StateReader, user_id: str) -> int:
 
 
 def cancel_scheduled(
-    space: UserSpace, user_id: str, is_cancelled: Callable[[message_pb2.Message], bool]
+    space: UserSpace, user_id: str, is_cancelled: Callable[[message_pb2.Message], bool], origin: int = 0
 ) -> Iterator[int]:
-    """Removes the scheduled messages that match from all queues of a user, in steps."""
+    """Removes the scheduled messages that match from all queues of a user, in steps. If all of them have one
+    `origin` (`locators`), the others are not read."""
     for device in devices_of(space.state, user_id):
         queue = OpenQueue(space, *device)
         if not (count := queue.row.scheduled):
             continue
-        for row_key, row in queues.rows_in_steps(space.state, *keys.scheduled_range(queue.key)):
+        rows = (
+            locators.scheduled(space.state, queue.key, origin)
+            if origin and queue.row.indexed == count
+            else queues.rows_in_steps(space.state, *keys.scheduled_range(queue.key))
+        )
+        for row_key, row in rows:
             entry = EntryRow.decode(row)
             space.looked_at += 2 + entry.size_bytes // work.PAGE_BYTES
             if is_cancelled(queues.message_of(space.state, entry)):

@@ -20,7 +20,7 @@ from kvraft.machine.users.core.invariants import (
     queue_subject,
     read_row,
 )
-from kvraft.machine.users.queues import bodies, push_feed, queues, shares
+from kvraft.machine.users.queues import bodies, locators, push_feed, queues, shares
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.v1 import message_pb2
 
@@ -40,7 +40,7 @@ class QueueCheck:
         self._counts = Counter[str]()
         self._shares = Counter[tuple[bytes, str]]()
         """By source: what the entries use, less what the source's row records."""
-        self._first_seq = 0
+        self._first_seq = self._locator = 0
         self._due_ms: int | None = None
         """The earliest deadline seen."""
 
@@ -57,6 +57,10 @@ class QueueCheck:
             case b"l":
                 self._counts["dead_letters"] += 1
                 self._body(EntryRow.decode(row))
+            case locators.LATE | locators.SCHEDULED:
+                self._counts["index rows"] += 1
+                if self._report.state.get(locators.entry_key_of(self._key, self._key + rest)) is None:
+                    self._misplaced(f"the index row {rest.hex()} refers to a missing message")
             case b"s":
                 messages, size_bytes = shares.decode(row)
                 self._shares.subtract({(name, "messages"): messages, (name, "bytes"): size_bytes})
@@ -66,6 +70,9 @@ class QueueCheck:
                 entry = EntryRow.decode(row)
                 self._counts["scheduled"] += 1
                 self._counts["scheduled_bytes"] += entry.size_bytes
+                if entry.locator:
+                    self._counts["indexed"] += 1
+                    self._located(locators.scheduled_key(self._key, entry, rest))
                 self._due(_U64.unpack_from(name)[0])
                 self._count_shares(entry)
                 self._body(entry)
@@ -77,8 +84,9 @@ class QueueCheck:
         row = self._queue
         if row is None:
             return
-        for what in ("live", "live_bytes", "scheduled", "scheduled_bytes", "dead_letters"):
+        for what in ("live", "live_bytes", "scheduled", "scheduled_bytes", "dead_letters", "indexed"):
             self._report.compare(self._subject, what, getattr(row, what), self._counts[what])
+        self._report.compare(self._subject, "index rows", self._counts["index rows"], self._counts["located"])
         for (source, what), difference in self._shares.items():
             if difference:
                 self._counter(f"the share of source {source.hex()} is off by {difference} {what}")
@@ -114,6 +122,16 @@ class QueueCheck:
             self._misplaced(f"message {seq} is missing from the collapse key index")
         if entry.own_expiry and state.get(keys.expiry_key(self._key, entry.expire_ms, seq)) is None:
             self._misplaced(f"message {seq} is missing from the expiry index")
+        if entry.locator < self._locator:
+            self._misplaced(f"message {seq} has a lower locator than the one before it")
+        self._locator = entry.locator
+        if entry.locator > entry.revision:
+            self._located(locators.late_key(self._key, entry.revision, seq))
+
+    def _located(self, index_key: bytes) -> None:
+        self._counts["located"] += 1
+        if self._report.state.get(index_key) is None:
+            self._misplaced(f"the index row {index_key[len(self._key) :].hex()} is missing")
 
     def _count_shares(self, entry: EntryRow) -> None:
         for source in shares.split(entry.sources):

@@ -10,6 +10,7 @@ cdef class QueueRow:
     cdef public object next_seq, due_ms, live, live_bytes, ack_floor, acked, default_from_seq
     cdef public object expired, collapsed, dead, purged, scheduled, scheduled_bytes, dead_letters
     cdef public object suspect_seq, attempts, skipped, skipped_after_seq, skipped_through_seq, push, dropped
+    cdef public object indexed
 
     cpdef bytes encode(self)
 
@@ -21,10 +22,11 @@ cdef class EntryRow:
     cdef public object body_id, dead_ms, attempts
     cdef public str body_owner, collapse_key, reason
     cdef public bytes message, sources
-    cdef public object was_scheduled, is_expendable
+    cdef public object was_scheduled, is_expendable, locator
 
     cpdef bytes encode(self)
 
 @cython.locals(owner=Py_ssize_t, key=Py_ssize_t, reason=Py_ssize_t, flags=Py_ssize_t)
 @cython.locals(key_at=Py_ssize_t, reason_at=Py_ssize_t, message_at=Py_ssize_t)
 cpdef EntryRow decode_entry(bytes row)
+cpdef bytes with_locator(bytes row, locator)

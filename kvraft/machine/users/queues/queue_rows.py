@@ -10,7 +10,7 @@ import struct
 from dataclasses import dataclass
 
 # The fields in order, little-endian. Those that are usually 0 come last, because trailing zeros are omitted.
-_QUEUE = struct.Struct("<QQIIQQQQQQQIIIQIQQQQQ")
+_QUEUE = struct.Struct("<QQIIQQQQQQQIIIQIQQQQQI")
 _QUEUE_BYTES = _QUEUE.size
 _BUSY_QUEUE = struct.Struct(_QUEUE.format[:7])
 """The first six fields. Sending and acknowledging leave the others at 0."""
@@ -18,9 +18,11 @@ _BUSY_QUEUE_BYTES = _BUSY_QUEUE.size
 _PADDING = bytes(_BUSY_QUEUE_BYTES)
 # The numbers and flags in order, and the lengths of the three strings. The strings, the sources and the
 # message follow. The second flag byte holds `own_expiry` in bit 0, `was_scheduled` in bit 1, and the length
-# of the sources, which is a multiple of 8.
+# of the sources, which is a multiple of 8. `locator` takes the place of `dead_ms` if `attempts` is 0.
 _ENTRY = struct.Struct("<IQQQ?BQQBBBH")
 _ENTRY_BYTES = _ENTRY.size
+_LOCATOR = struct.Struct("<Q")
+_LOCATOR_AT = struct.calcsize(_ENTRY.format[:8])
 
 
 @dataclass
@@ -56,6 +58,8 @@ class QueueRow:
     push: int = 0
     """The device's state in the push feed (`push_feed`); 0 without a push token."""
     dropped: int = 0
+    indexed: int = 0
+    """How many of the scheduled messages have an index row (`locators`)."""
 
     def skip_through(self, seq: int) -> None:
         """Makes the next sequence number greater than `seq`."""
@@ -86,6 +90,7 @@ class QueueRow:
                 or self.suspect_seq
                 or self.attempts
                 or self.dropped
+                or self.indexed
             )
             or (self.skipped or self.skipped_after_seq or self.skipped_through_seq or self.push)
         ):
@@ -115,6 +120,7 @@ class QueueRow:
             self.skipped_through_seq,
             self.push,
             self.dropped,
+            self.indexed,
         ).rstrip(b"\0")
 
 
@@ -160,6 +166,8 @@ class EntryRow:
     """Whether it was queued later than `revision`. False below feature level 3."""
     is_expendable: bool = False
     """Whether it is an `edited` event whose message is not in the history when the event expires."""
+    locator: int = 0
+    """How a search finds it (`locators`). 0 for a dead letter."""
 
     @staticmethod
     def decode(row: bytes) -> EntryRow:
@@ -179,7 +187,7 @@ class EntryRow:
             self.request_receipt,
             self.own_expiry + 2 * self.was_scheduled + 4 * self.is_expendable + len(self.sources),
             self.body_id,
-            self.dead_ms,
+            self.dead_ms if self.attempts else self.locator,
             self.attempts,
             len(owner),
             len(key),
@@ -194,6 +202,8 @@ def decode_entry(row: bytes) -> EntryRow:
         _ENTRY.unpack_from(row)
     )
     entry = EntryRow(size, revision, accepted, expiry, receipt, flags & 1 == 1, body, died, attempts)
+    if not attempts:
+        entry.locator, entry.dead_ms = died, 0
     key_at = _ENTRY_BYTES + owner
     reason_at = key_at + key
     message_at = reason_at + reason
@@ -208,3 +218,8 @@ def decode_entry(row: bytes) -> EntryRow:
         message_at += len(entry.sources)
     entry.message = row[message_at:]
     return entry
+
+
+def with_locator(row: bytes, locator: int) -> bytes:
+    """Returns the row of an entry with another `locator`."""
+    return row[:_LOCATOR_AT] + _LOCATOR.pack(locator) + row[_LOCATOR_AT + _LOCATOR.size :]

@@ -1,7 +1,7 @@
 """Finding, replacing and removing the versions of a message in a queue: its copy and its `edited` events.
 
-Entries are in revision order, except for scheduled and redriven messages and those from other cells, which
-join the queue late. A binary search is therefore tried first, and then a linear one.
+The copy is found through `locators`, and the event through its collapse key. Only dead letters and entries
+from below feature level 3 need a linear search.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from kvraft.machine import features
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import devices_of
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import collapse_keys, queues
+from kvraft.machine.users.queues import collapse_keys, locators, queues
 from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS, OpenQueue
 from kvraft.machine.users.queues.queue_rows import EntryRow, decode_entry
 from kvraft.storage.interfaces import StateReader
@@ -99,19 +99,21 @@ def search_work(state: StateReader, user_ids: Iterable[str]) -> int:
 
 
 class Search:
-    """The search of one command for the versions of one message. `accept_ms` is 0 if it is unknown."""
+    """The search of one command for the versions of the message that an event edits or deletes.
 
-    def __init__(
-        self, space: UserSpace, revision: int, sender_id: str, message_id: str, accept_ms: int = 0
-    ) -> None:
+    `accept_ms` is when the message was accepted, or 0 if that is unknown."""
+
+    def __init__(self, space: UserSpace, event: message_pb2.Message, accept_ms: int) -> None:
+        target = event.event.edited if event.event.HasField("edited") else event.event.deleted
         self._space = space
-        self._name = sender_id, message_id
-        self._revision = revision
+        self._name = event.sender_id, target.message_id
+        self._revision = target.revision
+        self._origin = locators.origin(event.sender_id, event.group_id)
         self._accept_ms = accept_ms
         self._rows_left = SCANNED_ROWS_MAX
         self._bodies: dict[tuple[str, int], bool] = {}
         """By shared body, whether it is an `edited` event of the message."""
-        self.edit_key = collapse_keys.internal("edit", sender_id, message_id, str(revision))
+        self.edit_key = collapse_keys.of_edits(*self._name, self._revision)
         """The collapse key of the message's `edited` events."""
 
     def find(self, user_id: str, device_id: str) -> Generator[int, None, Versions]:
@@ -119,19 +121,43 @@ class Search:
         space = self._space
         queue = OpenQueue(space, user_id, device_id)
         space.looked_at += 1
-        found = Versions(queue, self._bisect(queue))
+        found, row = Versions(queue), queue.row
         if space.level < features.MESSAGE_LIFETIME:
-            found.copy = found.copy or self._scan_within_budget(queue)
+            found.copy = self._bisect(queue, row.next_seq) or self._scan_within_budget(queue)
             return found
+        for row_key, encoded in self._candidates(queue):
+            space.looked_at += 1
+            self._examine(found, row_key, encoded)
+            if found.copy is not None:
+                break
         if keyed := collapse_keys.find(space, queue.key, self.edit_key):
             self._examine(found, keys.entry_key(queue.key, keyed[0]), keyed[1])
-        if queue.row.dead_letters:
+        if row.dead_letters:
             yield from self._scan(found, *keys.dead_letter_range(queue.key))
-        if queue.row.scheduled and found.copy is None:
+        if row.scheduled > row.indexed and found.copy is None:
             yield from self._scan(found, *keys.scheduled_range(queue.key))
-        if queue.row.live and not self._is_complete(found):
-            yield from self._scan(found, *keys.entry_range(queue.key, queue.row.ack_floor + 1))
+        first = space.get(keys.entry_key(queue.key, row.ack_floor + 1))
+        if first is not None and not decode_entry(first).locator:
+            end = locators.seek(space.state, queue.key, row, 1)
+            found.copy = found.copy or self._bisect(queue, end)
+            if not self._is_complete(found):
+                yield from self._scan(found, *keys.entry_range(queue.key, row.ack_floor + 1, end))
         return found
+
+    def _candidates(self, queue: OpenQueue) -> Iterator[tuple[bytes, bytes]]:
+        """Yields the rows that can be the copy, according to their locators."""
+        state, row = self._space.state, queue.row
+        if row.indexed:
+            yield from locators.scheduled(state, queue.key, self._origin, self._revision)
+        if row.live:
+            yield from locators.late(state, queue.key, self._revision)
+            self._space.looked_at += row.live.bit_length()
+            seq = locators.seek(state, queue.key, row, self._revision)
+            while (found := queues.first_from(state, queue.key, seq, row.next_seq)) is not None:
+                if decode_entry(found[1]).locator != self._revision:
+                    return
+                yield keys.entry_key(queue.key, found[0]), found[1]
+                seq = found[0] + 1
 
     def _is_complete(self, found: Versions) -> bool:
         """An `edited` event from below feature level 3 has no collapse key, but has marked the copy."""
@@ -141,12 +167,13 @@ class Search:
             self._space.state, found.copy.entry
         ).HasField("edit_time")
 
-    def _bisect(self, queue: OpenQueue) -> Copy | None:
-        low, high = queue.row.ack_floor + 1, queue.row.next_seq
+    def _bisect(self, queue: OpenQueue, end: int) -> Copy | None:
+        """Searches the entries before `end` by revision, which misses late ones."""
+        low, high = queue.row.ack_floor + 1, end
         while low < high:
             middle = (low + high) // 2
             self._space.looked_at += 1
-            found = queues.first_from(self._space.state, queue.key, middle, queue.row.next_seq)
+            found = queues.first_from(self._space.state, queue.key, middle, end)
             if found is None or (entry := decode_entry(found[1])).revision > self._revision:
                 high = middle
             elif entry.revision < self._revision:

@@ -12,7 +12,7 @@ from kvraft.machine.machine import Machine, read_revision
 from kvraft.machine.new_beginning import begin_anew
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import find_user, users_after
-from kvraft.machine.users.queues import queues, shares
+from kvraft.machine.users.queues import locators, queues, shares
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.machine.users.queues.queues import QueuedMessage
 from kvraft.rescue import numbering
@@ -192,7 +192,9 @@ def _check_queue(
     expected_due: set[bytes],
 ) -> None:
     key = keys.queue_key(user_id, device_id)
-    parts: dict[bytes, dict[bytes, bytes]] = {tag: {} for tag in (b"e", b"k", b"l", b"s", b"t", b"v")}
+    parts: dict[bytes, dict[bytes, bytes]] = {
+        tag: {} for tag in (b"e", b"k", b"l", b"r", b"s", b"t", b"v", b"w")
+    }
     for row_key, row in rows.items():
         if row_key.startswith(key) and row_key != key:
             parts[row_key[len(key) : len(key) + 1]][row_key] = row
@@ -232,6 +234,9 @@ def _check_queue(
     assert set(parts[b"t"]) == {
         keys.expiry_key(key, entry.expire_ms, seq) for seq, entry in entries.items() if entry.own_expiry
     }
+    late = {seq: entry for seq, entry in entries.items() if entry.locator > entry.revision}
+    assert set(parts[b"r"]) == {locators.late_key(key, entry.revision, seq) for seq, entry in late.items()}
+    assert len(parts[b"w"]) == header.indexed == sum(entry.locator > 0 for entry in scheduled.values())
     defaults = [(seq, entry.expire_ms) for seq, entry in sorted(entries.items()) if not entry.own_expiry]
     assert defaults == sorted(defaults, key=lambda each: each[1])
     assert all(seq >= header.default_from_seq for seq, _ in defaults)

@@ -1,0 +1,82 @@
+"""Indexes that find the entry of a message in a queue without reading the others.
+
+    <queue> r <revision> <seq>                          a late entry
+    <queue> w <origin> <revision> <due> <revision>      a scheduled entry
+
+A queued entry's `locator` is the revision at which it joined the queue, so locators never decrease along a
+queue and allow a binary search. That is usually the revision of its message. The others are *late*: scheduled
+and redriven messages, and those from other cells. A scheduled entry's `locator` is its *origin*, a digest of
+its sender and group. Entries from below feature level 3 have the locator 0, and no index row.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from hashlib import blake2b
+
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow, decode_entry
+from kvraft.storage.interfaces import StateReader
+
+LATE, SCHEDULED = b"r", b"w"
+_U64 = struct.Struct(">Q")
+_PAIR = struct.Struct(">QQ")
+
+
+def origin(sender_id: str, group_id: str) -> int:
+    """Returns the locator of a scheduled message. It is never 0."""
+    return int.from_bytes(blake2b(f"{sender_id}\0{group_id}".encode(), digest_size=8).digest()) or 1
+
+
+def late_key(queue_key: bytes, revision: int, seq: int) -> bytes:
+    """Returns the index key of a late entry."""
+    return queue_key + LATE + _PAIR.pack(revision, seq)
+
+
+def scheduled_key(queue_key: bytes, entry: EntryRow, row_key: bytes) -> bytes:
+    """Returns the index key of the scheduled entry at `row_key`."""
+    return queue_key + SCHEDULED + _PAIR.pack(entry.locator, entry.revision) + row_key[-_PAIR.size :]
+
+
+def entry_key_of(queue_key: bytes, index_key: bytes) -> bytes:
+    """Returns the key of the entry that an index row refers to."""
+    if index_key[len(queue_key) :].startswith(LATE):
+        return queue_key + b"e" + index_key[-_U64.size :]
+    return queue_key + b"v" + index_key[-_PAIR.size :]
+
+
+def late(state: StateReader, queue_key: bytes, revision: int) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the rows of the late entries with a revision."""
+    return _entries(state, queue_key, LATE + _U64.pack(revision))
+
+
+def scheduled(
+    state: StateReader, queue_key: bytes, locator: int, revision: int = 0
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the rows of the scheduled entries with an origin, and with a revision unless that is 0. The
+    caller may remove each."""
+    prefix = _PAIR.pack(locator, revision) if revision else _U64.pack(locator)
+    return _entries(state, queue_key, SCHEDULED + prefix)
+
+
+def _entries(state: StateReader, queue_key: bytes, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
+    for index_key, _ in queues.rows_in_steps(state, queue_key + prefix, prefix_end(queue_key + prefix)):
+        row_key = entry_key_of(queue_key, index_key)
+        row = state.get(row_key)
+        assert row is not None, f"an index refers to the missing entry {row_key.hex()}"
+        yield row_key, row
+
+
+def seek(state: StateReader, queue_key: bytes, queue: QueueRow, locator: int) -> int:
+    """Returns the sequence number from which the queued entries have at least this locator."""
+    low, high = queue.ack_floor + 1, queue.next_seq
+    while low < high:
+        middle = (low + high) // 2
+        found = queues.first_from(state, queue_key, middle, high)
+        if found is None or decode_entry(found[1]).locator >= locator:
+            high = middle
+        else:
+            low = found[0] + 1
+    return low
