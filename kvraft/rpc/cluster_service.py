@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Sequence
 
@@ -195,6 +196,8 @@ class ClusterServicer:
                     await upgrades.finalize_in(cells, Proxy(self._node, self._headers), cell_id)
             except RequestError as error:
                 raise (error.in_doubt() if raised else error) from None
+        with contextlib.suppress(RequestError):
+            await self._node.fresh()  # applies the new level, which the caller's next request may need
         return cluster_pb2.FinalizeUpgradeResponse(
             header=self._header(), previous_level=min(current.values()), feature_level=level
         )
