@@ -410,7 +410,7 @@ class Reason(ReasonRow):
     RATE_LIMITED = _row(
         "RESOURCE_EXHAUSTED",
         "the caller exceeded its rate limit",
-        "reduce the load, or raise `operations_per_second` of the principal or issuer",
+        "reduce the load, or raise `operations_per_second` of the principal or issuer, or the daily quota",
         retry_after_ms=200,
     )
     ISSUER_NOT_FOUND = _row("NOT_FOUND", "there is no such issuer", number=66)

@@ -16,6 +16,7 @@ checks as unary calls. An RPC that maps to a single log command needs no handler
     end_users, redaction     permissions of end users, and the internals hidden from them
     old_clients              responses for released clients that cannot decode a newer enum value
     jwt_verifier, jwt_cache  authentication of end users
+    write_quota              how much an end user can write per day
     jwks, jwks_download, jwks_refresh   issuers' public keys
     token_clock              the time used for token expiry
     logout                   the delay of a revocation's response

@@ -20,6 +20,7 @@ from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import group_rows
 from kvraft.node.serving import Serving
 from kvraft.rpc.request_fields import Field, Kind, fields_of
+from kvraft.rpc.write_quota import WriteQuota
 from kvraft.v1 import cluster_pb2, group_pb2, message_pb2, operation_pb2, session_pb2
 from kvraft.wire.pace import Pace
 
@@ -38,7 +39,18 @@ _OWNER_RULES = {
 class EndUser:
     """What one of them may do."""
 
-    __slots__ = ("_key", "_node", "caller", "device_id", "digest", "expire_ms", "issue_ms", "pace", "user_id")
+    __slots__ = (
+        "_key",
+        "_node",
+        "_quota",
+        "caller",
+        "device_id",
+        "digest",
+        "expire_ms",
+        "issue_ms",
+        "pace",
+        "user_id",
+    )
 
     def __init__(
         self,
@@ -50,8 +62,10 @@ class EndUser:
         expire_ms: int,
         pace: Pace | None,
         key: TrustedKey | None = None,
+        quota: WriteQuota | None = None,
     ) -> None:
         self._key = key
+        self._quota = quota
         self.digest = revocations.digest(user_id)
         self._node = node
         self.user_id = user_id
@@ -106,6 +120,11 @@ class EndUser:
             self._check_owners(operation, request)
         if self.device_id:
             self._check_device(request)
+
+    def charge(self, request: Message) -> None:
+        """Counts a request that can store data against the user's quota. Raises RequestError."""
+        if self._quota is not None:
+            self._quota.charge(self.digest, request)
 
     def _check_deletion(self, request: message_pb2.DeleteMessageRequest) -> None:
         """The command decides whether the actor may delete another member's message."""

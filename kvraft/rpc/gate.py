@@ -35,6 +35,7 @@ from kvraft.rpc.callers import Refused
 from kvraft.rpc.calls import CALL, SMALL_ANSWER_BYTES, Call, Calls
 from kvraft.rpc.carried import CarriedCall
 from kvraft.rpc.context import CallerContext, Context, UnaryContext
+from kvraft.rpc.end_users import EndUser
 from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED
 from kvraft.rpc.redaction import redact, visible_error
@@ -65,6 +66,8 @@ _UPLOAD = _OPERATIONS[media_pb2.UploadMediaRequest]
 """The only client stream. Its first request is admitted, and its handler reads the others."""
 _MULTIPLEX = _OPERATIONS[gateway_pb2.MultiplexRequest].name
 """Has no credentials of its own. Its handler authenticates each device that it carries."""
+_UNCHARGED = frozenset({_UPLOAD.name, "OpenSession", "RegisterDevice"})
+"""Have limits of their own. A user who is over their write quota can still connect and receive."""
 _SEND_FAILURES = (Reason.SLOW_READER, Reason.OVERLOADED)
 _GRPC_OPERATION = Operation(
     name="gRPC",
@@ -79,12 +82,19 @@ _GRPC_OPERATION = Operation(
 
 
 def admit(operation: Operation, request: Message, call: Call, count: int = 1) -> None:
-    """Checks the permissions, rate limit and feature level of an operation. Every operation passes here once;
-    the puts or deletes of a batch pass together, with their `count`. Raises RequestError."""
+    """Checks the permissions, rate limits and feature level of an operation. Every operation passes here
+    once; the puts or deletes of a batch pass together, with their `count`. Raises RequestError."""
     call.meters.operations[operation.name] += count
     _authorize(operation, request, call)
     if call.judgement is not None and call.judgement.pace is not None and operation.is_limited:
         call.judgement.pace.take(count)
+    if (
+        operation.grows
+        and operation.owners
+        and isinstance(call.judgement, EndUser)
+        and operation.name not in _UNCHARGED
+    ):
+        call.judgement.charge(request)
     if operation.access == operation_pb2.ACCESS_NODE:
         raise RequestError(
             Reason.INVALID_ARGUMENT, "is an internal command that clients cannot send", field=""

@@ -16,6 +16,7 @@ from kvraft.rpc import token_clock
 from kvraft.rpc.callers import EXPIRED, Refused
 from kvraft.rpc.end_users import EndUser
 from kvraft.rpc.jwt_verifier import InvalidTokenError, JwtVerifier, UnknownKeyError
+from kvraft.rpc.write_quota import WriteQuota
 from kvraft.v1 import auth_pb2
 from kvraft.wire.pace import Pace
 
@@ -33,6 +34,7 @@ class JwtCache:
         self._users: OrderedDict[bytes, EndUser] = OrderedDict()
         """Least recently used first."""
         self._paces: WeakValueDictionary[tuple[str, int], Pace] = WeakValueDictionary()
+        self._quota = WriteQuota(node)
 
     def configure(self, auth_revision: int) -> None:
         """Reloads the issuers."""
@@ -85,4 +87,5 @@ class JwtCache:
             expire_ms=claims.expire_ms,
             pace=self._paces.setdefault((claims.user_id, rate), Pace(rate)) if rate else None,
             key=claims.key,
+            quota=self._quota,
         )

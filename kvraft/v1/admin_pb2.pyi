@@ -14,14 +14,16 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Quotas(_message.Message):
-    __slots__ = ("queue_share_percent", "user_history_bytes", "group_history_bytes")
+    __slots__ = ("queue_share_percent", "user_history_bytes", "group_history_bytes", "user_daily_bytes")
     QUEUE_SHARE_PERCENT_FIELD_NUMBER: _ClassVar[int]
     USER_HISTORY_BYTES_FIELD_NUMBER: _ClassVar[int]
     GROUP_HISTORY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    USER_DAILY_BYTES_FIELD_NUMBER: _ClassVar[int]
     queue_share_percent: int
     user_history_bytes: int
     group_history_bytes: int
-    def __init__(self, queue_share_percent: _Optional[int] = ..., user_history_bytes: _Optional[int] = ..., group_history_bytes: _Optional[int] = ...) -> None: ...
+    user_daily_bytes: int
+    def __init__(self, queue_share_percent: _Optional[int] = ..., user_history_bytes: _Optional[int] = ..., group_history_bytes: _Optional[int] = ..., user_daily_bytes: _Optional[int] = ...) -> None: ...
 
 class GetQuotasRequest(_message.Message):
     __slots__ = ()

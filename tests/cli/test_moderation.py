@@ -66,6 +66,7 @@ def test_quotas(run: Run) -> None:
         "queue-share none 25%",
         "user-history none 64 MiB",
         "group-history none 64 MiB",
+        "user-daily none 256 MiB",
     ]
     assert "history 0 B (no quota)" in run("user status bob")
     assert "at least 1 MiB" in run("quota set --user-history 64", 2)
@@ -79,6 +80,7 @@ def test_quotas(run: Run) -> None:
         "queue_share_percent": 25,
         "user_history_bytes": 100 << 20,
         "group_history_bytes": 1 << 30,
+        "user_daily_bytes": 256 << 20,
     }
     assert "history 0 B of 100 MiB" in run("user status bob")
 

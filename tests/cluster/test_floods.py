@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import astuple
 from itertools import count
 from pathlib import Path
 
@@ -16,11 +18,13 @@ from kvraft.v1.device_pb2 import DeviceError
 from tests.cluster.cell_chat import running
 from tests.cluster.cells import Cells
 from tests.cluster.devices import Device, text
+from tests.cluster.test_upgrade import install
 
 pytestmark = [pytest.mark.slow, pytest.mark.nightly]
 
 FLOOD_S = 60
 HISTORY_BYTES_MAX = 64 << 20
+DAILY_BYTES_MAX = 256 << 20
 LARGE = bytes(PAYLOAD_BYTES_MAX)
 
 
@@ -75,6 +79,7 @@ def test_friends_get_through_and_the_state_stays_within_the_quota(
         print(f"{outcomes}; {len(sent)} messages of the friend")
         assert outcomes["accepted"] * PAYLOAD_BYTES_MAX > 2 * HISTORY_BYTES_MAX, "the flood was too small"
         assert outcomes["QUEUE_FULL"]
+        assert outcomes["accepted"] * PAYLOAD_BYTES_MAX <= DAILY_BYTES_MAX * len(site.cells.clusters)
 
         queue = site.admin.messages.queue(victim, "phone").queue
         assert queue.live_bytes + queue.scheduled * PAYLOAD_BYTES_MAX < 0.3 * QUEUE_BYTES_MAX
@@ -90,3 +95,18 @@ def test_friends_get_through_and_the_state_stays_within_the_quota(
             )
             assert [each.message.message_id for each in reversed(page.entries)] == sent
         assert [finding for progress in site.admin.admin.check() for finding in progress.findings] == []
+
+
+def test_a_new_cell_gives_up_its_default_quotas_in_an_upgraded_cluster(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        cells = Cells(tmp_path, joined=False)
+        cells[0].programs = {1: ["version.py", "2"]}
+        async with cells[0] as first, cells[1], first.admin() as admin:
+            await admin.sessions.register_device("ann", "phone")
+            await install(first, 1, 3)
+            await admin.cluster.finalize_upgrade()
+            await cells.add(1)
+            await cells.move("ann", 1)
+            assert not any(astuple((await admin.admin.user_status("ann")).quotas))
+
+    asyncio.run(scenario())

@@ -175,3 +175,25 @@ def test_a_worker_waits_for_push_entries(cluster: LocalCluster, gateway: Front) 
         assert lease("0.3s")["entries"] == []
         ann.does(text_to(bob.id))
         assert [entry["userId"] for entry in waiting.result(PATIENCE_S)["entries"]] == [bob.id]
+
+
+@pytest.mark.parametrize("route", REQUEST_ROUTES)
+def test_the_daily_quota_covers_all_recipients(cluster: LocalCluster, gateway: Front, route: str) -> None:
+    def set_quota(size_bytes: int) -> None:
+        with closing(Connection("REST", gateway, cluster.admin_token)) as operator:
+            request = admin_pb2.UpdateQuotasRequest(quotas={"user_daily_bytes": size_bytes})
+            assert operator.call(request, "").verdict == OK
+
+    eve, *others = (User(cluster, gateway, route, name) for name in ("flooder", "first", "second"))
+    set_quota(1 << 20)
+    try:
+        reasons = []
+        for number in range(20):
+            request = text_to(others[number % 2].id)
+            request.message.message_id, request.message.payload = str(number), bytes(60_000)
+            reasons.append(eve.tries(request).reason)
+        assert (set(reasons[:17]), reasons[-1]) == ({"OK"}, "RATE_LIMITED")
+        others[0].does(text_to(eve.id))
+        assert eve.does(history_pb2.ListConversationsRequest(user_id=eve.id)).header.revision
+    finally:
+        set_quota(256 << 20)

@@ -8,12 +8,14 @@ import hashlib
 import signal
 import subprocess
 import sys
+from dataclasses import astuple
 from pathlib import Path
 
 import pytest
 
 from kvraft.client import Client
 from kvraft.process import exit_codes
+from kvraft.version import __version__
 from tests.cluster.changed_layout import LAYOUTS
 from tests.cluster.harness import Cluster, eventually
 from tests.golden import record
@@ -212,10 +214,41 @@ def test_a_backup_is_restored(backup: Path, tmp_path: Path) -> None:
                 found = await record.exports(client)
                 assert_same(lasting(found), lasting(golden.answers["exports"]), "exports", renumbered)
                 await client.messages.send("ann-a", group="bob-a", text="after the restore")
+                await assert_no_quotas(client)
                 await assert_consistent(client)
             keys = next(response for method, _, response in golden.answers["calls"] if method == "Kv.Range")
             keys["kvs"] = [kv for kv in keys["kvs"] if kv["lease_id"] == "0"]
             await golden.assert_responses(cluster, 1, only={"Kv.Range"}, ignored={"header", "count"})
+
+    asyncio.run(scenario())
+
+
+async def assert_no_quotas(client: Client) -> None:
+    await client.cluster.finalize_upgrade()
+    found = await client.admin.quotas()
+    assert all(astuple(found.defaults))
+    assert not any(astuple(found.quotas))
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("version", RELEASES)
+def test_an_upgraded_cluster_has_no_quotas(version: str, tmp_path: Path) -> None:
+    async def scenario() -> None:
+        golden = Recorded(version)
+        golden.unpack(tmp_path)
+        async with golden.cluster(tmp_path) as cluster:
+
+            async def all_upgraded() -> bool:
+                return {member.version for each in await cluster.statuses() for member in each.members} == {
+                    __version__
+                }
+
+            for node_id in cluster.node_ids:
+                cluster.start(node_id)
+            await eventually(all_upgraded, "the nodes know each other's versions")
+            async with cluster.client(await cluster.leader()) as client:
+                await assert_no_quotas(client)
+                await assert_consistent(client)
 
     asyncio.run(scenario())
 

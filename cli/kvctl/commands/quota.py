@@ -23,13 +23,14 @@ _NAMES = {
     "queue_share_percent": "queue-share",
     "user_history_bytes": "user-history",
     "group_history_bytes": "group-history",
+    "user_daily_bytes": "user-daily",
 }
 """The option that sets each field of `Quotas`."""
 
 
 @click.group(cls=CommandGroup)
 def quota() -> None:
-    """Manage the quotas on queues and history.
+    """Manage the quotas on queues, history and writes.
 
     Quotas limit what users can store for one another. A new cluster has the defaults; one that was upgraded
     from feature level 2 has none until you set them.
@@ -53,7 +54,7 @@ def show_(settings: Settings) -> None:
     show(settings, found, _table(found.quotas, found.defaults))
 
 
-def _history_size(_context: click.Context, _option: click.Parameter, size: int | None) -> int | None:
+def _size(_context: click.Context, _option: click.Parameter, size: int | None) -> int | None:
     if size and size < HISTORY_QUOTA_BYTES_MIN:
         raise click.BadParameter(f"must be 0 or at least {size_text(HISTORY_QUOTA_BYTES_MIN)}.")
     return size
@@ -71,7 +72,7 @@ def _history_size(_context: click.Context, _option: click.Parameter, size: int |
     "--user-history",
     "user_history_bytes",
     type=SIZE,
-    callback=_history_size,
+    callback=_size,
     metavar="SIZE",
     help="Direct history per user, such as 64MiB (0: no limit).",
 )
@@ -79,9 +80,17 @@ def _history_size(_context: click.Context, _option: click.Parameter, size: int |
     "--group-history",
     "group_history_bytes",
     type=SIZE,
-    callback=_history_size,
+    callback=_size,
     metavar="SIZE",
     help="History per group, such as 64MiB (0: no limit).",
+)
+@click.option(
+    "--user-daily",
+    "user_daily_bytes",
+    type=SIZE,
+    callback=_size,
+    metavar="SIZE",
+    help="What one end user can write per day, without files, such as 256MiB (0: no limit).",
 )
 @click.option("--defaults", is_flag=True, help="Set the omitted quotas to their defaults.")
 @click.option("--yes", is_flag=True, help="Lower a history quota without asking for confirmation.")
@@ -114,7 +123,7 @@ def _confirm(current: Quotas, changes: dict[str, int]) -> None:
     lowered = [
         f"{size_text(size)} per {name.partition('_')[0]}"
         for name, size in changes.items()
-        if name.endswith("_bytes") and size and not 0 < getattr(current, name) <= size
+        if name.endswith("_history_bytes") and size and not 0 < getattr(current, name) <= size
     ]
     if lowered and not click.confirm(f"Delete the history that exceeds {' or '.join(lowered)}?", err=True):
         raise Failure("nothing was changed", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")

@@ -363,14 +363,16 @@ class Admin:
         queue_share_percent: int | Keep = KEEP,
         user_history_bytes: int | Keep = KEEP,
         group_history_bytes: int | Keep = KEEP,
+        user_daily_bytes: int | Keep = KEEP,
     ) -> UpdateQuotasResult:
-        """Changes the given quotas; 0 disables one. The share is at most 100, and a history quota at least
+        """Changes the given quotas; 0 disables one. The share is at most 100, and each other quota at least
         1 MiB. Setting or lowering a history quota deletes the entries that exceed it. Raises ValueError."""
         request = admin_pb2.UpdateQuotasRequest()
         for name, value in (
             ("queue_share_percent", queue_share_percent),
             ("user_history_bytes", user_history_bytes),
             ("group_history_bytes", group_history_bytes),
+            ("user_daily_bytes", user_daily_bytes),
         ):
             if value is not KEEP:
                 setattr(request.quotas, name, value)

@@ -20,10 +20,17 @@ class Quotas:
     """Bytes of direct history per user."""
     group_history_bytes: int
     """Bytes of history per group."""
+    user_daily_bytes: int
+    """Bytes that one end user can write per day and node."""
 
     @classmethod
     def of(cls, message: admin_pb2.Quotas) -> Quotas:
-        return cls(message.queue_share_percent, message.user_history_bytes, message.group_history_bytes)
+        return cls(
+            message.queue_share_percent,
+            message.user_history_bytes,
+            message.group_history_bytes,
+            message.user_daily_bytes,
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,7 +44,7 @@ def check_update_quotas(request: admin_pb2.UpdateQuotasRequest) -> None:
     """Checks an UpdateQuotas."""
     check_mask("update_mask", request.update_mask, quota_updates.FIELDS)
     check_most("quotas.queue_share_percent", request.quotas.queue_share_percent, 100)
-    for name in ("user_history_bytes", "group_history_bytes"):
+    for name in ("user_history_bytes", "group_history_bytes", "user_daily_bytes"):
         value = getattr(request.quotas, name)
         check_most(f"quotas.{name}", value, NUMBER_MAX)
         if 0 < value < HISTORY_QUOTA_BYTES_MIN:

@@ -143,8 +143,12 @@ type Quotas struct {
 	UserHistoryBytes uint64 `protobuf:"varint,2,opt,name=user_history_bytes,json=userHistoryBytes,proto3" json:"user_history_bytes,omitempty"`
 	// Bytes of history per group, at least 1 MiB (default 64 MiB).
 	GroupHistoryBytes uint64 `protobuf:"varint,3,opt,name=group_history_bytes,json=groupHistoryBytes,proto3" json:"group_history_bytes,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Bytes that one end user can write per day and node, at least 1 MiB (default 256 MiB). Each request
+	// that can store data counts with its size plus 512 bytes; files do not. The quota refills
+	// continuously. Exceeding it returns RESOURCE_EXHAUSTED with reason RATE_LIMITED.
+	UserDailyBytes uint64 `protobuf:"varint,4,opt,name=user_daily_bytes,json=userDailyBytes,proto3" json:"user_daily_bytes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Quotas) Reset() {
@@ -194,6 +198,13 @@ func (x *Quotas) GetUserHistoryBytes() uint64 {
 func (x *Quotas) GetGroupHistoryBytes() uint64 {
 	if x != nil {
 		return x.GroupHistoryBytes
+	}
+	return 0
+}
+
+func (x *Quotas) GetUserDailyBytes() uint64 {
+	if x != nil {
+		return x.UserDailyBytes
 	}
 	return 0
 }
@@ -1564,11 +1575,12 @@ var File_kvraft_v1_admin_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvraft/v1/admin.proto\x12\tkvraft.v1\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\x96\x01\n" +
+	"\x15kvraft/v1/admin.proto\x12\tkvraft.v1\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xc0\x01\n" +
 	"\x06Quotas\x12.\n" +
 	"\x13queue_share_percent\x18\x01 \x01(\rR\x11queueSharePercent\x12,\n" +
 	"\x12user_history_bytes\x18\x02 \x01(\x04R\x10userHistoryBytes\x12.\n" +
-	"\x13group_history_bytes\x18\x03 \x01(\x04R\x11groupHistoryBytes\"\x12\n" +
+	"\x13group_history_bytes\x18\x03 \x01(\x04R\x11groupHistoryBytes\x12(\n" +
+	"\x10user_daily_bytes\x18\x04 \x01(\x04R\x0euserDailyBytes\"\x12\n" +
 	"\x10GetQuotasRequest\"\xa0\x01\n" +
 	"\x11GetQuotasResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +

@@ -9,7 +9,7 @@ from kvraft.machine.users.core.registry import command
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.v1 import admin_pb2
 
-FIELDS = ("queue_share_percent", "user_history_bytes", "group_history_bytes")
+FIELDS = ("queue_share_percent", "user_history_bytes", "group_history_bytes", "user_daily_bytes")
 
 
 @command("update_quotas")

@@ -10,7 +10,12 @@ from kvraft.machine.users.core import keys
 from kvraft.storage.interfaces import StateReader, StateTransaction
 from kvraft.v1.admin_pb2 import Quotas
 
-DEFAULTS = Quotas(queue_share_percent=25, user_history_bytes=64 << 20, group_history_bytes=64 << 20)
+DEFAULTS = Quotas(
+    queue_share_percent=25,
+    user_history_bytes=64 << 20,
+    group_history_bytes=64 << 20,
+    user_daily_bytes=256 << 20,
+)
 """Those of a new cluster. Nodes write them independently, so other values need a feature level."""
 
 

@@ -1,0 +1,50 @@
+"""Enforces `Quotas.user_daily_bytes`, which bounds what one end user can store in any number of places.
+
+It is a token bucket per user that holds one day's quota, in the memory of each node. A request is admitted
+while the bucket is not empty, and paid for afterwards.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from google.protobuf.message import Message
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.machine.users.core import quotas
+from kvraft.node.serving import Serving
+
+REQUEST_OVERHEAD_BYTES = 512
+"""Added to the size of each request, for its keys, indexes and deduplication record."""
+_DAY_S = 86_400
+_USERS_MIN = 1_000
+
+
+class WriteQuota:
+    """The buckets of one node's end users."""
+
+    def __init__(self, node: Serving, clock_s: Callable[[], float] = time.monotonic) -> None:
+        self._node = node
+        self._clock_s = clock_s
+        self._daily_bytes = 0
+        self._full_s: dict[bytes, float] = {}
+        """By the digest of a user, when their bucket is full again."""
+        self._prune_at = _USERS_MIN
+
+    def charge(self, user: bytes, request: Message) -> None:
+        """Counts a request that can store data. Raises RequestError (RATE_LIMITED)."""
+        daily_bytes = quotas.of(self._node.state).user_daily_bytes
+        if daily_bytes != self._daily_bytes:
+            self._daily_bytes, self._full_s = daily_bytes, {}
+        if not daily_bytes:
+            return
+        now_s = self._clock_s()
+        full_s = max(now_s, self._full_s.get(user, now_s))
+        if full_s - now_s >= _DAY_S:
+            raise RequestError(Reason.RATE_LIMITED, "the user has used up their daily write quota")
+        self._full_s[user] = full_s + (request.ByteSize() + REQUEST_OVERHEAD_BYTES) * _DAY_S / daily_bytes
+        if len(self._full_s) > self._prune_at:
+            self._full_s = {each: at_s for each, at_s in self._full_s.items() if at_s > now_s}
+            self._prune_at = max(_USERS_MIN, 2 * len(self._full_s))

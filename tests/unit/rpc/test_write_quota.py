@@ -1,0 +1,67 @@
+"""An end user's writes are limited per day, wherever they go."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.machine.users.core import keys
+from kvraft.rpc.write_quota import WriteQuota
+from kvraft.v1.admin_pb2 import Quotas
+from kvraft.v1.message_pb2 import SendMessageRequest
+
+MIB, DAY_S = 1 << 20, 86_400
+
+
+class Site:
+    def __init__(self, daily_bytes: int) -> None:
+        self.now_s, self.rows = 0.0, {}
+        self.quota = WriteQuota(SimpleNamespace(state=self.rows), lambda: self.now_s)
+        self.limit(daily_bytes)
+
+    def limit(self, daily_bytes: int) -> None:
+        self.rows[keys.QUOTAS] = Quotas(user_daily_bytes=daily_bytes).SerializeToString()
+
+    def accepted(self, user: bytes, attempts: int = 5_000, payload_bytes: int = 10_000) -> int:
+        request = SendMessageRequest(message={"payload": bytes(payload_bytes)})
+        for count in range(attempts):
+            try:
+                self.quota.charge(user, request)
+            except RequestError as refusal:
+                assert refusal.reason is Reason.RATE_LIMITED  # noqa: PT017 - the count is the result
+                return count
+        return attempts
+
+
+def test_a_day_holds_one_quota_and_unused_days_do_not_add_up() -> None:
+    site = Site(MIB)
+    assert (site.accepted(b"ann"), site.accepted(b"ann"), site.accepted(b"bob")) == (100, 0, 100)
+    site.now_s += DAY_S / 4
+    assert site.accepted(b"ann") == 25
+    site.now_s += 10 * DAY_S
+    assert site.accepted(b"ann") == 100
+
+
+def test_empty_requests_count() -> None:
+    assert Site(MIB).accepted(b"ann", payload_bytes=0) == pytest.approx(2_048, rel=0.01)
+
+
+@pytest.mark.parametrize(("daily_bytes", "accepted"), [(2 * MIB, 200), (0, 5_000)])
+def test_a_new_quota_applies_at_once(daily_bytes: int, accepted: int) -> None:
+    site = Site(MIB)
+    site.accepted(b"ann")
+    site.limit(daily_bytes)
+    assert site.accepted(b"ann") == accepted
+
+
+def test_many_other_users_neither_refill_a_quota_nor_stay_in_memory() -> None:
+    site = Site(256 * MIB)
+    site.accepted(b"ann", payload_bytes=MIB)
+    for number in range(5_000):
+        site.now_s += 0.01
+        site.accepted(b"%d" % number, 1, 100)
+    assert site.accepted(b"ann", payload_bytes=MIB) <= 1
+    assert len(site.quota._full_s) <= 1_000
