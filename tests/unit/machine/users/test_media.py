@@ -196,9 +196,10 @@ def test_references_are_limited(store: MediaStore, monkeypatch: pytest.MonkeyPat
 
 
 def test_other_uris_and_feature_level_1_are_not_checked(store: MediaStore) -> None:
-    assert store.send(media={"uri": "https://example.org/f"}).queued_devices == 1
-    store.level = 1
+    latest, store.level = store.level, 1
     assert store.send(media=REF).queued_devices == 1
+    store.level = latest
+    assert store.send(media={"uri": "https://example.org/f"}).queued_devices == 1
     assert not any(key.startswith(b"\x0f") for key in store.rows())
 
 
