@@ -1,15 +1,28 @@
 version: v2
 inputs:
   - directory: ../../protos
-    paths:
-      - ../../protos/kvraft/v1/contact.proto
-      - ../../protos/kvraft/v1/device.proto
-      - ../../protos/kvraft/v1/group.proto
-      - ../../protos/kvraft/v1/history.proto
-      - ../../protos/kvraft/v1/media.proto
-      - ../../protos/kvraft/v1/prekey.proto
-      - ../../protos/kvraft/v1/push.proto
-      - ../../protos/kvraft/v1/settings.proto
+    # Only what a device can call, which keeps the bundle small.
+    types:
+      - kvraft.v1.ContactService
+      - kvraft.v1.DeviceService
+      - kvraft.v1.GroupService
+      - kvraft.v1.HistoryService
+      - kvraft.v1.MediaService.DeleteMedia
+      - kvraft.v1.MediaService.GetMedia
+      - kvraft.v1.MediaService.ListMedia
+      - kvraft.v1.MessageService.DeleteMessage
+      - kvraft.v1.MessageService.EditMessage
+      - kvraft.v1.MessageService.GetQueue
+      - kvraft.v1.MessageService.SendMessage
+      - kvraft.v1.PrekeyService
+      - kvraft.v1.PushService.DeletePushToken
+      - kvraft.v1.PushService.SetPushToken
+      - kvraft.v1.SessionService.GetPresence
+      - kvraft.v1.SessionService.ListDevices
+      - kvraft.v1.SessionService.RegisterDevice
+      - kvraft.v1.SessionService.RemoveDevice
+      - kvraft.v1.SessionService.RevokeSessions
+      - kvraft.v1.SettingsService
 plugins:
   - local: protoc-gen-es
     out: src/gen

@@ -21,7 +21,7 @@ type All = typeof ContactService.method &
   typeof SettingsService.method;
 type Unary = { [K in keyof All as All[K]["methodKind"] extends "unary" ? Capitalize<K> : never]: All[K] };
 
-/** The name of a unary RPC of the messaging services, such as `"ListDevices"`. */
+/** The name of an RPC that a device can call, such as `"ListDevices"`. */
 export type Method = keyof Unary;
 /** The request of an RPC, as a Protobuf-ES initializer. */
 export type RequestOf<M extends Method> = MessageInitShape<Unary[M]["input"]>;

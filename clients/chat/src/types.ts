@@ -10,7 +10,7 @@ export interface ConnectOptions {
    * Returns a new JWT for the user from your back end. It is called at the start, before the token expires and after
    * the gateway refuses it. If it throws, it is called again with backoff. Omit it if auth is off.
    */
-  getToken?: () => string | Promise<string>;
+  getToken?: () => string | undefined | Promise<string | undefined>;
   /** The user. Default: the token's `sub` claim. Pass it so that the app also opens while `getToken` fails offline. */
   userId?: string;
   /** The device. Default: the token's `dev` claim, or else a random ID that is kept in the storage. */
@@ -52,8 +52,8 @@ export interface Chat {
   /** Returns a user's presence. It is watched while it has a subscriber, for up to 500 users at a time. */
   presence(userId: string): Observable<Presence>;
   /**
-   * Calls `listener` for each new message from another user, once it is stored. Of several tabs, only the connected one
-   * is called. Returns a function that unsubscribes.
+   * Calls `listener` for each message from another user that the device's queue delivers, once it is stored. Of
+   * several tabs, only the connected one is called. Returns a function that unsubscribes.
    */
   onMessage(listener: (message: Message, conversation: Conversation) => void): () => void;
   /** Creates a group that the user owns. The default `groupId` is random. */
@@ -68,7 +68,7 @@ export interface Chat {
   setPresenceVisibility(visibility: PresenceVisibility): Promise<void>;
   /** Reads `account` again. Another device's changes to it otherwise appear only after a reconnect. */
   refreshAccount(): Promise<void>;
-  /** Sets this device's push token, or deletes it with `undefined`. It is stored, and sent with every connection. */
+  /** Sets this device's push token, or deletes it with `undefined`. It is stored, and sent once connected. */
   setPushToken(token: { provider: string; token: string } | undefined): Promise<void>;
   /**
    * Returns a URL of a file for `<img>`, `<audio>` or `<video>`. A cookie authenticates it, so on another origin than the
@@ -77,15 +77,15 @@ export interface Chat {
   fileUrl(file: Attachment): Promise<string>;
   /** Downloads a file. */
   download(file: Attachment, options?: { signal?: AbortSignal }): Promise<Blob>;
-  /** Calls any unary RPC of the messaging services with the user's credentials. The SDK does not retry it. */
+  /** Calls another RPC, such as `ListDevices` or `TakePrekeys`, with the user's credentials. The SDK does not retry it. */
   call<M extends Method>(method: M, request: RequestOf<M>): Promise<ResponseOf<M>>;
   /** Connects now instead of after the backoff. It also resumes after the status `stopped`. */
   reconnect(): void;
   /** Finishes writing to the storage and disconnects. Another tab takes over the connection. */
   close(): Promise<void>;
   /**
-   * Closes the chat in every tab and deletes its stored data, including unsent messages. If the device is connected, it
-   * first deletes the push token and revokes the device's session and tokens.
+   * Closes the chat in every tab and deletes its stored data, including unsent messages, but not a generated device ID.
+   * If the device is connected, it first deletes the push token and revokes the device's session and tokens.
    */
   logout(): Promise<void>;
 }
@@ -322,6 +322,8 @@ export interface Account {
 
 /** Persistent storage. Implement it to use SQLite, files or React Native's AsyncStorage. */
 export interface ChatStorage {
+  /** Whether the tabs of a browser see the same data. They then share one connection. */
+  readonly shared?: boolean;
   /** Opens or creates a database. Each gateway, user and `deviceId` option has its own `name`. */
   open(name: string): Promise<ChatDatabase>;
 }

@@ -1,0 +1,136 @@
+// `connect`: opens the storage and assembles one tab's chat.
+import { notify, randomId } from "./async.js";
+import { createConversation } from "./conversation.js";
+import { Engine } from "./engine.js";
+import { ChatError } from "./errors.js";
+import { closedError, storageError } from "./failures.js";
+import { Files } from "./files.js";
+import { DEVICE_ID, FILES, keyOf, LOCAL_FILE } from "./records.js";
+import { findWebSocket } from "./socket.js";
+import { indexedDbStorage, memoryStorage } from "./storage.js";
+import { Store } from "./store.js";
+import { Tabs } from "./tabs.js";
+import { claimsOf, Tokens } from "./tokens.js";
+import type { Attachment, Chat, ConnectOptions, Conversation, Message } from "./types.js";
+import { Views } from "./views.js";
+
+/**
+ * Opens a user's chat, and connects in the background.
+ *
+ * It resolves once the stored state is loaded, without waiting for the gateway. It rejects if the options are invalid,
+ * if the storage cannot be opened, or if `userId` is omitted and `getToken` fails.
+ *
+ * @example
+ * ```js
+ * const chat = await connect({ url: "https://chat.example.com", getToken });
+ * const bob = chat.conversation({ peerId: "bob" });
+ * bob.timeline.subscribe(({ messages }) => console.log(messages));
+ * await bob.send("Hello!");
+ * ```
+ */
+export async function connect(options: ConnectOptions = {}): Promise<Chat> {
+  const url = baseUrl(options.url);
+  const WebSocket = options.WebSocket ?? findWebSocket();
+  const tokens = new Tokens(options.getToken);
+  const userId = options.userId || claimsOf(await tokens.get()).sub;
+  if (!userId) throw new ChatError("INVALID_ARGUMENT", "Pass `userId`, or a `getToken` that returns a JWT.");
+  const deviceId = options.deviceId || undefined;
+
+  const storage = options.storage ?? (globalThis.indexedDB ? indexedDbStorage() : memoryStorage());
+  const name = `kvraft-chat ${JSON.stringify([url, userId, deviceId])}`;
+  const database = await storage.open(name).catch((cause) => Promise.reject(storageError(cause)));
+  const store = new Store(database);
+  const files = new Files(url, userId, tokens, () => {
+    const { state, error } = views.status.get();
+    return state === "closed" ? closedError() : state === "stopped" ? error : undefined;
+  });
+  const conversations = new Map<string, Conversation>();
+  const listeners = new Set<(message: Message, conversation: Conversation) => void>();
+  const views: Views = new Views(store, userId, (interests) => tabs.setInterests(interests));
+  const { deviceLabel } = options;
+  const tabs: Tabs = new Tabs(name, Boolean(storage.shared), store, {
+    createEngine: () => new Engine({ url, userId, deviceId, deviceLabel, WebSocket, tokens, store, files, onMessage }),
+    onLogout: () => close(true).catch(() => {}),
+  });
+  let closed: Promise<void> | undefined;
+
+  function conversation(key: string): Conversation {
+    if (!conversations.has(key)) conversations.set(key, createConversation(key, userId!, store, views, tabs));
+    return conversations.get(key)!;
+  }
+
+  function onMessage(key: string, revision: number): void {
+    const message = listeners.size > 0 && views.snapshots.message(key, revision);
+    if (message) for (const listener of listeners) notify(listener, message, conversation(key));
+  }
+
+  /** Returns the file of an unsent message. */
+  function localFile({ uri }: Attachment): Blob | undefined {
+    return uri.startsWith(LOCAL_FILE) ? store.get(FILES, uri.slice(LOCAL_FILE.length)) : undefined;
+  }
+
+  function close(isLogout: boolean): Promise<void> {
+    if (closed) return closed;
+    tabs.stop();
+    views.close();
+    files.close(isLogout);
+    // A new ID at every login would use up the user's 6 devices.
+    closed = store.close(isLogout ? { keep: DEVICE_ID } : undefined).finally(() => tabs.release());
+    return closed;
+  }
+
+  store.listen((table, _, row, previous) => {
+    if (table === FILES && !row) files.releaseUrl(previous as Blob);
+  });
+  try {
+    await tabs.start();
+  } catch (error) {
+    await close(false);
+    throw error;
+  }
+
+  return {
+    userId,
+    status: views.status,
+    conversations: views.conversations,
+    account: views.account,
+    conversation(id) {
+      if (!id?.peerId === !id?.groupId) throw new ChatError("INVALID_ARGUMENT", "Pass either `peerId` or `groupId`.");
+      return conversation(keyOf(id));
+    },
+    presence: (peerId) => views.presence(peerId),
+    onMessage(listener) {
+      listeners.add(listener);
+      return () => listeners.delete(listener);
+    },
+    async createGroup({ title, memberIds = [], groupId = randomId() }) {
+      await tabs.run("createGroup", groupId, title, [...memberIds], randomId());
+      return conversation(keyOf({ groupId }));
+    },
+    setContact: (contactId, { name = "" } = {}) => tabs.run("setContact", contactId, name),
+    removeContact: (contactId) => tabs.run("removeContact", contactId),
+    setBlocked: (blockedId, isBlocked) => tabs.run("setBlocked", blockedId, isBlocked),
+    setPresenceVisibility: (visibility) => tabs.run("setPresenceVisibility", visibility),
+    refreshAccount: () => tabs.run("refreshAccount"),
+    setPushToken: (push) => tabs.run("setPushToken", push && { provider: push.provider, token: push.token }),
+    fileUrl: async (file) => files.url(localFile(file) ?? file),
+    download: async (file, { signal } = {}) => localFile(file) ?? files.download(file, signal),
+    call: (method, request) => tabs.run("call", method, request) as Promise<never>,
+    reconnect: () => void tabs.run("reconnect").catch(() => {}),
+    close: () => close(false),
+    async logout() {
+      await tabs.run("revoke");
+      tabs.announceLogout();
+      await close(true);
+    },
+  };
+}
+
+/** Returns the gateway's absolute URL without a trailing slash. */
+function baseUrl(url = ""): string {
+  const absolute = url === "" || /^\/(?!\/)/.test(url) ? `${globalThis.location?.origin}${url}` : url;
+  if (!/^(http|ws)s?:\/\/./.test(absolute)) {
+    throw new ChatError("INVALID_ARGUMENT", "`url` must be the gateway's URL, such as https://chat.example.com.");
+  }
+  return absolute.replace(/^ws/, "http").replace(/\/+$/, "");
+}

@@ -1,0 +1,249 @@
+// What the application can ask of the leading tab. Arguments and results are structured-cloneable.
+//
+// Every command except `call` is safe to repeat, as happens after a reconnect or when another tab takes over.
+import { backoff, randomId } from "./async.js";
+import type { Engine, Link } from "./engine.js";
+import { ChatError } from "./errors.js";
+import { asChatError } from "./failures.js";
+import { ContentType } from "./gen/kvraft/v1/message_pb.js";
+import type { Method, RequestOf } from "./methods.js";
+import { FILES, LOCAL_FILE, type MessageRow, OUTBOX, PUSH, UNSENT_READS } from "./records.js";
+import { listMembers } from "./session.js";
+import { nextOrder } from "./snapshots.js";
+import type { PresenceVisibility, Role } from "./types.js";
+import { destinationOf, millisOf, ROLES, TYPING_PAYLOAD, targetOf, timeOf, utf8, VISIBILITIES } from "./wire.js";
+
+const TIMEOUT_MS = 10_000;
+
+export class Commands {
+  readonly #engine: Engine;
+
+  constructor(engine: Engine) {
+    this.#engine = engine;
+  }
+
+  reconnect(): void {
+    this.#engine.reconnect();
+  }
+
+  retry(id: string): void {
+    const { store } = this.#engine.model;
+    const row = store.get(OUTBOX, id);
+    if (!row?.error) return;
+    const { reason } = row.error;
+    // The server deletes a file that no message has referenced for a day.
+    const mustUpload = reason === "MEDIA_NOT_FOUND" && row.body.media && store.get(FILES, id);
+    const body = mustUpload ? { ...row.body, media: { ...row.body.media!, uri: LOCAL_FILE + id } } : row.body;
+    store.set(OUTBOX, id, { ...row, body, order: nextOrder(store), attemptTime: undefined, error: undefined });
+  }
+
+  discard(id: string): void {
+    const { model } = this.#engine;
+    const row = model.store.get(OUTBOX, id);
+    model.dequeue(id);
+    if (!row?.attemptTime) return;
+    model.store.set(OUTBOX, id, { ...row, body: { contentType: 0, payload: "" }, discarded: true, error: undefined });
+  }
+
+  markRead(key: string, revision: number): void {
+    const { model } = this.#engine;
+    if (revision <= model.conversation(key).readThrough) return;
+    model.update(key, { readThrough: revision, unread: 0 });
+    model.store.set(UNSENT_READS, key, revision);
+  }
+
+  setPushToken(token: { provider: string; token: string } | undefined): void {
+    this.#engine.model.store.set(PUSH, "", { token });
+  }
+
+  async typing(key: string): Promise<void> {
+    const content = { contentType: ContentType.OPAQUE, payload: utf8(TYPING_PAYLOAD) };
+    const message = { messageId: randomId(), destination: destinationOf(key), ...content };
+    await this.#engine.link?.socket.call("SendMessage", { message, ephemeral: true });
+  }
+
+  async call(method: Method, request: RequestOf<Method>): Promise<unknown> {
+    const { socket } = await this.#engine.connected(Date.now() + TIMEOUT_MS);
+    return socket.call(method, request);
+  }
+
+  loadOlder(key: string): Promise<void> {
+    return this.#online(({ synchronizer }) => synchronizer.loadOlder(key));
+  }
+
+  refreshAccount(): Promise<void> {
+    return this.#online(({ synchronizer }) => synchronizer.loadAccount());
+  }
+
+  edit(key: string, messageId: string, text: string): Promise<void> {
+    return this.#online(async ({ socket, model, userId, deviceId }) => {
+      const { revision } = this.#find(key, messageId, userId);
+      const payload = utf8(text);
+      const message = { messageId, senderId: userId, destination: destinationOf(key), revision: BigInt(revision) };
+      const { editTime } = await socket.call("EditMessage", { ...message, deviceId, payload });
+      model.live(() => model.edit(key, revision, payload, millisOf(editTime) ?? 0));
+    });
+  }
+
+  async delete(key: string, messageId: string, senderId: string): Promise<void> {
+    if (this.#engine.model.store.get(OUTBOX, messageId)) return this.discard(messageId);
+    await this.#online(async ({ socket, model, userId, deviceId }) => {
+      const { revision } = this.#find(key, messageId, senderId);
+      const message = { messageId, senderId, destination: destinationOf(key), revision: BigInt(revision) };
+      await socket.call("DeleteMessage", {
+        ...message,
+        actorId: userId,
+        deviceId: senderId === userId ? deviceId : "",
+      });
+      model.live(() => model.delete(key, revision));
+    });
+  }
+
+  clear(key: string, revision: number): Promise<void> {
+    return this.#write(async ({ socket, model, userId, deviceId }) => {
+      const conversation = targetOf(key);
+      await socket.call("ClearConversation", { userId, deviceId, conversation, throughRevision: BigInt(revision) });
+      model.live(() => model.removeThrough(key, revision));
+    });
+  }
+
+  mute(key: string, until: number | undefined): Promise<void> {
+    return this.#updateSettings(key, "mute_until", { muteUntil: timeOf(until) });
+  }
+
+  setDisappearAfter(key: string, milliseconds: number | undefined): Promise<void> {
+    const fields = { disappearAfter: timeOf(milliseconds) };
+    if (key[0] === "u") return this.#updateSettings(key, "disappear_after", fields);
+    return this.#updateGroup(key.slice(1), ["disappear_after"], fields);
+  }
+
+  createGroup(groupId: string, title: string, memberIds: string[], idempotencyKey: string): Promise<void> {
+    return this.#write(async ({ socket, model, userId }) => {
+      const { group } = await socket.call("CreateGroup", {
+        group: { groupId, title, membershipEvents: true },
+        ownerId: userId,
+        memberIds: [...new Set(memberIds)].filter((id) => id !== userId),
+        requestId: { idempotencyKey: utf8(idempotencyKey) },
+      });
+      // The user's cell may learn of the group only after the response.
+      const membership = { role: "owner", adminsOnly: false, revision: Number(group?.modRevision) } as const;
+      if (!model.conversation(`g${groupId}`).group) model.update(`g${groupId}`, { title, group: membership });
+    });
+  }
+
+  updateGroup(groupId: string, { title, adminsOnly }: { title?: string; adminsOnly?: boolean }): Promise<void> {
+    const paths = [title === undefined ? [] : "title", adminsOnly === undefined ? [] : "admins_only"].flat();
+    return paths.length ? this.#updateGroup(groupId, paths, { title, adminsOnly }) : Promise.resolve();
+  }
+
+  addMembers(groupId: string, userIds: string[]): Promise<void> {
+    return this.#write(({ socket, userId }) => socket.call("AddGroupMembers", { groupId, userIds, actorId: userId }));
+  }
+
+  removeMembers(groupId: string, userIds: string[]): Promise<void> {
+    return this.#write(({ socket, userId }) =>
+      socket.call("RemoveGroupMembers", { groupId, userIds, actorId: userId }),
+    );
+  }
+
+  setRole(groupId: string, userId: string, role: Role): Promise<void> {
+    const fields = { groupId, userId, role: ROLES.indexOf(role) + 1 };
+    if (!fields.role) throw new ChatError("INVALID_ARGUMENT", `${role} is not a role.`);
+    return this.#write((link) => link.socket.call("SetGroupMemberRole", { ...fields, actorId: link.userId }));
+  }
+
+  async leave(groupId: string): Promise<void> {
+    const { userId } = this.#engine.model;
+    try {
+      await this.removeMembers(groupId, [userId]);
+    } catch (error) {
+      if (asChatError(error).reason !== "LAST_OWNER") throw error;
+      const members = await this.#online(({ socket }) => listMembers(socket, groupId));
+      const [successor] = members
+        .filter((member) => member.userId !== userId)
+        .sort((a, b) => ROLES.indexOf(b.role) - ROLES.indexOf(a.role) || Number(a.joined - b.joined));
+      if (successor) await this.setRole(groupId, successor.userId, "owner");
+      await this.removeMembers(groupId, [userId]);
+    }
+  }
+
+  deleteGroup(groupId: string): Promise<void> {
+    return this.#write(({ socket, userId }) => socket.call("DeleteGroup", { groupId, actorId: userId }));
+  }
+
+  setContact(contactId: string, displayName: string): Promise<void> {
+    const update = { contact: { contactId, displayName }, updateMask: { paths: ["display_name"] } };
+    return this.#writeAccount(({ socket, userId }) => socket.call("UpdateContact", { userId, update }));
+  }
+
+  removeContact(contactId: string): Promise<void> {
+    return this.#writeAccount(({ socket, userId }) => socket.call("DeleteContact", { userId, contactId }));
+  }
+
+  setBlocked(blockedId: string, isBlocked: boolean): Promise<void> {
+    const method = isBlocked ? "BlockUser" : "UnblockUser";
+    return this.#writeAccount(({ socket, userId }) => socket.call(method, { userId, blockedId }));
+  }
+
+  setPresenceVisibility(visibility: PresenceVisibility): Promise<void> {
+    const settings = { presenceVisibility: VISIBILITIES.indexOf(visibility) + 1 };
+    if (!settings.presenceVisibility) throw new ChatError("INVALID_ARGUMENT", `${visibility} is not a visibility.`);
+    const fields = { settings, updateMask: { paths: ["presence_visibility"] } };
+    return this.#writeAccount(({ socket, userId }) => socket.call("UpdateUserSettings", { userId, ...fields }));
+  }
+
+  /** Ends the device's session on the server, as far as that is possible now. */
+  async revoke(): Promise<void> {
+    const { socket, userId = "", deviceId } = this.#engine.link ?? {};
+    const deadline = Date.now() + TIMEOUT_MS;
+    for (const method of ["DeletePushToken", "RevokeSessions"] as const) {
+      await socket?.retry(method, { userId, deviceId }, deadline).catch(() => {});
+    }
+  }
+
+  #find(key: string, id: string, senderId: string): MessageRow {
+    const rows = this.#engine.model.messages(key).filter((row) => row.id === id && row.senderId === senderId);
+    const [row] = rows.sort((a, b) => b.revision - a.revision);
+    if (!row) throw new ChatError("MESSAGE_NOT_FOUND", "The timeline has no such sent message.");
+    return row;
+  }
+
+  #updateSettings(key: string, path: string, settings: object): Promise<void> {
+    const fields = { conversation: targetOf(key), settings, updateMask: { paths: [path] } };
+    return this.#write(({ socket, userId, deviceId }) =>
+      socket.call("UpdateConversationSettings", { userId, deviceId, ...fields }),
+    );
+  }
+
+  #updateGroup(groupId: string, paths: string[], fields: object): Promise<void> {
+    const request = { group: { groupId, ...fields }, updateMask: { paths } };
+    return this.#write(({ socket, userId }) => socket.call("UpdateGroup", { ...request, actorId: userId }));
+  }
+
+  /** Runs a write, and then waits for the state to show it. */
+  async #write(action: (link: Link) => Promise<unknown>): Promise<void> {
+    await this.#online(action);
+    await this.#engine.link?.synchronizer.catchUp();
+  }
+
+  async #writeAccount(action: (link: Link) => Promise<unknown>): Promise<void> {
+    await this.#online(action);
+    await this.refreshAccount().catch(() => {}); // the write has succeeded, and the next connection reads it
+  }
+
+  /** Runs an action on a ready connection, and repeats it after transient errors until the timeout. */
+  async #online<T>(action: (link: Link) => Promise<T>): Promise<T> {
+    const deadline = Date.now() + TIMEOUT_MS;
+    for (let failures = 1; ; failures++) {
+      const link = await this.#engine.connected(deadline);
+      try {
+        return await action(link);
+      } catch (error) {
+        const { retryAfterMs, reason } = asChatError(error);
+        const delay = backoff(failures, retryAfterMs);
+        if (!(retryAfterMs || reason === "OFFLINE") || Date.now() + delay > deadline) throw error;
+        await link.socket.sleep(delay);
+      }
+    }
+  }
+}

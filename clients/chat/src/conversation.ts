@@ -1,0 +1,75 @@
+// The application's handle on one conversation.
+import { randomId } from "./async.js";
+import { ChatError } from "./errors.js";
+import { closedError } from "./failures.js";
+import { FILES, idOf, OUTBOX } from "./records.js";
+import { nextOrder } from "./snapshots.js";
+import type { Store } from "./store.js";
+import type { Tabs } from "./tabs.js";
+import type { Conversation } from "./types.js";
+import type { Views } from "./views.js";
+import { bodyOf } from "./wire.js";
+
+const TYPING_INTERVAL_MS = 2_000;
+/** The end of the year 9999, which is the latest protobuf timestamp. */
+const INDEFINITELY = 253_402_300_799_000;
+
+export function createConversation(key: string, userId: string, store: Store, views: Views, tabs: Tabs): Conversation {
+  const id = idOf(key);
+  let typingTime = -Infinity;
+
+  function groupId(): string {
+    if (!id.groupId) throw new ChatError("INVALID_ARGUMENT", "This conversation is not a group.");
+    return id.groupId;
+  }
+
+  return {
+    id,
+    state: views.state(key),
+    timeline: views.timeline(key),
+    members: views.members(key),
+    async send(content) {
+      if (views.status.get().state === "closed") throw closedError();
+      const id = randomId();
+      const parts = typeof content === "string" ? { text: content } : content;
+      const body = bodyOf(id, parts);
+      typingTime = -Infinity;
+      store.set(FILES, id, parts.file);
+      store.set(OUTBOX, id, { id, conversation: key, time: Date.now(), order: nextOrder(store), body });
+      await store.flush();
+      return id;
+    },
+    markRead() {
+      const revision = views.snapshots.unmarked(key);
+      if (revision) tabs.run("markRead", key, revision).catch(() => {});
+    },
+    typing() {
+      if (Math.abs(Date.now() - typingTime) < TYPING_INTERVAL_MS) return;
+      typingTime = Date.now();
+      tabs.run("typing", key).catch(() => {});
+    },
+    async clear() {
+      // A message that arrives meanwhile is kept.
+      const newest = views
+        .timeline(key)
+        .get()
+        .messages.filter(({ revision }) => revision)
+        .at(-1);
+      if (newest?.revision) await tabs.run("clear", key, newest.revision);
+    },
+    retry: (messageId) => tabs.run("retry", messageId),
+    discard: (messageId) => tabs.run("discard", messageId),
+    edit: (messageId, text) => tabs.run("edit", key, messageId, text),
+    delete: (messageId, senderId = userId) => tabs.run("delete", key, messageId, senderId),
+    loadOlder: () => tabs.run("loadOlder", key),
+    mute: (until = INDEFINITELY) => tabs.run("mute", key, Math.min(Number(until), INDEFINITELY)),
+    unmute: () => tabs.run("mute", key, undefined),
+    setDisappearAfter: (milliseconds) => tabs.run("setDisappearAfter", key, milliseconds || undefined),
+    updateGroup: async ({ title, adminsOnly }) => tabs.run("updateGroup", groupId(), { title, adminsOnly }),
+    addMembers: async (userIds) => tabs.run("addMembers", groupId(), [...new Set(userIds)]),
+    removeMembers: async (userIds) => tabs.run("removeMembers", groupId(), [...new Set(userIds)]),
+    setRole: async (memberId, role) => tabs.run("setRole", groupId(), memberId, role),
+    leave: async () => tabs.run("leave", groupId()),
+    deleteGroup: async () => tabs.run("deleteGroup", groupId()),
+  };
+}

@@ -1,0 +1,148 @@
+// The part of the SDK that only the leading tab runs. It joins the connection to the tables.
+import { Alarm } from "./async.js";
+import { Connection, type ConnectionOptions } from "./connection.js";
+import { ChatError } from "./errors.js";
+import { expireMessages } from "./expiry.js";
+import { errorRow } from "./failures.js";
+import type { Files } from "./files.js";
+import type { ConnectDeviceResponse, ConnectDeviceResponse_Ready } from "./gen/kvraft/v1/device_pb.js";
+import { Inbox } from "./inbox.js";
+import { Model } from "./model.js";
+import { Outbox } from "./outbox.js";
+import { PresenceWatch } from "./presence.js";
+import { FAULTS, PRESENCE, PROGRESS, QUEUE_CURSOR, STATUS, TYPING } from "./records.js";
+import type { Session } from "./session.js";
+import type { Socket } from "./socket.js";
+import type { Store } from "./store.js";
+import { Synchronizer } from "./synchronizer.js";
+import type { Status } from "./types.js";
+import type { Interest } from "./views.js";
+
+export interface EngineOptions extends ConnectionOptions {
+  store: Store;
+  files: Files;
+  onMessage(key: string, revision: number): void;
+}
+
+/** A ready connection and its parts. */
+export interface Link extends Session {
+  readonly synchronizer: Synchronizer;
+  readonly inbox: Inbox;
+  readonly presence: PresenceWatch;
+}
+
+export class Engine {
+  readonly model: Model;
+  readonly #options: EngineOptions;
+  readonly #connection: Connection;
+  readonly #linkChanged = new Alarm();
+  readonly #stopExpiry: () => void;
+  readonly #onOnline = () => this.#connection.retryNow();
+  #interests: Interest[] = [];
+  #link: Link | undefined;
+  #isClosed = false;
+
+  constructor(options: EngineOptions) {
+    const { store, userId } = options;
+    this.#options = options;
+    this.model = new Model(store, userId);
+    this.#stopExpiry = expireMessages(this.model);
+    this.#connection = new Connection(options, store, {
+      onFrame: (socket, frame) => this.#onFrame(socket, frame),
+      onDisconnect: (error, isFinal) => this.#onDisconnect(isFinal ? "stopped" : "offline", error),
+    });
+    // A tab that takes over must not undo a logout.
+    const isStopped = store.get(STATUS)?.state === "stopped";
+    if (!isStopped) this.#onDisconnect("connecting");
+    globalThis.addEventListener?.("online", this.#onOnline);
+    this.#connection.run(isStopped);
+  }
+
+  /** The connection, if it is ready. */
+  get link(): Link | undefined {
+    return this.#link?.socket.isOpen ? this.#link : undefined;
+  }
+
+  /** Waits until the connection is ready. */
+  async connected(deadline: number): Promise<Link> {
+    while (!this.link) {
+      const { state, error } = this.model.store.get(STATUS) ?? {};
+      if (state === "stopped" && error) throw new ChatError(error.reason, error.message);
+      if (this.#isClosed || Date.now() >= deadline) throw new ChatError("OFFLINE", "There is no connection.");
+      await this.#linkChanged.wait(deadline - Date.now());
+    }
+    return this.link;
+  }
+
+  setInterests(interests: Interest[]): void {
+    this.#interests = interests;
+    this.link?.synchronizer.wake();
+    const prefix = "presence ";
+    this.link?.presence.watch(interests.flatMap((each) => (each.startsWith(prefix) ? each.slice(prefix.length) : [])));
+  }
+
+  reconnect(): void {
+    if (this.model.store.get(STATUS)?.state === "stopped") this.#setStatus("connecting");
+    this.#connection.reconnect();
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    globalThis.removeEventListener?.("online", this.#onOnline);
+    this.#stopExpiry();
+    this.#connection.close();
+    this.#linkChanged.ring();
+  }
+
+  #onFrame(socket: Socket, frame: ConnectDeviceResponse): void {
+    if (frame.ready) this.#onReady(socket, frame.ready);
+    this.link?.inbox.receive(frame.deliveries);
+    this.link?.presence.receive(frame);
+  }
+
+  #onReady(socket: Socket, ready: ConnectDeviceResponse_Ready): void {
+    const { model } = this;
+    const { userId, files, onMessage } = this.#options;
+    const deviceRevision = Number(ready.deviceRevision);
+    const session = { socket, model, userId, deviceId: ready.deviceId, deviceRevision };
+    const connection = this.#connection;
+    // The server's cursor never covers a message that this device has not stored.
+    connection.cursor = { deviceRevision, seq: Number(ready.processedThroughSeq) };
+    model.store.set(QUEUE_CURSOR, "", connection.cursor);
+
+    const synchronizer: Synchronizer = new Synchronizer(session, {
+      interests: () => this.#interests,
+      // Sending waits for this, because the history may already have a message whose response was lost.
+      onCurrent: () => new Outbox(session, files, synchronizer).start(),
+      onIdle: () => {
+        connection.resetPatience();
+        this.#setStatus("online");
+      },
+    });
+    const inbox = new Inbox(session, synchronizer, (seq, arrivals) => {
+      const before = connection.cursor;
+      if (before.deviceRevision !== deviceRevision || seq <= before.seq) return;
+      connection.cursor = { deviceRevision, seq };
+      for (const arrival of arrivals) if (arrival.seq > before.seq) onMessage(arrival.key, arrival.revision);
+    });
+    this.#link = { ...session, synchronizer, inbox, presence: new PresenceWatch(session) };
+    this.#setStatus("synchronizing");
+    synchronizer.run();
+    this.setInterests(this.#interests);
+    this.#linkChanged.ring();
+  }
+
+  #onDisconnect(state: Status["state"], error?: ChatError): void {
+    const { store } = this.model;
+    for (const table of [PRESENCE, TYPING, PROGRESS]) store.clear(table);
+    for (const source of store.rows(FAULTS).keys()) if (source !== "storage") store.set(FAULTS, source, undefined);
+    this.#setStatus(state, error);
+    this.#linkChanged.ring();
+  }
+
+  #setStatus(state: Status["state"], error?: ChatError): void {
+    const { store } = this.model;
+    const deviceId = this.#link?.deviceId ?? store.get(STATUS)?.deviceId;
+    store.set(STATUS, "", { state, deviceId, error: error && errorRow(error) });
+  }
+}

@@ -1,0 +1,37 @@
+// Removes disappearing messages on time, with or without a connection.
+import { startTimer, type Timer } from "./async.js";
+import type { Model } from "./model.js";
+import { CONVERSATIONS, conversationOf, type MessageRow } from "./records.js";
+
+/** Returns a function that stops it. */
+export function expireMessages(model: Model): () => void {
+  /** When each conversation's next message disappears. */
+  const deadlines = new Map<string, number>();
+  let next = Infinity;
+  let timer: Timer | undefined;
+
+  function add(key: string, deadline = Infinity): void {
+    if (deadline < (deadlines.get(key) ?? Infinity)) deadlines.set(key, deadline);
+    if (deadline >= next) return;
+    next = deadline;
+    clearTimeout(timer);
+    timer = startTimer(() => expire([...deadlines]), deadline - Date.now());
+  }
+
+  function expire(conversations: [key: string, deadline: number][]): void {
+    const now = Date.now();
+    deadlines.clear();
+    next = Infinity;
+    for (const [key, deadline] of conversations) add(key, deadline <= now ? model.expire(key, now) : deadline);
+  }
+
+  expire(Array.from(model.store.rows(CONVERSATIONS).keys(), (key) => [key, 0]));
+  const unlisten = model.store.listen((table, _, row) => {
+    const key = conversationOf(table);
+    if (key) add(key, (row as MessageRow | undefined)?.disappearTime);
+  });
+  return () => {
+    unlisten();
+    clearTimeout(timer);
+  };
+}

@@ -1,0 +1,23 @@
+// Converts errors to and from plain data, for the storage and for other tabs.
+import { ChatError } from "./errors.js";
+import type { ErrorRow } from "./records.js";
+
+export const asChatError = (cause: unknown): ChatError =>
+  cause instanceof ChatError ? cause : new ChatError("INTERNAL", String(cause), { cause });
+
+export function errorRow(error: unknown): ErrorRow {
+  const { reason, message } = asChatError(error);
+  return { reason, message };
+}
+
+export const closedError = () => new ChatError("CLOSED", "The chat is closed.");
+
+export const storageError = (cause: unknown) =>
+  new ChatError("STORAGE_FAILED", `The storage failed: ${cause}`, { cause });
+
+/** Returns a rejection handler that turns errors with these reasons into `undefined`. */
+export function ignoring(...reasons: string[]): (error: unknown) => undefined {
+  return (error) => {
+    if (!reasons.includes(asChatError(error).reason)) throw error;
+  };
+}

@@ -1,0 +1,75 @@
+// Applies a connection's deliveries, and acknowledges them once they are stored.
+import { startTimer, type Timer } from "./async.js";
+import type { Delivery } from "./gen/kvraft/v1/message_pb.js";
+import { QUEUE_CURSOR, TYPING } from "./records.js";
+import type { Session } from "./session.js";
+import type { Synchronizer } from "./synchronizer.js";
+import { keyOfMessage, rowOf, TYPING_PAYLOAD, textOf } from "./wire.js";
+
+const TYPING_SHOWN_MS = 5_000;
+
+/** A stored message from another user. */
+export type Arrival = { key: string; revision: number; seq: number };
+
+export class Inbox {
+  readonly #session: Session;
+  readonly #synchronizer: Synchronizer;
+  readonly #onStored: (seq: number, arrivals: Arrival[]) => void;
+  readonly #typingTimers = new Map<string, Timer>();
+
+  constructor(session: Session, synchronizer: Synchronizer, onStored: (seq: number, arrivals: Arrival[]) => void) {
+    this.#session = session;
+    this.#synchronizer = synchronizer;
+    this.#onStored = onStored;
+    session.socket.closed.then(() => {
+      for (const timer of this.#typingTimers.values()) clearTimeout(timer);
+    });
+  }
+
+  receive(deliveries: Delivery[]): void {
+    const { model, userId, deviceRevision } = this.#session;
+    const arrivals: Arrival[] = [];
+    let seq = 0;
+    for (const delivery of deliveries) {
+      const { message } = delivery;
+      if (!message) continue;
+      const key = keyOfMessage(message, userId);
+      const isFromOther = message.senderId !== userId;
+      if (!delivery.seq) {
+        if (isFromOther && textOf(message.payload) === TYPING_PAYLOAD) this.#setTyping(key, message.senderId, true);
+        continue;
+      }
+      seq = Number(delivery.seq);
+      let isIncomplete = false;
+      model.live(() => {
+        isIncomplete = model.deliver(delivery);
+      });
+      if (isIncomplete) this.#synchronizer.schedule();
+      else this.#synchronizer.scheduleLater();
+      if (isFromOther && !message.receipt && rowOf(delivery)?.body) {
+        this.#setTyping(key, message.senderId, false);
+        arrivals.push({ key, revision: Number(delivery.revision), seq });
+      }
+    }
+    if (!seq) return;
+    model.store.set(QUEUE_CURSOR, "", { deviceRevision, seq });
+    model.store.durable().then(() => {
+      this.#session.socket.send({ acknowledgeThroughSeq: BigInt(seq) });
+      this.#onStored(seq, arrivals);
+    });
+  }
+
+  #setTyping(key: string, userId: string, isTyping: boolean): void {
+    const { store } = this.#session.model;
+    const name = JSON.stringify([key, userId]);
+    const users = new Set(store.get(TYPING, key));
+    clearTimeout(this.#typingTimers.get(name));
+    this.#typingTimers.delete(name);
+    if (isTyping) {
+      const timer = startTimer(() => this.#setTyping(key, userId, false), TYPING_SHOWN_MS);
+      this.#typingTimers.set(name, timer);
+      users.add(userId);
+    } else users.delete(userId);
+    store.set(TYPING, key, users.size ? [...users] : undefined);
+  }
+}

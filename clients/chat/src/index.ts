@@ -1,0 +1,11 @@
+/**
+ * A chat client for kvraft that works offline, for browsers, React Native and Node. Start with {@link connect}.
+ * Times are milliseconds since the Unix epoch.
+ *
+ * @module
+ */
+export { connect } from "./chat.js";
+export { ChatError } from "./errors.js";
+export type { Method, RequestOf, ResponseOf } from "./methods.js";
+export { indexedDbStorage, memoryStorage } from "./storage.js";
+export type * from "./types.js";

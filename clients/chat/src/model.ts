@@ -1,0 +1,273 @@
+// The rules by which deliveries, responses and history change the tables. There is no I/O here.
+//
+// Every rule is idempotent, because the same fact can arrive by each of those routes.
+import { base64Encode } from "@bufbuild/protobuf/wire";
+import type { Conversation, ConversationChange, ReadMarker } from "./gen/kvraft/v1/history_pb.js";
+import { ContentType, type Delivery } from "./gen/kvraft/v1/message_pb.js";
+import {
+  CONVERSATIONS,
+  type ConversationRow,
+  EMPTY_CONVERSATION,
+  FILES,
+  MEMBERS,
+  type MessageRow,
+  messagesOf,
+  OUTBOX,
+  type OutboxRow,
+  STALE,
+} from "./records.js";
+import type { Store } from "./store.js";
+import { type Entry, keyOfMessage, keyOfTarget, millisOf, ROLES, rowOf, settingsOf } from "./wire.js";
+
+/** A conversation that no tab shows keeps this many entries. */
+const ENTRIES_KEPT = 200;
+/** It also keeps the user's own messages of this age, in case a restore loses them. */
+const SENT_KEPT_MS = 7 * 86_400_000;
+
+export class Model {
+  readonly store: Store;
+  readonly userId: string;
+  /** The conversation and revision of own messages by ID, because a receipt has only the ID. */
+  readonly #own = new Map<string, [key: string, revision: number]>();
+  #journal: (() => void)[] | undefined;
+
+  constructor(store: Store, userId: string) {
+    this.store = store;
+    this.userId = userId;
+    for (const key of store.rows(CONVERSATIONS).keys()) {
+      for (const row of this.messages(key)) if (row.senderId === userId) this.#own.set(row.id, [key, row.revision]);
+    }
+  }
+
+  conversation(key: string): ConversationRow {
+    return this.store.get(CONVERSATIONS, key) ?? EMPTY_CONVERSATION;
+  }
+
+  /** Returns a conversation's entries in no particular order, including those before `from`. */
+  messages(key: string): MessageRow[] {
+    return [...this.store.rows(messagesOf(key)).values()];
+  }
+
+  update(key: string, fields: Partial<ConversationRow>): void {
+    this.store.set(CONVERSATIONS, key, { ...this.conversation(key), ...fields });
+  }
+
+  /** Applies a delivery or the result of a write, which may be newer than the response of a read in progress. */
+  live(change: () => void): void {
+    change();
+    this.#journal?.push(change);
+  }
+
+  /** Runs one read at a time. After it applies a response, it calls `replay` to put the live changes back on top. */
+  async read<T>(task: (replay: () => void) => Promise<T>): Promise<T> {
+    const journal: (() => void)[] = [];
+    this.#journal = journal;
+    try {
+      return await task(() => {
+        for (const change of journal) change();
+      });
+    } finally {
+      if (this.#journal === journal) this.#journal = undefined;
+    }
+  }
+
+  /** Applies a queued message or event. Returns whether Synchronize is needed to learn the rest. */
+  deliver(delivery: Delivery): boolean {
+    const { message, unread } = delivery;
+    if (!message) return false;
+    if (message.contentType === ContentType.RECEIPT) {
+      if (message.senderId !== this.userId) for (const id of message.receipt?.messageIds ?? []) this.#markDelivered(id);
+      return false;
+    }
+    const key = keyOfMessage(message, this.userId);
+    const event = message.event?.event;
+    const row = rowOf(delivery);
+    if (row?.membership?.change === "deleted") this.removeThrough(key, row.revision);
+    else if (row) this.#append(key, row, true);
+    else if (event?.case === "edited") {
+      const editTime = millisOf(message.editTime ?? delivery.acceptTime) ?? 0;
+      this.edit(key, Number(event.value.revision), message.payload, editTime);
+    } else if (event?.case === "deleted") this.delete(key, Number(event.value.revision));
+    else if (event?.case === "cleared") this.removeThrough(key, Number(event.value.throughRevision));
+    else if (event?.case === "read") this.#advanceMarker(key, message.senderId, Number(event.value.throughRevision));
+    else return true;
+    if (unread) this.#setUnread(key, unread.count, unread.readRevision);
+    const isUnknownGroup = key[0] === "g" && this.conversation(key).title === undefined;
+    return !unread || isUnknownGroup || Boolean(row?.membership) || event?.case === "cleared";
+  }
+
+  /** Applies one conversation of a Synchronize response. */
+  synchronize(change: ConversationChange): void {
+    const key = keyOfTarget(change.target);
+    const { conversation, group } = change;
+    if (change.resetTimeline) {
+      this.#remove(key, () => true);
+      this.update(key, conversation ? { from: undefined, loaded: false } : { from: 0, unread: 0 });
+    }
+    this.removeThrough(key, Number(change.removedThroughRevision));
+    this.addNewest(key, change.entries);
+    for (const entry of change.updatedEntries) {
+      const isHeld = this.store.get(messagesOf(key), String(entry.revision));
+      if (isHeld || entry.revision >= (this.conversation(key).from ?? Infinity)) this.#insert(key, rowOf(entry));
+    }
+    if (conversation) this.summarize(key, conversation);
+    this.addMarkers(key, change.readMarkers);
+    this.update(key, settingsOf(change.settings));
+    if (group) {
+      const role = ROLES.find((name) => group.role === `GROUP_ROLE_${name.toUpperCase()}`) ?? "member";
+      const { title, adminsOnly } = group;
+      const disappearAfter = millisOf(group.disappearAfter);
+      this.update(key, { title, disappearAfter, group: { role, adminsOnly, revision: Number(group.modRevision) } });
+    } else if (key[0] === "g") {
+      this.update(key, { title: this.conversation(key).title ?? "", group: undefined });
+      this.store.set(MEMBERS, key, undefined);
+    }
+  }
+
+  /** Applies the last entry and the unread count of a listed conversation. */
+  summarize(key: string, { lastEntry, unreadCount, readRevision, unavailable }: Conversation): void {
+    if (lastEntry) this.addNewest(key, [lastEntry]);
+    this.#setUnread(key, unreadCount, readRevision);
+    if (unavailable) this.store.set(STALE, key, "all");
+  }
+
+  /** Adds consecutive entries that end the history, or that adjoin the entries that the device has. */
+  addNewest(key: string, entries: Entry[]): void {
+    if (!entries.length) return;
+    const revisions = entries.map(({ revision }) => Number(revision));
+    this.update(key, { from: Math.min(this.conversation(key).from ?? Infinity, ...revisions) });
+    for (const entry of entries) this.#insert(key, rowOf(entry));
+  }
+
+  addMarkers(key: string, markers: ReadMarker[]): void {
+    if (!markers.length) return;
+    const merged = new Map(this.conversation(key).markers);
+    for (const { userId, readRevision } of markers) {
+      merged.set(userId, Math.max(merged.get(userId) ?? 0, Number(readRevision)));
+    }
+    this.update(key, { markers: [...merged] });
+  }
+
+  /** Moves a message that the server has accepted from the outbox to its conversation. */
+  confirm({ id, conversation: key, body }: OutboxRow, deviceId: string, revision: number, time: number): void {
+    const { disappearAfter } = this.conversation(key);
+    // The response has no `disappear_time`. This estimate stands until the history's entry replaces it.
+    const disappearTime = disappearAfter && time + disappearAfter;
+    const row = this.store.get(messagesOf(key), String(revision));
+    this.#append(key, row ?? { id, senderId: this.userId, deviceId, revision, time, body, disappearTime });
+  }
+
+  /** Does the same for a message that was found in the history. */
+  recover(key: string, entry: Entry): void {
+    const row = rowOf(entry);
+    if (row) this.#append(key, row);
+  }
+
+  edit(key: string, revision: number, payload: Uint8Array, editTime: number): void {
+    this.#change(key, revision, (row) =>
+      row.body && editTime >= (row.editTime ?? 0)
+        ? { ...row, editTime, body: { ...row.body, payload: base64Encode(payload) } }
+        : row,
+    );
+  }
+
+  delete(key: string, revision: number): void {
+    this.#change(key, revision, (row) => ({ ...row, body: undefined, editTime: undefined }));
+  }
+
+  removeThrough(key: string, revision: number): void {
+    const { removedThrough, from } = this.conversation(key);
+    if (revision <= removedThrough) return;
+    this.update(key, { removedThrough: revision, from: from !== undefined && from <= revision ? 0 : from });
+    this.#remove(key, (row) => row.revision <= revision);
+  }
+
+  /** Removes the messages that have disappeared, and returns when the next one does. */
+  expire(key: string, now: number): number {
+    const removed = this.#remove(key, ({ disappearTime = Infinity }) => disappearTime <= now);
+    if (removed && this.conversation(key).from) this.store.set(STALE, key, "all");
+    return this.messages(key).reduce((next, { disappearTime = Infinity }) => Math.min(next, disappearTime), Infinity);
+  }
+
+  /** Removes old entries from the device. They can be loaded again. */
+  trim(key: string, now: number): void {
+    const rows = this.messages(key);
+    if (rows.length <= ENTRIES_KEPT) return;
+    const from = rows.sort((a, b) => b.revision - a.revision)[ENTRIES_KEPT - 1]!.revision;
+    this.update(key, { from: Math.max(from, this.conversation(key).from ?? 0) });
+    this.#remove(key, (row) => row.revision < from && !(row.senderId === this.userId && row.time > now - SENT_KEPT_MS));
+  }
+
+  /** Removes a conversation and its entries. */
+  forget(key: string): void {
+    this.#remove(key, () => true);
+    for (const table of [CONVERSATIONS, MEMBERS, STALE]) this.store.set<unknown>(table, key, undefined);
+  }
+
+  dequeue(id: string): void {
+    this.store.set(OUTBOX, id, undefined);
+    this.store.set(FILES, id, undefined);
+  }
+
+  #append(key: string, row: MessageRow, isDelivery = false): void {
+    if (this.conversation(key).from === undefined) this.update(key, { from: row.revision });
+    this.#insert(key, row, isDelivery);
+  }
+
+  #insert(key: string, row: MessageRow | undefined, isDelivery = false): void {
+    if (!row) return;
+    const { id, revision } = row;
+    const isOwn = row.senderId === this.userId;
+    const queued = isOwn ? this.store.get(OUTBOX, id) : undefined;
+    if (queued && !queued.discarded) this.dequeue(id);
+    if (revision <= this.conversation(key).removedThrough) return;
+    const old = this.store.get(messagesOf(key), String(revision));
+    const disappearTime = row.body ? row.disappearTime : (row.disappearTime ?? old?.disappearTime);
+    if (disappearTime && disappearTime <= Date.now()) {
+      this.#remove(key, (each) => each.revision === revision);
+      return;
+    }
+    const { body, editTime } = old && !supersedes(row, old, isDelivery) ? old : row;
+    this.store.set(messagesOf(key), String(revision), { ...old, ...row, body, editTime, disappearTime });
+    if (isOwn) this.#own.set(id, [key, revision]);
+    if (queued?.delivered) this.#markDelivered(id);
+  }
+
+  #change(key: string, revision: number, change: (row: MessageRow) => MessageRow): void {
+    const row = this.store.get(messagesOf(key), String(revision));
+    if (row) this.store.set(messagesOf(key), String(revision), change(row));
+  }
+
+  #remove(key: string, matches: (row: MessageRow) => boolean): boolean {
+    const rows = this.messages(key).filter(matches);
+    for (const { id, senderId, revision } of rows) {
+      this.store.set(messagesOf(key), String(revision), undefined);
+      if (senderId === this.userId) this.#own.delete(id);
+    }
+    return rows.length > 0;
+  }
+
+  #markDelivered(id: string): void {
+    const queued = this.store.get(OUTBOX, id);
+    if (queued) this.store.set(OUTBOX, id, { ...queued, delivered: true });
+    const [key, revision = 0] = this.#own.get(id) ?? [];
+    if (key && revision > this.conversation(key).deliveredThrough) this.update(key, { deliveredThrough: revision });
+  }
+
+  #advanceMarker(key: string, userId: string, revision: number): void {
+    if (userId !== this.userId) this.addMarkers(key, [{ userId, readRevision: BigInt(revision) } as ReadMarker]);
+    else if (revision > this.conversation(key).readThrough) this.update(key, { readThrough: revision });
+  }
+
+  #setUnread(key: string, count: bigint, readRevision: bigint): void {
+    if (readRevision < this.conversation(key).readThrough) return;
+    this.update(key, { unread: Number(count), readThrough: Number(readRevision) });
+  }
+}
+
+/** Whether one version of a message replaces another. A delivery can have this device's own payload. */
+function supersedes(row: MessageRow, old: MessageRow, isDelivery: boolean): boolean {
+  if (!old.body || !row.body) return !row.body;
+  if (!row.editTime && !old.editTime) return isDelivery;
+  return (row.editTime ?? 0) >= (old.editTime ?? 0);
+}

@@ -1,0 +1,186 @@
+// Sends what the device has stored for the server: messages, read markers and the push token.
+import { backoff } from "./async.js";
+import { ChatError } from "./errors.js";
+import { asChatError, errorRow, ignoring } from "./failures.js";
+import type { Files } from "./files.js";
+import { FAULTS, FILES, LOCAL_FILE, OUTBOX, type OutboxRow, PROGRESS, PUSH, UNSENT_READS } from "./records.js";
+import { pages, type Session } from "./session.js";
+import { byOrder } from "./snapshots.js";
+import type { Store } from "./store.js";
+import type { Synchronizer } from "./synchronizer.js";
+import { contentOf, destinationOf, millisOf, targetOf } from "./wire.js";
+
+/** The server deduplicates a message ID for 24 hours. */
+const DEDUPLICATION_MS = 23 * 3_600_000;
+
+export class Outbox {
+  readonly #session: Session;
+  readonly #store: Store;
+  readonly #files: Files;
+  readonly #synchronizer: Synchronizer;
+  /** The lanes that are running. A lane has one call in flight, which keeps its order across retries. */
+  readonly #lanes = new Set<string>();
+  readonly #uploads = new Map<string, AbortController>();
+
+  constructor(session: Session, files: Files, synchronizer: Synchronizer) {
+    this.#session = session;
+    this.#store = session.model.store;
+    this.#files = files;
+    this.#synchronizer = synchronizer;
+  }
+
+  /** Sends until the connection ends. */
+  start(): void {
+    const unlisten = this.#store.listen((table, id) => this.#onChange(table, id));
+    for (const table of [OUTBOX, UNSENT_READS, PUSH]) {
+      for (const id of this.#store.rows<unknown>(table).keys()) this.#onChange(table, id);
+    }
+    this.#session.socket.closed.then(() => {
+      unlisten();
+      for (const upload of this.#uploads.values()) upload.abort();
+    });
+  }
+
+  #onChange(table: string, id: string): void {
+    if (table === OUTBOX) {
+      const row = this.#store.get(OUTBOX, id);
+      if (!row || row.discarded) this.#uploads.get(id)?.abort();
+      if (row) this.#run(`send ${row.conversation}`, () => this.#nextMessage(row.conversation));
+    } else if (table === UNSENT_READS) this.#run(`read ${id}`, () => this.#nextRead(id));
+    else if (table === PUSH) this.#run("push", () => this.#nextPushToken());
+  }
+
+  /** Runs a lane's steps until it has none. A step throws if it should be retried. */
+  async #run(lane: string, next: () => Promise<void> | undefined): Promise<void> {
+    if (this.#lanes.has(lane)) return;
+    this.#lanes.add(lane);
+    await undefined; // lets the change that started the lane finish
+    const { socket } = this.#session;
+    for (let failures = 0; socket.isOpen; ) {
+      const step = next();
+      if (!step) break;
+      try {
+        await step;
+        failures = 0;
+      } catch (error) {
+        await socket.sleep(backoff(++failures, asChatError(error).retryAfterMs));
+      }
+    }
+    this.#lanes.delete(lane);
+  }
+
+  /** Returns an error that is final, and throws one that a retry or the next connection may overcome. */
+  #final(error: unknown): ChatError {
+    const { retryAfterMs, reason } = asChatError(error);
+    if (retryAfterMs || reason === "SESSION_REVOKED" || !this.#session.socket.isOpen) throw error;
+    return asChatError(error);
+  }
+
+  #nextMessage(key: string): Promise<void> | undefined {
+    const waiting = [...this.#store.rows(OUTBOX).values()].filter((row) => row.conversation === key && !row.error);
+    const [row] = waiting.sort(byOrder);
+    if (!row) return undefined;
+    const isLocal = row.body.media?.uri.startsWith(LOCAL_FILE);
+    const step = row.discarded ? this.#retract(row) : isLocal ? this.#upload(row) : this.#send(row);
+    return step.catch((error) => {
+      const final = this.#final(error);
+      if (row.discarded) this.#session.model.dequeue(row.id);
+      else this.#update(row.id, { error: errorRow(final) });
+    });
+  }
+
+  /** Changes a row, unless the message has been confirmed or discarded meanwhile. */
+  #update(id: string, fields: Partial<OutboxRow>): void {
+    const row = this.#store.get(OUTBOX, id);
+    if (row && !row.discarded) this.#store.set(OUTBOX, id, { ...row, ...fields });
+  }
+
+  async #upload({ id, body }: OutboxRow): Promise<void> {
+    const file = this.#store.get(FILES, id);
+    if (!file) throw new ChatError("FILE_UNAVAILABLE", "The file is no longer stored on this device.");
+    const upload = new AbortController();
+    this.#uploads.set(id, upload);
+    try {
+      const onProgress = (fraction: number) => this.#store.set(PROGRESS, id, Math.floor(fraction * 100) / 100);
+      const media = await this.#files.upload(id, file, onProgress, upload.signal);
+      this.#update(id, { body: { ...body, media } });
+    } finally {
+      this.#uploads.delete(id);
+      this.#store.set(PROGRESS, id, undefined);
+    }
+  }
+
+  async #send(row: OutboxRow): Promise<void> {
+    const { socket, model, userId, deviceId } = this.#session;
+    const { id, conversation: key, attemptTime } = row;
+    if (attemptTime === undefined) {
+      this.#update(id, { attemptTime: Date.now() });
+      await this.#store.flush();
+      return;
+    }
+    if (Date.now() - attemptTime > DEDUPLICATION_MS) return this.#findInHistory(row, attemptTime);
+    const message = { messageId: id, senderId: userId, senderDeviceId: deviceId, destination: destinationOf(key) };
+    const { header, acceptTime, duplicate } = await socket.call("SendMessage", {
+      message: { ...message, ...contentOf(row.body), requestReceipt: true },
+      keepHistory: true,
+      copyToSender: key[0] === "u",
+    });
+    model.live(() => model.confirm(row, deviceId, Number(header?.revision), millisOf(acceptTime) ?? row.time));
+    if (duplicate || model.conversation(key).disappearAfter) this.#synchronizer.schedule();
+    else this.#synchronizer.scheduleLater();
+  }
+
+  /** Settles a message that the server would no longer deduplicate. */
+  async #findInHistory(row: OutboxRow, attemptTime: number): Promise<void> {
+    const { socket, model, userId } = this.#session;
+    for await (const { entries } of pages(socket, "ListHistory", {
+      userId,
+      conversation: targetOf(row.conversation),
+    })) {
+      const found = entries.find(({ message }) => message?.messageId === row.id && message.senderId === userId);
+      if (found) return model.live(() => model.recover(row.conversation, found));
+      // The margin allows for a wrong clock.
+      if ((millisOf(entries.at(-1)?.acceptTime) ?? Infinity) < attemptTime - DEDUPLICATION_MS) break;
+    }
+    throw new ChatError("SEND_EXPIRED", "The message was not confirmed within a day.");
+  }
+
+  async #retract({ id, conversation: key }: OutboxRow): Promise<void> {
+    const { socket, model, userId, deviceId } = this.#session;
+    const { revision = 0 } = model.messages(key).find((row) => row.id === id && row.senderId === userId) ?? {};
+    const message = { messageId: id, senderId: userId, destination: destinationOf(key), revision: BigInt(revision) };
+    const response = await socket.call("DeleteMessage", { ...message, deviceId }).catch(ignoring("MESSAGE_NOT_FOUND"));
+    if (response) model.live(() => model.delete(key, revision));
+    if (response) this.#synchronizer.schedule();
+    model.dequeue(id);
+  }
+
+  #nextRead(key: string): Promise<void> | undefined {
+    const { socket, userId, deviceId } = this.#session;
+    const revision = this.#store.get(UNSENT_READS, key);
+    if (!revision) return undefined;
+    return socket
+      .call("MarkRead", { userId, deviceId, conversation: targetOf(key), throughRevision: BigInt(revision) })
+      .catch((error) => this.#final(error))
+      .then(() => {
+        if (this.#store.get(UNSENT_READS, key) === revision) this.#store.set(UNSENT_READS, key, undefined);
+      });
+  }
+
+  #nextPushToken(): Promise<void> | undefined {
+    const { socket, userId, deviceId, deviceRevision } = this.#session;
+    const row = this.#store.get(PUSH);
+    if (!row || row.sentTo === deviceRevision) return undefined;
+    const { token } = row;
+    const call = socket.call(token ? "SetPushToken" : "DeletePushToken", { userId, deviceId, token });
+    return call
+      .then(
+        () => undefined,
+        (error) => errorRow(this.#final(error)),
+      )
+      .then((fault) => {
+        this.#store.set(FAULTS, "push", fault);
+        if (this.#store.get(PUSH) === row) this.#store.set(PUSH, "", { token, sentTo: deviceRevision });
+      });
+  }
+}

@@ -1,0 +1,103 @@
+// The reads that complete one conversation or the account. Each applies its response, and then calls `replay`.
+import { ignoring } from "./failures.js";
+import { CONTACTS, CONTACTS_CURSOR, MEMBERS, PRIVACY, STALE } from "./records.js";
+import { listMembers, pages, type Session } from "./session.js";
+import { millisOf, targetOf, VISIBILITIES } from "./wire.js";
+
+const HISTORY_PAGE_SIZE = 50;
+const NOT_A_MEMBER = ["FORBIDDEN", "NOT_MEMBER", "GROUP_NOT_FOUND"];
+
+/** Loads the page before the entries that the device has. */
+export async function loadPage({ socket, model, userId }: Session, key: string, replay: () => void): Promise<void> {
+  const { from } = model.conversation(key);
+  if (from === 0) return;
+  const request = { userId, conversation: targetOf(key), fromRevision: BigInt(from ?? 0), pageSize: HISTORY_PAGE_SIZE };
+  for await (const { entries, nextPageToken } of pages(socket, "ListHistory", request)) {
+    model.addNewest(key, entries);
+    if (!nextPageToken) model.update(key, { from: 0 });
+    replay();
+    if (entries.length) break;
+  }
+}
+
+/** Loads what a timeline needs when it is first shown: a page, and the read markers. */
+export async function open(session: Session, key: string, replay: () => void): Promise<void> {
+  const { socket, model, userId } = session;
+  // An ID that cannot exist has an empty conversation. A message to it fails with the reason.
+  const found = await socket
+    .call("GetConversation", { userId, conversation: targetOf(key) })
+    .catch(ignoring("CONVERSATION_NOT_FOUND", "INVALID_ARGUMENT"));
+  if (found) await loadPage(session, key, replay);
+  model.addMarkers(key, found?.readMarkers ?? []);
+  model.update(key, found ? { loaded: true } : { loaded: true, from: 0 });
+}
+
+/** Reads what a `STALE` row asks for. */
+export async function refresh(session: Session, key: string, replay: () => void): Promise<void> {
+  const { socket, model, userId } = session;
+  const isAll = model.store.get(STALE, key) === "all";
+  const membership = model.conversation(key).group;
+  if (membership) {
+    const groupId = key.slice(1);
+    const { group } = (await socket.call("GetGroup", { groupId }).catch(ignoring(...NOT_A_MEMBER))) ?? {};
+    const members = isAll ? await listMembers(socket, groupId).catch(ignoring(...NOT_A_MEMBER)) : [];
+    const { role } = members?.find((member) => member.userId === userId) ?? membership;
+    if (group) {
+      const { title, adminsOnly, modRevision } = group;
+      const disappearAfter = millisOf(group.disappearAfter);
+      model.update(key, { title, disappearAfter, group: { role, adminsOnly, revision: Number(modRevision) } });
+    }
+  }
+  if (isAll) {
+    const found = await socket
+      .call("GetConversation", { userId, conversation: targetOf(key), omitReadMarkers: true })
+      .catch(ignoring("CONVERSATION_NOT_FOUND"));
+    if (found?.conversation) model.summarize(key, found.conversation);
+    else model.update(key, { from: 0, unread: 0 });
+    replay();
+    const { from = 0 } = model.conversation(key);
+    if (!model.messages(key).some(({ revision }) => revision >= from)) await loadPage(session, key, replay);
+  }
+  model.store.set(STALE, key, undefined);
+}
+
+export async function loadMembers({ socket, model }: Session, key: string): Promise<void> {
+  const { revision = 0 } = model.conversation(key).group ?? {};
+  const members = (await listMembers(socket, key.slice(1)).catch(ignoring(...NOT_A_MEMBER))) ?? [];
+  model.store.set(MEMBERS, key, { revision, members: members.map(({ userId, role }) => ({ userId, role })) });
+}
+
+/** Reads the changes to the contacts, or all contacts if the server no longer has those. */
+export async function loadContacts(session: Session): Promise<void> {
+  const { socket, userId } = session;
+  const { store } = session.model;
+  const since = store.get(CONTACTS_CURSOR);
+  const changes = new Map<string, string | undefined>();
+  if (since === undefined) for (const contactId of store.rows(CONTACTS).keys()) changes.set(contactId, undefined);
+  let cursor = 0;
+  try {
+    const sinceRevision = since === undefined ? undefined : BigInt(since);
+    for await (const page of pages(socket, "ListContacts", { userId, sinceRevision })) {
+      for (const contactId of page.deletedIds) changes.set(contactId, undefined);
+      for (const { contactId, displayName } of page.contacts) changes.set(contactId, displayName);
+      cursor = Number(page.syncRevision);
+    }
+  } catch (error) {
+    if (since === undefined) throw error;
+    ignoring("RESYNC_REQUIRED")(error);
+    store.set(CONTACTS_CURSOR, "", undefined);
+    return loadContacts(session);
+  }
+  for (const [contactId, name] of changes) store.set(CONTACTS, contactId, name);
+  store.set(CONTACTS_CURSOR, "", cursor);
+}
+
+export async function loadPrivacy({ socket, model, userId }: Session): Promise<void> {
+  const blocked = [];
+  for await (const page of pages(socket, "ListBlockedUsers", { userId })) {
+    blocked.push(...page.blockedUsers.map((user) => user.userId));
+  }
+  const { settings } = await socket.call("GetUserSettings", { userId });
+  const presenceVisibility = VISIBILITIES[(settings?.presenceVisibility ?? 0) - 1] ?? "everyone";
+  model.store.set(PRIVACY, "", { blocked, presenceVisibility });
+}

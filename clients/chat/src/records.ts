@@ -1,0 +1,121 @@
+// What a device stores: tables of JSON rows. Tables whose name starts with "~" are shared between tabs, but not stored.
+import type { ConversationId, Member, Membership, Presence, PresenceVisibility, Role, Status } from "./types.js";
+
+/** The name of a table whose rows have the type `T`. */
+export type Table<T> = string & { readonly row?: T };
+
+/** A conversation's key is "u" and the peer's ID, or "g" and the group's. */
+export const keyOf = ({ peerId, groupId }: ConversationId): string => (groupId ? `g${groupId}` : `u${peerId}`);
+export const idOf = (key: string): ConversationId =>
+  key[0] === "g" ? { groupId: key.slice(1) } : { peerId: key.slice(1) };
+
+export interface ErrorRow {
+  reason: string;
+  message: string;
+}
+
+export interface ConversationRow {
+  /** The device has every entry from this revision on. 0: the whole history. Unset: it has seen no entry. */
+  from?: number;
+  /** Whether a page of history and the read markers have been loaded. */
+  loaded?: boolean;
+  removedThrough: number;
+  readThrough: number;
+  /** The server's unread count. It is used only if the device lacks some of the unread messages. */
+  unread: number;
+  /** The newest own message that another user has acknowledged. */
+  deliveredThrough: number;
+  markers: [userId: string, revision: number][];
+  mutedUntil?: number;
+  disappearAfter?: number;
+  /** A group's title. It outlasts the membership. */
+  title?: string;
+  /** Set while the user is a member. `revision` is that of the last change to the group. */
+  group?: { role: Role; adminsOnly: boolean; revision: number };
+}
+
+export const EMPTY_CONVERSATION: ConversationRow = {
+  removedThrough: 0,
+  readThrough: 0,
+  unread: 0,
+  deliveredThrough: 0,
+  markers: [],
+};
+
+export interface Body {
+  contentType: number;
+  /** In base64. */
+  payload: string;
+  media?: { uri: string; mimeType: string; size: number };
+}
+
+export interface MessageRow {
+  id: string;
+  senderId: string;
+  /** The sender's device. */
+  deviceId: string;
+  revision: number;
+  time: number;
+  /** Unset if the message is deleted, or a membership event. */
+  body?: Body;
+  membership?: Membership;
+  editTime?: number;
+  disappearTime?: number;
+}
+
+export interface OutboxRow {
+  id: string;
+  conversation: string;
+  time: number;
+  /** The position in the outbox. */
+  order: number;
+  body: Body;
+  /** When the message was first given to the server, which may have accepted it. */
+  attemptTime?: number;
+  /** Whether a receipt has overtaken the response. */
+  delivered?: boolean;
+  /** Whether the user has discarded the message after an attempt, so that it must be deleted on the server. */
+  discarded?: boolean;
+  error?: ErrorRow;
+}
+
+/** The URI of a file that is not uploaded yet: this prefix and its message's ID. */
+export const LOCAL_FILE = "pending:";
+
+// Tables with one row, whose ID is empty.
+export const DEVICE_ID: Table<string> = "deviceId";
+export const QUEUE_CURSOR: Table<{ deviceRevision: number; seq: number }> = "queueCursor";
+export const SYNC_CURSOR: Table<{ deviceRevision: number; cursor: string }> = "syncCursor";
+export const CONTACTS_CURSOR: Table<number> = "contactsCursor";
+/** `sentTo` is the revision of the device's registration that has the token, or its deletion. */
+export const PUSH: Table<{ token?: { provider: string; token: string }; sentTo?: number }> = "push";
+export const PRIVACY: Table<{ blocked: string[]; presenceVisibility: PresenceVisibility }> = "privacy";
+export const STATUS: Table<Omit<Status, "error"> & { error?: ErrorRow }> = "~status";
+
+// By conversation key.
+export const CONVERSATIONS: Table<ConversationRow> = "conversations";
+export const MEMBERS: Table<{ revision: number; members: Member[] }> = "members";
+/** Read markers that the server does not have yet. */
+export const UNSENT_READS: Table<number> = "unsentReads";
+/** Conversations to read again: only the group, or also the user's role, the unread count and the last entry. */
+export const STALE: Table<"group" | "all"> = "stale";
+export const TYPING: Table<string[]> = "~typing";
+
+// By message ID.
+export const OUTBOX: Table<OutboxRow> = "outbox";
+export const FILES: Table<Blob> = "files";
+export const PROGRESS: Table<number> = "~progress";
+
+// By user ID.
+export const CONTACTS: Table<string> = "contacts";
+export const PRESENCE: Table<Presence> = "~presence";
+
+/** Failures that do not end the connection, by source. */
+export const FAULTS: Table<ErrorRow> = "~faults";
+
+const MESSAGES = "messages/";
+/** The entries of one conversation, by revision. */
+export const messagesOf = (key: string): Table<MessageRow> => MESSAGES + key;
+/** Returns the conversation whose entries a table holds, if it is such a table. */
+export const conversationOf = (table: string): string | undefined =>
+  table.startsWith(MESSAGES) ? table.slice(MESSAGES.length) : undefined;

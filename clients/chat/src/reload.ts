@@ -1,0 +1,93 @@
+// Replaces all conversations with the server's, and finds the sent messages that a restore has lost.
+import type { Conversation } from "./gen/kvraft/v1/history_pb.js";
+import {
+  CONTACTS_CURSOR,
+  CONVERSATIONS,
+  type ConversationRow,
+  type MessageRow,
+  OUTBOX,
+  STALE,
+  UNSENT_READS,
+} from "./records.js";
+import { pages, type Session } from "./session.js";
+import { keyOfTarget, roleOf, settingsOf, targetOf } from "./wire.js";
+
+const CLOCK_MARGIN_MS = 3_600_000;
+const LOST = { reason: "MESSAGE_LOST", message: "The server was restored from a backup that lacks this message." };
+
+/**
+ * Reads everything, and returns the function that applies it. `isRenumbered`: the device's revision has changed, because
+ * of a restore or because the device was registered again.
+ */
+export async function reload(session: Session, isRenumbered: boolean): Promise<() => void> {
+  const { socket, model, userId } = session;
+  const { store } = model;
+  const lost = new Map<string, MessageRow[]>();
+  if (isRenumbered)
+    for (const key of [...store.rows(CONVERSATIONS).keys()]) lost.set(key, await findLost(session, key));
+
+  const listed = new Map<string, Conversation>();
+  const fields = new Map<string, Partial<ConversationRow>>();
+  const stale = new Map<string, "group" | "all">();
+  const add = (key: string, more: Partial<ConversationRow>) => fields.set(key, { ...fields.get(key), ...more });
+  for await (const page of pages(socket, "ListConversationSettings", { userId }, true)) {
+    for (const { conversation, settings } of page.conversations) add(keyOfTarget(conversation), settingsOf(settings));
+  }
+  for await (const page of pages(socket, "ListConversations", { userId }, true)) {
+    for (const each of page.conversations) {
+      listed.set(keyOfTarget(each.conversation), each);
+      add(keyOfTarget(each.conversation), settingsOf(each.settings));
+    }
+  }
+  for await (const page of pages(socket, "ListUserGroups", { userId }, true)) {
+    for (const { groupId, role, unavailable } of page.groups) {
+      add(`g${groupId}`, { group: { role: roleOf(role), adminsOnly: false, revision: 0 } });
+      stale.set(`g${groupId}`, unavailable ? "all" : "group");
+    }
+  }
+
+  return () => {
+    const before = new Map(store.rows(CONVERSATIONS));
+    for (const key of before.keys()) model.forget(key);
+    for (const [key, row] of fields) {
+      // The server has no record of these: a former member cannot read the title, and receipts are not kept.
+      const { title = key[0] === "g" ? "" : undefined, deliveredThrough = 0 } = before.get(key) ?? {};
+      model.update(key, { ...row, title, deliveredThrough, readThrough: store.get(UNSENT_READS, key) ?? 0 });
+      store.set(STALE, key, stale.get(key));
+      const conversation = listed.get(key);
+      if (conversation) model.summarize(key, conversation);
+    }
+    for (const [conversation, rows] of lost) {
+      // They precede whatever else is in the outbox.
+      for (const [order, { id, time, body }] of rows.entries()) {
+        if (body) store.set(OUTBOX, id, { id, conversation, time, order, body, error: LOST });
+      }
+    }
+    store.set(CONTACTS_CURSOR, "", undefined);
+  };
+}
+
+/** Returns the messages that this device sent and that the restored history lacks, oldest first. */
+async function findLost(
+  { socket, model, userId, deviceId, deviceRevision }: Session,
+  key: string,
+): Promise<MessageRow[]> {
+  const rows = model.messages(key).sort((a, b) => a.revision - b.revision);
+  // A restore sets the revision to its time in microseconds. That tells it from an erasure, which loses nothing.
+  const restoreTime = deviceRevision / 1_000 + CLOCK_MARGIN_MS;
+  const sent = rows.filter(
+    (row) => row.senderId === userId && row.deviceId === deviceId && row.body && row.time < restoreTime,
+  );
+  if (!sent[0]) return [];
+  const found = new Set<number>();
+  let oldest = Infinity;
+  for await (const { entries } of pages(socket, "ListHistory", { userId, conversation: targetOf(key) }, true)) {
+    for (const { revision } of entries) found.add(Number(revision));
+    oldest = Number(entries.at(-1)?.revision ?? oldest);
+    if (oldest <= sent[0].revision) break;
+  }
+  // A restore removes the end of a history. Clearing and retention remove its start.
+  const start = rows.some(({ revision }) => revision === oldest) ? oldest : 0;
+  const exists = ({ disappearTime = Infinity }: MessageRow) => disappearTime > Date.now();
+  return sent.filter((row) => row.revision > start && !found.has(row.revision) && exists(row));
+}

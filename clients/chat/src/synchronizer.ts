@@ -1,0 +1,209 @@
+// Schedules a connection's reads. They run one step at a time, so no response overwrites a newer one.
+import { Alarm, backoff } from "./async.js";
+import { asChatError, errorRow } from "./failures.js";
+import { loadContacts, loadMembers, loadPage, loadPrivacy, open, refresh } from "./reads.js";
+import { conversationOf, FAULTS, MEMBERS, STALE, SYNC_CURSOR } from "./records.js";
+import { reload } from "./reload.js";
+import type { Session } from "./session.js";
+import type { Interest } from "./views.js";
+
+/** Deliveries do not advance the cursor, so Synchronize follows them after this time. */
+const AFTER_CHANGE_MS = 30_000;
+/** A group without membership events can change without a delivery. */
+const WHILE_IDLE_MS = 600_000;
+const REFRESHES_PER_STEP = 8;
+
+type Read = (replay: () => void) => Promise<void>;
+/** A read, and the name under which it backs off after a failure. */
+type Job = [name: string, read: Read];
+
+export interface SynchronizerHost {
+  interests(): Interest[];
+  /** The device has applied everything that had changed when it connected. */
+  onCurrent(): void;
+  /** It has also read the titles and the open timelines, as far as they are available. */
+  onIdle(): void;
+}
+
+export class Synchronizer {
+  readonly #session: Session;
+  readonly #host: SynchronizerHost;
+  readonly #alarm = new Alarm();
+  /** Reads that a caller waits for. */
+  readonly #requests: Read[] = [];
+  readonly #failed = new Map<string, { failures: number; retryTime: number }>();
+  /** The jobs that have succeeded, of those that run once per connection. */
+  readonly #done = new Set<string>();
+  /** The conversations whose entries have changed since they were last trimmed. */
+  readonly #changed = new Set<string>();
+  #dueTime = 0;
+  #incompleteResponses = 0;
+  #isAwake = false;
+
+  constructor(session: Session, host: SynchronizerHost) {
+    this.#session = session;
+    this.#host = host;
+  }
+
+  /** Reads until the connection ends. */
+  async run(): Promise<void> {
+    const { socket, model } = this.#session;
+    const unlisten = model.store.listen((table) => {
+      const key = conversationOf(table);
+      if (key) this.#changed.add(key);
+      else if (table === STALE) this.wake();
+    });
+    socket.closed.then(() => this.wake());
+    while (socket.isOpen) {
+      const startTime = Date.now();
+      // Each round gives every kind of read a turn, so that a busy conversation cannot starve the others.
+      const requests = this.#requests.splice(0);
+      const synchronize: Job = ["synchronize", (replay) => this.#synchronize(replay)];
+      let steps = await this.#step(this.#dueTime <= startTime ? [synchronize] : []);
+      for (const request of requests) await model.read(request);
+      if (this.#done.has("synchronize")) {
+        steps += await this.#step(this.#observedJobs());
+        steps += await this.#step(this.#staleJobs(), REFRESHES_PER_STEP);
+      }
+      if (steps || requests.length || this.#requests.length || !socket.isOpen) continue;
+      if (this.#done.has("synchronize")) this.#host.onIdle();
+      const retryTimes = Array.from(this.#failed.values(), ({ retryTime }) => retryTime);
+      const dueTime = Math.max(this.#dueTime, this.#failed.get("synchronize")?.retryTime ?? 0);
+      await this.#pause(Math.min(dueTime, ...retryTimes.filter((time) => time > startTime)));
+    }
+    unlisten();
+    for (const request of this.#requests.splice(0)) request(() => {});
+  }
+
+  /** Looks for work, because an interest or a row has changed. */
+  wake(): void {
+    this.#isAwake = true;
+    this.#alarm.ring();
+  }
+
+  /** Calls Synchronize now. */
+  schedule(): void {
+    this.#scheduleIn(0);
+  }
+
+  /** Calls Synchronize soon, to move the cursor past a change that the device already has. */
+  scheduleLater(): void {
+    this.#scheduleIn(AFTER_CHANGE_MS);
+  }
+
+  /** Resolves after the next attempt to synchronize, so that the state shows a write that has just succeeded. */
+  catchUp(): Promise<void> {
+    this.schedule();
+    return this.#request(async () => {});
+  }
+
+  loadOlder(key: string): Promise<void> {
+    return this.#request((replay) => loadPage(this.#session, key, replay));
+  }
+
+  loadAccount(): Promise<void> {
+    return this.#request(() => loadContacts(this.#session).then(() => loadPrivacy(this.#session)));
+  }
+
+  async #pause(until: number): Promise<void> {
+    if (!this.#isAwake) await this.#alarm.wait(until - Date.now());
+    this.#isAwake = false;
+  }
+
+  #scheduleIn(delayMs: number): void {
+    if (Date.now() + delayMs >= this.#dueTime) return;
+    this.#dueTime = Date.now() + delayMs;
+    this.wake();
+  }
+
+  #request(read: Read): Promise<void> {
+    if (!this.#session.socket.isOpen) return read(() => {});
+    return new Promise((resolve, reject) => {
+      this.#requests.push((replay) => read(replay).then(resolve, reject));
+      this.wake();
+    });
+  }
+
+  /** Runs the jobs that are not backing off, and returns their number. */
+  async #step(jobs: Job[], limit = Infinity): Promise<number> {
+    const due = jobs.filter(([name]) => (this.#failed.get(name)?.retryTime ?? 0) <= Date.now()).slice(0, limit);
+    if (due.length)
+      await this.#session.model.read((replay) => Promise.all(due.map((job) => this.#attempt(job, replay))));
+    return due.length;
+  }
+
+  async #attempt([name, read]: Job, replay: () => void): Promise<void> {
+    const { socket, model } = this.#session;
+    try {
+      await read(replay);
+      this.#failed.delete(name);
+      model.store.set(FAULTS, name, undefined);
+    } catch (cause) {
+      if (!socket.isOpen) return;
+      const { retryAfterMs } = asChatError(cause);
+      const failures = (this.#failed.get(name)?.failures ?? 0) + 1;
+      this.#failed.set(name, { failures, retryTime: Date.now() + backoff(failures, retryAfterMs) });
+      if (!retryAfterMs) model.store.set(FAULTS, name, errorRow(cause));
+    }
+  }
+
+  #observedJobs(): Job[] {
+    const session = this.#session;
+    const { model } = session;
+    const jobs: Job[] = [];
+    const once = (name: string, read: (session: Session) => Promise<void>) => {
+      if (!this.#done.has(name)) jobs.push([name, () => read(session).then(() => void this.#done.add(name))]);
+    };
+    once("contacts", loadContacts);
+    for (const interest of this.#host.interests()) {
+      const key = interest.slice(interest.indexOf(" ") + 1);
+      const { loaded, group } = model.conversation(key);
+      const hasMembers = !group || model.store.get(MEMBERS, key)?.revision === group.revision;
+      if (interest.startsWith("timeline") && !loaded) jobs.push([interest, (replay) => open(session, key, replay)]);
+      if (interest.startsWith("members") && !hasMembers) jobs.push([interest, () => loadMembers(session, key)]);
+      if (interest.startsWith("account")) once(interest, loadPrivacy);
+    }
+    return jobs;
+  }
+
+  #staleJobs(): Job[] {
+    const keys = this.#session.model.store.rows(STALE).keys();
+    return Array.from(keys, (key) => [`stale ${key}`, (replay) => refresh(this.#session, key, replay)]);
+  }
+
+  async #synchronize(replay: () => void): Promise<void> {
+    this.#dueTime = Date.now() + WHILE_IDLE_MS;
+    try {
+      while (await this.#synchronizePage(replay));
+    } catch (error) {
+      this.#dueTime = 0;
+      throw error;
+    }
+    const open = new Set(this.#host.interests());
+    for (const key of [...this.#changed]) {
+      if (open.has(`timeline ${key}`)) continue;
+      this.#session.model.trim(key, Date.now());
+      this.#changed.delete(key);
+    }
+    if (!this.#done.has("synchronize")) this.#host.onCurrent();
+    this.#done.add("synchronize");
+  }
+
+  /** Applies one response together with its cursor, and returns whether there is more. */
+  async #synchronizePage(replay: () => void): Promise<boolean> {
+    const { socket, model, userId, deviceRevision } = this.#session;
+    const stored = model.store.get(SYNC_CURSOR);
+    const response = await socket.retry("Synchronize", { userId, cursor: stored?.cursor });
+    if (response.reload) {
+      const apply = await reload(this.#session, stored?.deviceRevision !== deviceRevision);
+      apply();
+      this.#done.delete("contacts");
+    }
+    for (const change of response.changes) model.synchronize(change);
+    replay();
+    model.store.set(SYNC_CURSOR, "", { deviceRevision, cursor: response.cursor });
+    this.#incompleteResponses = response.incomplete ? this.#incompleteResponses + 1 : 0;
+    if (response.incomplete) this.#scheduleIn(backoff(this.#incompleteResponses));
+    return response.reload || response.hasMore;
+  }
+}

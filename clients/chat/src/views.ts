@@ -1,0 +1,174 @@
+// One tab's observables. A changed row invalidates only those that depend on it.
+import { startTimer, type Timer } from "./async.js";
+import { ChatError } from "./errors.js";
+import { Derived } from "./observable.js";
+import {
+  CONTACTS,
+  CONVERSATIONS,
+  conversationOf,
+  FAULTS,
+  MEMBERS,
+  OUTBOX,
+  type OutboxRow,
+  PRESENCE,
+  PRIVACY,
+  PROGRESS,
+  STATUS,
+  TYPING,
+} from "./records.js";
+import { Snapshots } from "./snapshots.js";
+import type { Store } from "./store.js";
+import type { Account, ConversationState, Member, Presence, Status, Timeline } from "./types.js";
+
+/** What has a subscriber, and must therefore be loaded or watched. The ID is a conversation's key or a user's ID. */
+export type Interest = `${"timeline" | "members" | "presence" | "account"} ${string}`;
+
+function cached<T>(cache: Map<string, T>, id: string, create: () => T): T {
+  if (!cache.has(id)) cache.set(id, create());
+  return cache.get(id)!;
+}
+
+function precedes(a: ConversationState, b: ConversationState): boolean {
+  const [timeA, timeB] = [a.lastMessage?.time ?? 0, b.lastMessage?.time ?? 0];
+  return timeA === timeB ? a.key < b.key : timeA > timeB;
+}
+
+function positionIn(list: readonly ConversationState[], state: ConversationState): number {
+  let [low, high] = [0, list.length];
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if (precedes(list[middle]!, state)) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+export class Views {
+  readonly snapshots: Snapshots;
+  readonly #interests = new Set<Interest>();
+  readonly #store: Store;
+  readonly #onInterest: (interests: Interest[]) => void;
+  readonly #states = new Map<string, Derived<ConversationState>>();
+  readonly #timelines = new Map<string, Derived<Timeline>>();
+  readonly #members = new Map<string, Derived<readonly Member[]>>();
+  readonly #presences = new Map<string, Derived<Presence>>();
+  readonly #muteTimers = new Map<string, Timer>();
+  readonly #listed = new Map<string, ConversationState>();
+  /** The conversations whose place in the list is out of date. */
+  readonly #unlisted = new Set<string>();
+  #list: readonly ConversationState[] = [];
+  #interestsReported: Promise<void> | undefined;
+  #isClosed = false;
+
+  readonly conversations = new Derived(() => this.#updateList(), 0);
+  readonly status = new Derived(() => this.#status(), 2);
+  readonly account = new Derived(() => this.#account(), 3, this.#demand("account "));
+
+  constructor(store: Store, userId: string, onInterest: (interests: Interest[]) => void) {
+    this.#store = store;
+    this.#onInterest = onInterest;
+    this.snapshots = new Snapshots(store, userId);
+    store.listen((table, id, row, previous) => this.#invalidate(table, id, row ?? previous));
+  }
+
+  state(key: string): Derived<ConversationState> {
+    return cached(this.#states, key, () => new Derived(() => this.#state(key), 1));
+  }
+
+  timeline(key: string): Derived<Timeline> {
+    const compute = () => this.snapshots.timeline(key);
+    return cached(this.#timelines, key, () => new Derived(compute, 2, this.#demand(`timeline ${key}`)));
+  }
+
+  members(key: string): Derived<readonly Member[]> {
+    const compute = () => this.#store.get(MEMBERS, key)?.members ?? [];
+    return cached(this.#members, key, () => new Derived<readonly Member[]>(compute, 2, this.#demand(`members ${key}`)));
+  }
+
+  presence(userId: string): Derived<Presence> {
+    const compute = () => this.#store.get(PRESENCE, userId) ?? {};
+    return cached(this.#presences, userId, () => new Derived(compute, 1, this.#demand(`presence ${userId}`)));
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const timer of this.#muteTimers.values()) clearTimeout(timer);
+    this.status.invalidate();
+  }
+
+  #demand(interest: Interest): (isObserved: boolean) => void {
+    return (isObserved) => {
+      if (isObserved) this.#interests.add(interest);
+      else this.#interests.delete(interest);
+      // A list subscribes to many users at once, which should cause one change of the subscription.
+      this.#interestsReported ??= Promise.resolve().then(() => {
+        this.#interestsReported = undefined;
+        this.#onInterest([...this.#interests]);
+      });
+    };
+  }
+
+  #invalidate(table: string, id: string, row: unknown): void {
+    const key = conversationOf(table);
+    if (key) this.#touch(key);
+    else if (table === CONVERSATIONS || table === TYPING) this.#touch(id);
+    else if (table === OUTBOX) this.#touch((row as OutboxRow).conversation);
+    else if (table === PROGRESS) this.#touch(this.#store.get(OUTBOX, id)?.conversation);
+    else if (table === CONTACTS) this.#touch(`u${id}`);
+    else if (table === MEMBERS) this.#members.get(id)?.invalidate();
+    else if (table === PRESENCE) this.#presences.get(id)?.invalidate();
+    else if (table === STATUS || table === FAULTS) this.status.invalidate();
+    if (table === CONTACTS || table === PRIVACY) this.account.invalidate();
+  }
+
+  #touch(key: string | undefined): void {
+    if (!key) return;
+    this.#states.get(key)?.invalidate();
+    this.#timelines.get(key)?.invalidate();
+    this.#unlisted.add(key);
+    this.conversations.invalidate();
+  }
+
+  #state(key: string): ConversationState {
+    const state = this.snapshots.state(key);
+    clearTimeout(this.#muteTimers.get(key));
+    if (state.mutedUntil && !this.#isClosed) {
+      const timer = startTimer(() => this.#touch(key), state.mutedUntil - Date.now());
+      this.#muteTimers.set(key, timer);
+    }
+    return state;
+  }
+
+  #updateList(): readonly ConversationState[] {
+    let list: ConversationState[] | undefined;
+    for (const key of this.#unlisted) {
+      const state = this.state(key).get();
+      const [before, after] = [this.#listed.get(key), state.lastMessage || state.role ? state : undefined];
+      if (before === after) continue;
+      list ??= this.#list.slice();
+      if (before) list.splice(positionIn(list, before), 1);
+      if (after) list.splice(positionIn(list, after), 0, after);
+      if (after) this.#listed.set(key, after);
+      else this.#listed.delete(key);
+    }
+    this.#unlisted.clear();
+    this.#list = list ?? this.#list;
+    return this.#list;
+  }
+
+  #status(): Status {
+    if (this.#isClosed) return { state: "closed", error: undefined, deviceId: undefined };
+    const {
+      state = "connecting",
+      deviceId,
+      error = [...this.#store.rows(FAULTS).values()][0],
+    } = this.#store.get(STATUS) ?? {};
+    return { state, error: error && new ChatError(error.reason, error.message), deviceId };
+  }
+
+  #account(): Account {
+    const contacts = Array.from(this.#store.rows(CONTACTS), ([userId, name]) => ({ userId, name }));
+    contacts.sort((a, b) => (a.userId < b.userId ? -1 : 1));
+    return { contacts, blocked: [], presenceVisibility: "everyone", ...this.#store.get(PRIVACY) };
+  }
+}

@@ -1,0 +1,111 @@
+// Converts between protobuf messages and rows. Revisions stay below 2^53, so they are numbers.
+import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";
+import { ChatError } from "./errors.js";
+import { ContentType, type ConversationSettings, type Message } from "./gen/kvraft/v1/message_pb.js";
+import { type Body, LOCAL_FILE, type MessageRow } from "./records.js";
+import type { Content, Membership, PresenceVisibility, Role } from "./types.js";
+
+/** A `Timestamp` or a `Duration`. */
+interface Time {
+  seconds: bigint;
+  nanos: number;
+}
+
+/** A `HistoryEntry` or a `Delivery`. */
+export interface Entry {
+  revision: bigint;
+  message?: Message;
+  acceptTime?: Time;
+  deleted?: boolean;
+}
+
+// In the order of their enums, which start at 1.
+export const ROLES: Role[] = ["member", "admin", "owner"];
+export const VISIBILITIES: PresenceVisibility[] = ["everyone", "contacts", "nobody"];
+const CHANGES: Membership["change"][] = ["created", "added", "removed", "left", "roleChanged", "deleted"];
+
+const FILE_TYPES = new Map([
+  ["image", ContentType.IMAGE],
+  ["audio", ContentType.VOICE],
+  ["video", ContentType.VIDEO],
+]);
+
+/** The payload of the ephemeral message that means "is typing". */
+export const TYPING_PAYLOAD = "typing";
+
+export const utf8 = (text: string) => new TextEncoder().encode(text);
+export const textOf = (bytes: Uint8Array) => new TextDecoder().decode(bytes);
+export const roleOf = (role: number): Role => ROLES[role - 1] ?? "member";
+
+export const millisOf = (time: Time | undefined) => time && Number(time.seconds) * 1_000 + Math.floor(time.nanos / 1e6);
+
+export function timeOf(millis: number | undefined): Time | undefined {
+  if (millis === undefined) return undefined;
+  if (!Number.isFinite(millis)) throw new ChatError("INVALID_ARGUMENT", `${millis} is not a time.`);
+  return { seconds: BigInt(Math.floor(millis / 1_000)), nanos: Math.floor(millis % 1_000) * 1e6 };
+}
+
+/** Returns the `conversation` field of a request. */
+export const targetOf = (key: string) =>
+  key[0] === "g"
+    ? ({ case: "groupId", value: key.slice(1) } as const)
+    : { case: "peerId" as const, value: key.slice(1) };
+
+/** Returns the `destination` field of a request. */
+export const destinationOf = (key: string) =>
+  key[0] === "g"
+    ? ({ case: "groupId", value: key.slice(1) } as const)
+    : { case: "userId" as const, value: key.slice(1) };
+
+/** Returns the key of a `conversation` field. */
+export const keyOfTarget = (target: { case?: string; value?: string }) =>
+  `${target.case === "groupId" ? "g" : "u"}${target.value}`;
+
+/** Returns the key of the conversation to which a message belongs for a user. */
+export const keyOfMessage = ({ senderId, destination }: Message, userId: string) =>
+  destination.case === "groupId" || senderId === userId ? keyOfTarget(destination) : `u${senderId}`;
+
+export function settingsOf(settings: ConversationSettings | undefined) {
+  return { mutedUntil: millisOf(settings?.muteUntil), disappearAfter: millisOf(settings?.disappearAfter) };
+}
+
+/** Returns the row of a message or membership event, and nothing for any other event. */
+export function rowOf({ revision, message, acceptTime, deleted }: Entry): MessageRow | undefined {
+  if (!message) return undefined;
+  const { messageId: id, senderId, senderDeviceId: deviceId, contentType, payload, media } = message;
+  const row = { id, senderId, deviceId, revision: Number(revision), time: millisOf(acceptTime) ?? 0 };
+  const disappearTime = millisOf(message.disappearTime);
+  if (deleted) return { ...row, disappearTime };
+  if (contentType !== ContentType.EVENT) {
+    const file = media && { uri: media.uri, mimeType: media.mimeType, size: Number(media.sizeBytes) };
+    const body = { contentType, payload: base64Encode(payload), media: file };
+    return { ...row, disappearTime, body, editTime: millisOf(message.editTime) };
+  }
+  const event = message.event?.event;
+  if (event?.case !== "membership") return undefined;
+  const { change, userIds, role } = event.value;
+  const kind = CHANGES[change - 1];
+  return kind && { ...row, membership: { change: kind, userIds, role: ROLES[role - 1] } };
+}
+
+/** Returns the body of a new message. */
+export function bodyOf(messageId: string, { text, file, location, data }: Content): Body {
+  const payloads = [text || undefined, location, data].filter((part) => part !== undefined).length;
+  if (file ? location || data : payloads !== 1) {
+    throw new ChatError("INVALID_ARGUMENT", "Send a text, a file with an optional text, a location, or data.");
+  }
+  if (data) return { contentType: ContentType.OPAQUE, payload: base64Encode(data) };
+  const json = location && JSON.stringify({ latitude: location.latitude, longitude: location.longitude });
+  const payload = base64Encode(utf8(json ?? text ?? ""));
+  if (!file) return { contentType: location ? ContentType.LOCATION : ContentType.TEXT, payload };
+  // Browsers do not get an SVG file inline, because it can contain scripts.
+  const kind = file.type.includes("svg") ? undefined : FILE_TYPES.get(file.type.split("/")[0]!);
+  const media = { uri: LOCAL_FILE + messageId, mimeType: file.type || "application/octet-stream", size: file.size };
+  return { contentType: kind ?? ContentType.OPAQUE, payload, media };
+}
+
+/** Returns the content fields of a `Message` to send. */
+export function contentOf({ contentType, payload, media }: Body) {
+  const ref = media && { uri: media.uri, mimeType: media.mimeType, sizeBytes: BigInt(media.size) };
+  return { contentType, payload: base64Decode(payload), media: ref };
+}
