@@ -50,6 +50,8 @@ def check_acknowledge(request: message_pb2.AcknowledgeChangesRequest) -> None:
     if request.results:
         check_count("results", request.results, CHANGE_EVENTS_MAX)
     for position, result in enumerate(request.results):
+        if result.partition < SHARDS and result.lease_revision and not result.HasField("retry_delay"):
+            continue  # the usual result, of which there may be one for every message
         field = f"results[{position}]"
         check_most(f"{field}.partition", result.partition, SHARDS - 1)
         if not result.lease_revision:

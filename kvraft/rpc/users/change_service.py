@@ -12,6 +12,7 @@ from google.protobuf.message import Message
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.internal.v1.row_pb2 import SubscriptionsRow
@@ -63,7 +64,9 @@ class ChangeServicer(UserService):
         rows = [backlog.first_rows(state, item.id) for item in items]
         if cells.is_sharded and items:
             ranges = [(at, each) for at, item in enumerate(items) for each in backlog.ranges(item.id)]
-            request = ReadRowsRequest(ranges=[{"start": a, "end": b, "limit": 1} for _, (a, b) in ranges])
+            request = ReadRowsRequest(
+                ranges=[{"start": a, "end": b, "limit": SHARDS} for _, (a, b) in ranges]
+            )
             others = sorted(set(cells.shard_map().owners) - {cells.cell_id})
             for cell_id, read in zip(others, await self._read_cells(others, request), strict=True):
                 if read is None:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from itertools import islice
+from heapq import nsmallest
+from operator import itemgetter
 from typing import NamedTuple
 
 from kvraft.machine.keys import prefix_end
@@ -26,25 +27,26 @@ class Backlog(NamedTuple):
 
 
 def ranges(subscription_id: int) -> list[tuple[bytes, bytes]]:
-    """Returns the ranges whose first rows describe a backlog."""
+    """Returns the ranges whose rows describe a backlog."""
     totals = change_rows.totals_key(subscription_id)
     pending = (change_rows.pending_range(subscription_id, is_leased=each) for each in (False, True))
     return [(totals, prefix_end(totals)), *pending]
 
 
 def first_rows(state: StateReader, subscription_id: int) -> list[tuple[bytes, bytes]]:
-    """Returns the first row of each of the `ranges`."""
-    return [row for each in ranges(subscription_id) for row in islice(state.scan(*each), 1)]
+    """Returns the oldest row of each of the `ranges`."""
+    scans = (state.scan(*each) for each in ranges(subscription_id))
+    return [row for rows in scans for row in nsmallest(1, rows, key=itemgetter(1))]
 
 
 def of(rows: Iterable[tuple[bytes, bytes]]) -> Backlog:
-    """Returns the backlog that the `first_rows` of one or more cells describe."""
+    """Returns the backlog of one or more cells, given at least their `first_rows`."""
     totals, times = [], []
     for row_key, row in rows:
         if row_key.startswith(change_rows.TOTALS[0]):
             totals.append(change_rows.decode_totals(row))
         else:
-            times.append(change_rows.oldest_of_pending(row_key))
+            times.append(int.from_bytes(row))
     return Backlog(
         sum(each.events for each in totals),
         sum(each.size_bytes for each in totals),

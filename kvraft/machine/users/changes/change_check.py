@@ -35,7 +35,7 @@ class ChangeCheck:
         self._report = report
         self._key = b""
         self._head: Head | None = None
-        self._events = self._size_bytes = self._append_revision = 0
+        self._events = self._erasures = self._size_bytes = self._append_revision = 0
         self._totals = Counter[tuple[int, str]]()
 
     def row(self, row_key: bytes, row: bytes) -> None:
@@ -49,8 +49,14 @@ class ChangeCheck:
             return
         try:
             if any(report.state.get(each) is None for each in change_rows.index_keys(row_key, row)):
-                report.found(MISPLACED_INDEX, subject, f"row {row_key.hex()} lacks its timer or index row")
-            if row_key.startswith(ENTRY, HEAD_KEY_BYTES):
+                report.found(MISPLACED_INDEX, subject, f"row {row_key.hex()} lacks its timer")
+            if row_key == self._key:
+                pending = change_rows.pending_key(row_key, self._head)
+                if pending and report.state.get(pending) != change_rows.pending_row(self._head.oldest_ms):
+                    report.found(MISPLACED_INDEX, subject, "is missing from the index of partitions")
+            elif row_key.startswith(change_rows.ERASURE, HEAD_KEY_BYTES):
+                self._erasures += 1
+            elif row_key.startswith(ENTRY, HEAD_KEY_BYTES):
                 self._entry(self._head, row_key, row)
             elif row_key.startswith(BY_MESSAGE, HEAD_KEY_BYTES):
                 indexed = report.state.get(change_rows.entry_key(self._key, keys.seq_of_row(row_key)))
@@ -73,11 +79,13 @@ class ChangeCheck:
         if self._head is not None:
             self._report.compare(_subject(self._key), "the event count", self._head.count(), self._events)
             self._report.compare(_subject(self._key), "the size", self._head.size_bytes, self._size_bytes)
+            self._report.compare(_subject(self._key), "the erasures", self._head.erasures, self._erasures)
             subscription_id = change_rows.subscription_of(self._key)
             self._totals[subscription_id, "partitions"] += 1
             self._totals[subscription_id, "events"] += self._head.count()
             self._totals[subscription_id, "size_bytes"] += self._head.size_bytes
-        self._head, self._events, self._size_bytes, self._append_revision = None, 0, 0, 0
+        self._head = None
+        self._events = self._erasures = self._size_bytes = self._append_revision = 0
 
     def shared_rows(self) -> Iterator[None]:
         """Checks the cell's index and totals, after all partitions, pausing at each row."""

@@ -6,10 +6,11 @@ A subscription has one *partition* in each shard. F is the shard's first slot, a
                     e <seq>                 an `Entry`
                     i <revision> <seq>      the entries that `is_indexed`, by the revision of their message
                     x <revision> <user>     an `Erasure` that has yet to reach some entries
-    18 <ID> <leased 1> <oldest> <F>     the partitions with unacknowledged events, by the oldest one's time
+    18 <ID> <leased 1> <F>              for a partition with unacknowledged events, the oldest one's time
     19 <ID>                             the cell's `Totals`
 
-The spaces 18 and 19 and the timers follow from the other rows, and are rebuilt when a shard moves.
+The spaces 18 and 19 and the timers follow from the other rows, and are rebuilt when a shard moves. The
+time is not part of the key in 18, because every lease would then leave tombstones for the next one to skip.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from typing import NamedTuple
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import keys, placement, timers
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.v1.message_pb2 import CHANGE_KIND_GAP
 
 HEAD_TIMER, EXPIRY_TIMER = b"c", b"C"
 ENTRY, BY_MESSAGE, ERASURE = b"e", b"i", b"x"
@@ -36,8 +38,9 @@ _PREFIXES = [
     keys.OWNED[0] + placement.first_slot(shard) + bytes((keys.RowKind.CHANGES,))
     for shard in placement.ALL_SHARDS
 ]
+_SLOTS_PER_SHARD = len(placement.slots_of(range(1)))
 _U64 = struct.Struct(">Q")
-_HEAD = struct.Struct("<11Q")
+_HEAD = struct.Struct("<12Q")
 _ENTRY = struct.Struct("<5Q2B")
 _ENTRY_BYTES = _ENTRY.size
 _TOTALS_ROW = struct.Struct("<4Q")
@@ -64,6 +67,8 @@ class Head:
     hidden_until_ms: int
     """When its lease or retry delay ends; 0 if it can be leased."""
     attempts: int
+    erasures: int
+    """The number of its `Erasure` rows."""
 
     def encode(self) -> bytes:
         """Returns the row."""
@@ -79,6 +84,7 @@ class Head:
             self.leased_through,
             self.hidden_until_ms,
             self.attempts,
+            self.erasures,
         )
 
     def count(self) -> int:
@@ -93,9 +99,9 @@ class Head:
 def decode_head(row: bytes | None) -> Head:
     """Decodes a row. None stands for a new partition. Raises struct.error."""
     if row is None:
-        return Head(1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
-    first, last, acknowledged, size, oldest, gap, due, lease, through, hidden, attempts = _HEAD.unpack(row)
-    return Head(first, last, acknowledged, size, oldest, gap, due, lease, through, hidden, attempts)
+        return Head(1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+    first, last, acked, size, oldest, gap_ms, due, lease, through, hidden, tries, erasures = _HEAD.unpack(row)
+    return Head(first, last, acked, size, oldest, gap_ms, due, lease, through, hidden, tries, erasures)
 
 
 @dataclass
@@ -137,6 +143,11 @@ def decode_entry(row: bytes) -> Entry:
     """Decodes a row. Raises struct.error."""
     appended, revision, of_message, time_ms, expire_ms, kind, flags = _ENTRY.unpack_from(row)
     return Entry(appended, revision, of_message, time_ms, expire_ms, kind, flags, row[_ENTRY_BYTES:])
+
+
+def gap(time_ms: int, events: int) -> Entry:
+    """Returns an entry that reports lost events."""
+    return Entry(0, 0, 0, time_ms, 0, CHANGE_KIND_GAP, 0, events.to_bytes(8))
 
 
 class Erasure(NamedTuple):
@@ -187,9 +198,19 @@ def head_key(subscription_id: int, shard: int) -> bytes:
     return _PREFIXES[shard] + _U64.pack(subscription_id)
 
 
+def all_head_keys(subscription_id: int) -> list[bytes]:
+    """Returns the keys that the heads of a subscription may have."""
+    return [head_key(subscription_id, shard) for shard in placement.ALL_SHARDS]
+
+
 def subscription_of(row_key: bytes) -> int:
     """Returns the subscription ID in the key of any row of a partition."""
     return int.from_bytes(row_key[4:HEAD_KEY_BYTES])
+
+
+def partition_of(row_key: bytes) -> int:
+    """Returns the shard in the key of any row of a partition."""
+    return (row_key[1] << 8 | row_key[2]) // _SLOTS_PER_SHARD
 
 
 def entry_key(head: bytes, seq: int) -> bytes:
@@ -217,12 +238,22 @@ def totals_key(subscription_id: int) -> bytes:
     return _TOTALS + _U64.pack(subscription_id)
 
 
+def totals_key_of(row_key: bytes) -> bytes:
+    """Returns the `totals_key` for any row of a partition."""
+    return _TOTALS + row_key[4:HEAD_KEY_BYTES]
+
+
 def pending_key(head_row_key: bytes, head: Head) -> bytes | None:
     """Returns the index key of a partition, or None if all its events are acknowledged."""
     if head.last == head.acknowledged:
         return None
     state = b"\x01" if head.hidden_until_ms else b"\x00"
-    return _PENDING + head_row_key[4:] + state + _U64.pack(head.oldest_ms) + head_row_key[1:3]
+    return _PENDING + head_row_key[4:] + state + head_row_key[1:3]
+
+
+def pending_row(oldest_ms: int) -> bytes:
+    """Returns the value of a `pending_key`. Values sort by time."""
+    return _U64.pack(oldest_ms)
 
 
 def pending_range(subscription_id: int, *, is_leased: bool) -> tuple[bytes, bytes]:
@@ -231,33 +262,30 @@ def pending_range(subscription_id: int, *, is_leased: bool) -> tuple[bytes, byte
     return prefix, prefix_end(prefix)
 
 
-def oldest_of_pending(row_key: bytes) -> int:
-    """Returns the time in a `pending_key`."""
-    return int.from_bytes(row_key[-10:-2])
-
-
 def head_of_pending(row_key: bytes) -> bytes:
     """Returns the `head_key` for a `pending_key`."""
-    return keys.OWNED[0] + row_key[-2:] + bytes((keys.RowKind.CHANGES,)) + row_key[1:9]
+    return _PREFIXES[(row_key[10] << 8 | row_key[11]) // _SLOTS_PER_SHARD] + row_key[1:9]
 
 
 def index_keys(row_key: bytes, row: bytes) -> list[bytes]:
-    """Returns the keys of the index rows and timers of any row of a partition."""
+    """Returns the keys of the timers of any row of a partition."""
     if len(row_key) == HEAD_KEY_BYTES:
-        head = decode_head(row)
-        timer, pending = timers.key(head.due_ms, HEAD_TIMER, row_key), pending_key(row_key, head)
-        return [timer] if pending is None else [timer, pending]
+        return [timers.key(decode_head(row).due_ms, HEAD_TIMER, row_key)]
     expire_ms = decode_entry(row).expire_ms if row_key.startswith(ENTRY, HEAD_KEY_BYTES) else 0
     return [timers.key(expire_ms, EXPIRY_TIMER, row_key)] if expire_ms else []
 
 
 def count_moved(space: UserSpace, row_key: bytes, row: bytes | None, previous: bytes | None) -> None:
-    """Updates the cell's totals for a row of a partition that arrives or leaves with its shard."""
+    """Updates the cell's index and totals for a row of a partition that arrives or leaves with its shard."""
     if len(row_key) != HEAD_KEY_BYTES:
         return
-    key = totals_key(subscription_of(row_key))
+    key = totals_key_of(row_key)
     stored = space.get(key)
     totals, new, old = decode_totals(stored), decode_head(row), decode_head(previous)
+    if (pending := pending_key(row_key, old)) is not None:
+        space.delete(pending, pending_row(old.oldest_ms))
+    if (pending := pending_key(row_key, new)) is not None:
+        space.put(pending, pending_row(new.oldest_ms), None)
     totals.partitions += (row is not None) - (previous is not None)
     totals.events += new.count() - old.count()
     totals.size_bytes += new.size_bytes - old.size_bytes

@@ -21,14 +21,16 @@ from kvraft.machine.users.changes.change_rows import (
     HEAD_TIMER,
     Entry,
     Erasure,
+    Totals,
     decode_entry,
     decode_head,
     decode_totals,
     entry_key,
     pending_key,
+    pending_row,
     store_totals,
     subscription_of,
-    totals_key,
+    totals_key_of,
 )
 from kvraft.machine.users.changes.subscriptions import Subscription
 from kvraft.machine.users.core import keys, rewrites, timers
@@ -48,12 +50,12 @@ class Partition:
     __slots__ = (
         "_count",
         "_due_ms",
+        "_oldest_ms",
         "_pending",
         "_previous",
         "_size_bytes",
         "_space",
         "_totals",
-        "_totals_key",
         "_totals_row",
         "head",
         "key",
@@ -64,10 +66,9 @@ class Partition:
         self._previous = space.get(head_key)
         self.head = head = decode_head(self._previous)
         self._count, self._size_bytes, self._due_ms = head.count(), head.size_bytes, head.due_ms
-        self._pending = pending_key(head_key, head)
-        self._totals_key = totals_key(subscription_of(head_key))
-        self._totals_row = space.get(self._totals_key)
-        self._totals = decode_totals(self._totals_row)
+        self._pending, self._oldest_ms = pending_key(head_key, head), head.oldest_ms
+        self._totals: Totals | None = None
+        self._totals_row: bytes | None = None
 
     def append(self, entry: Entry, subscription: Subscription) -> None:
         """Adds an entry, and drops the oldest ones if the backlog is too large."""
@@ -100,13 +101,14 @@ class Partition:
                 return
             self._remove_first(row_key, row)
             head.gap_ms = time_ms
-            self._totals.dropped += 1
+            self.count_lost()
         self.wake_at(clock_ms)
 
     def acknowledge(self) -> None:
         """Removes the leased entries, and ends the lease."""
         head = self.head
-        for row_key, row in list(self.entries(head.first, head.leased_through)):
+        while head.first <= head.leased_through:
+            row_key, row = self._row(head.first)
             self._remove_first(row_key, row)
         head.acknowledged = head.leased_through
         head.lease_revision = head.hidden_until_ms = head.attempts = 0
@@ -115,6 +117,23 @@ class Partition:
         elif head.count():
             head.oldest_ms = decode_entry(self._row(head.first)[1]).time_ms
 
+    def lease(self, duration_ms: int, events_max: int, bytes_max: int) -> tuple[int, int]:
+        """Leases the gap and the oldest entries, up to a count and about a size. Returns both."""
+        head = self.head
+        head.lease_revision, head.attempts = self._space.revision, head.attempts + 1
+        self.hide(duration_ms)
+        events = 1 if head.lost() else 0
+        if events + head.count() <= events_max and head.size_bytes <= bytes_max:  # no entry need be read
+            head.leased_through = head.last
+            return events + head.count(), head.size_bytes
+        head.leased_through, size_bytes = head.first - 1, 0
+        while head.leased_through < head.last and events < events_max and size_bytes < bytes_max:
+            head.leased_through += 1
+            row_key, row = self._row(head.leased_through)
+            events, size_bytes = events + 1, size_bytes + len(row_key) + len(row)
+            self._space.looked_at += 1
+        return events, size_bytes
+
     def hide(self, duration_ms: int) -> None:
         """Keeps the partition from being leased for a time."""
         self.head.hidden_until_ms = self._space.clock_ms + duration_ms if duration_ms else 0
@@ -122,8 +141,9 @@ class Partition:
             self.wake_at(self.head.hidden_until_ms)
 
     def count_lost(self) -> None:
-        """Counts an event that could not be appended to its own partition."""
-        self._totals.dropped += 1
+        """Counts an event that was dropped, or could not be appended to its own partition."""
+        totals = self._read_totals()
+        totals.dropped += 1
 
     def with_content_of(self, message_revision: int) -> list[tuple[bytes, Entry]]:
         """Returns the entries with content of the messages that have this revision. Two cells may each have
@@ -143,7 +163,8 @@ class Partition:
         indexed = self._indexed(message_revision)
         for seq in indexed if len(indexed) > EDITS_WITH_CONTENT_MAX else ():
             row_key, row = self._row(seq)
-            if (entry := decode_entry(row)).kind == CHANGE_KIND_EDIT:
+            entry = decode_entry(row)
+            if entry.kind == CHANGE_KIND_EDIT:
                 self.rewrite(row_key, contents.without_content(entry))
                 return
 
@@ -178,9 +199,11 @@ class Partition:
             previous = space.get(row_key)
             if end <= left.last:
                 space.put(row_key, Erasure(end, left.last).encode(), previous)
+                self.head.erasures += previous is None
                 self.wake_at(space.clock_ms)
             elif previous is not None:
                 space.delete(row_key, previous)
+                self.head.erasures -= 1
                 rewrites.note(space)  # the files may have been rewritten since the erasure
 
     def wake_at(self, due_ms: int) -> None:
@@ -203,40 +226,54 @@ class Partition:
         elif subscriptions.is_deleted(space.state, subscription_id):
             head.leased_through = min(head.last, head.first + ENTRIES_AT_ONCE - 1)
             self.acknowledge()
-            self._totals.dropped = 0
+            self._read_totals().dropped = 0
             if head.count():
                 self.wake_at(space.clock_ms)
-        if erasures := list(islice(self.erasures(), _ERASURES_AT_ONCE)):
-            self.erase(erasures, ENTRIES_AT_ONCE)
+        if head.erasures:
+            self.erase(list(islice(self.erasures(), _ERASURES_AT_ONCE)), ENTRIES_AT_ONCE)
             self.wake_at(space.clock_ms)
         if head.last > head.acknowledged:
             self.wake_at(space.clock_ms + CHECK_MS)
 
     def close(self) -> None:
         """Writes the head, its timer and its index row, or deletes a head that needs no timer."""
-        space, head, totals = self._space, self.head, self._totals
+        space, head = self._space, self.head
         if head.due_ms != self._due_ms:
             if self._due_ms:
                 timers.delete(space, self._due_ms, HEAD_TIMER, self.key)
             timers.put(space, head.due_ms, HEAD_TIMER, self.key)
-        if (pending := pending_key(self.key, head)) != self._pending:
-            if self._pending is not None:
-                space.delete(self._pending, keys.NO_ROW)
-            if pending is not None:
-                space.put(pending, keys.NO_ROW, None)
+        self._update_index()
         if head.due_ms:
             if (row := head.encode()) != self._previous:
                 space.put(self.key, row, self._previous)
-            totals.partitions += self._previous is None
         elif self._previous is not None:
             space.delete(self.key, self._previous)
-            totals.partitions -= 1
-        totals.events += head.count() - self._count
-        totals.size_bytes += head.size_bytes - self._size_bytes
-        store_totals(space, self._totals_key, totals, self._totals_row)
+        partitions = (1 if head.due_ms else 0) - (self._previous is not None)
+        events, size_bytes = head.count() - self._count, head.size_bytes - self._size_bytes
+        if partitions or events or size_bytes or self._totals is not None:
+            totals = self._read_totals()
+            totals.partitions += partitions
+            totals.events += events
+            totals.size_bytes += size_bytes
+            store_totals(space, totals_key_of(self.key), totals, self._totals_row)
+
+    def _update_index(self) -> None:
+        pending, oldest_ms = pending_key(self.key, self.head), self.head.oldest_ms
+        if pending != self._pending or oldest_ms != self._oldest_ms:
+            if self._pending is not None:
+                self._space.delete(self._pending, pending_row(self._oldest_ms))
+            if pending is not None:
+                self._space.put(pending, pending_row(oldest_ms), None)
+
+    def _read_totals(self) -> Totals:
+        if self._totals is None:
+            self._totals_row = self._space.get(totals_key_of(self.key))
+            self._totals = decode_totals(self._totals_row)
+        return self._totals
 
     def _is_over(self, subscription: Subscription) -> bool:
-        return self._totals.size_bytes + self.head.size_bytes - self._size_bytes > subscription.max_bytes
+        size_bytes = self._read_totals().size_bytes + self.head.size_bytes - self._size_bytes
+        return size_bytes > subscription.max_bytes
 
     def _row(self, seq: int) -> tuple[bytes, bytes]:
         row_key = entry_key(self.key, seq)

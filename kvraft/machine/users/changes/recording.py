@@ -27,7 +27,6 @@ from kvraft.v1.message_pb2 import (
     CHANGE_KIND_DELETION,
     CHANGE_KIND_EDIT,
     CHANGE_KIND_ERASURE,
-    CHANGE_KIND_GAP,
     CHANGE_KIND_GROUP,
     CHANGE_KIND_SEND,
     CONTENT_TYPE_EVENT,
@@ -61,7 +60,7 @@ def sent(space: UserSpace, message: Outgoing, is_blocked: bool, queue_expire_ms:
     flags, expire_ms = HAS_CONTENT | (BLOCKED if is_blocked else 0), queue_expire_ms
     if message.keep_history:
         flags |= HAS_HISTORY
-        expire_ms = space.clock_ms + _max_age_ms(space, message.user_id, message.group_id)
+        expire_ms = space.clock_ms + retention.max_age_ms(space.state, message.user_id, message.group_id)
     expire_ms = _first_expiry(space, expire_ms, message.disappear_ms)
     revision = space.revision
     entry = Entry(0, revision, revision, space.clock_ms, expire_ms, CHANGE_KIND_SEND, flags, message.encoded)
@@ -85,7 +84,7 @@ def changed(space: UserSpace, event: Message, queue_expire_ms: int) -> None:
         name = entry.message_revision, sender_id, event.event.edited.message_id
         if (stored := revisions.sent_entry(space.state, log, *name)) is not None:
             entry.flags |= HAS_HISTORY
-            expire_ms = stored.accept_ms + _max_age_ms(space, user_id, group_id)
+            expire_ms = stored.accept_ms + retention.max_age_ms(space.state, user_id, group_id)
         entry.expire_ms = _first_expiry(space, expire_ms, event.disappear_time.ToMilliseconds())
     _record(space, subscribed, entry, sender_id, user_id, group_id)
 
@@ -131,14 +130,8 @@ def after_restore(space: UserSpace) -> None:
     for shard in served[:1]:
         for subscription in subscriptions.of(space.state):
             partition = Partition(space, head_key(subscription.id, shard))
-            partition.append(_gap(space, 0), subscription)
+            partition.append(change_rows.gap(space.clock_ms, 0), subscription)
             partition.close()
-
-
-def _max_age_ms(space: UserSpace, user_id: str, group_id: str) -> int:
-    if group_id:
-        return retention.of_group(space.state, group_id)[0]
-    return retention.of_user(space.get(keys.user_key(user_id)) or b"")[0]
 
 
 def _first_expiry(space: UserSpace, expire_ms: int, disappear_ms: int) -> int:
@@ -146,10 +139,6 @@ def _first_expiry(space: UserSpace, expire_ms: int, disappear_ms: int) -> int:
     if disappear_ms and not 0 < expire_ms < disappear_ms:
         expire_ms = disappear_ms
     return expire_ms if expire_ms <= space.clock_ms + CHANGE_AGE_MS_MAX else 0
-
-
-def _gap(space: UserSpace, events: int) -> Entry:
-    return Entry(0, 0, 0, space.clock_ms, 0, CHANGE_KIND_GAP, 0, events.to_bytes(8))
 
 
 def _record(  # noqa: PLR0917 - compiled functions cannot have keyword-only parameters
@@ -163,7 +152,14 @@ def _record(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
     owner_id = group_id or anchor(sender_id, user_id)
     if space.shards is None or owner_id in (group_id, user_id):
         _append(space, subscribed, owner_id, entry)
-        return
+    else:
+        _route(space, subscribed, entry, user_id, owner_id)
+
+
+def _route(
+    space: UserSpace, subscribed: Sequence[Subscription], entry: Entry, user_id: str, owner_id: str
+) -> None:
+    """Appends an entry of the recipient's shard to the partition of the sender's."""
     route = Route(space, user_id, (owner_id,))
     wanting = [each for each in subscribed if entry.kind in each.kinds]
     if route.local:
@@ -172,7 +168,7 @@ def _record(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
         # A full channel refuses all other changes, but must not refuse this one.
         for subscription in wanting:
             partition = Partition(space, head_key(subscription.id, placement.shard_of(user_id)))
-            partition.append(_gap(space, 1), subscription)
+            partition.append(change_rows.gap(space.clock_ms, 1), subscription)
             partition.count_lost()
             partition.close()
     elif wanting or entry.kind == CHANGE_KIND_DELETION:
@@ -185,7 +181,7 @@ def _record(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
 
 @effects.handler("feed_entry", for_users=True, early=True)
 def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
-    (owner_id,), entry = (*user_ids, *effect.erased_ids), change_rows.decode_entry(effect.body)
+    owner_id, entry = (user_ids or effect.erased_ids)[0], change_rows.decode_entry(effect.body)
     if effect.erased_ids:
         entry = contents.without_user(entry, owner_id)
     _append(space, subscriptions.of(space.state), owner_id, entry)

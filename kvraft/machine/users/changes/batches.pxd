@@ -1,0 +1,26 @@
+cimport cython
+
+from kvraft.machine.protowire cimport Reader, Writer
+from kvraft.machine.users.changes cimport change_rows
+from kvraft.machine.users.changes.change_rows cimport Entry, Head
+from kvraft.machine.users.history cimport history_rows
+
+cdef int _BATCHES, _PARTITION, _LEASE_REVISION, _ATTEMPT, _EVENTS, _KIND, _REVISION, _TIME, _ERASED_USER_ID
+cdef int _MESSAGE, _HAS_HISTORY, _BLOCKED, _CONTENT_REMOVED, _REDACTED
+cdef int _MESSAGE_ID, _SENDER_ID, _SENDER_DEVICE_ID, _USER_ID, _GROUP_ID
+
+@cython.final
+cdef class Batches:
+    cdef object _clock_ms, _state
+    cdef bint _include_payloads, _is_partial
+    cdef Writer _writer
+
+    @cython.locals(writer=Writer, entry=Entry, batch=Py_ssize_t)
+    cpdef add(self, bytes head_key, Head head)
+    cdef _add_event(self, Entry entry)
+    @cython.locals(writer=Writer)
+    cdef _write_event(self, Entry entry)
+    @cython.locals(reader=Reader)
+    cdef bint _has_expired(self, Entry entry) except -1
+    @cython.locals(local=list, sides=list, log=history_rows.Place)
+    cdef bint _has_left_both_sides(self, Entry entry, str sender_id, str user_id) except -1

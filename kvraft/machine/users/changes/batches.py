@@ -1,0 +1,158 @@
+"""Turns stored entries into the events that workers receive. It only reads.
+
+Erasures and the end of a message's lifetime apply here, even if they have not reached the entry yet.
+"""
+
+from __future__ import annotations
+
+from kvraft.machine.protowire import Reader, Writer
+from kvraft.machine.users.changes import change_rows, contents
+from kvraft.machine.users.changes.change_rows import (
+    BLOCKED,
+    CONTENT_REMOVED,
+    HAS_CONTENT,
+    HAS_HISTORY,
+    REDACTED,
+    Entry,
+    Head,
+)
+from kvraft.machine.users.core import keys, placement, previews
+from kvraft.machine.users.history import history_rows
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1.message_pb2 import (
+    CHANGE_KIND_ERASURE,
+    CHANGE_KIND_GAP,
+    CHANGE_KIND_SEND,
+    ChangeBatch,
+    ChangeEvent,
+    LeaseChangesResult,
+    Message,
+)
+
+_BATCHES = LeaseChangesResult.BATCHES_FIELD_NUMBER
+_PARTITION = ChangeBatch.PARTITION_FIELD_NUMBER
+_LEASE_REVISION = ChangeBatch.LEASE_REVISION_FIELD_NUMBER
+_ATTEMPT = ChangeBatch.ATTEMPT_FIELD_NUMBER
+_EVENTS = ChangeBatch.EVENTS_FIELD_NUMBER
+_KIND = ChangeEvent.KIND_FIELD_NUMBER
+_REVISION = ChangeEvent.REVISION_FIELD_NUMBER
+_TIME = ChangeEvent.TIME_FIELD_NUMBER
+_ERASED_USER_ID = ChangeEvent.ERASED_USER_ID_FIELD_NUMBER
+_MESSAGE = ChangeEvent.MESSAGE_FIELD_NUMBER
+_HAS_HISTORY = ChangeEvent.HAS_HISTORY_FIELD_NUMBER
+_BLOCKED = ChangeEvent.BLOCKED_FIELD_NUMBER
+_CONTENT_REMOVED = ChangeEvent.CONTENT_REMOVED_FIELD_NUMBER
+_REDACTED = ChangeEvent.REDACTED_FIELD_NUMBER
+_MESSAGE_ID = Message.MESSAGE_ID_FIELD_NUMBER
+_SENDER_ID = Message.SENDER_ID_FIELD_NUMBER
+_SENDER_DEVICE_ID = Message.SENDER_DEVICE_ID_FIELD_NUMBER
+_USER_ID = Message.USER_ID_FIELD_NUMBER
+_GROUP_ID = Message.GROUP_ID_FIELD_NUMBER
+
+
+def erased_users(state: StateReader, head_key: bytes) -> dict[str, int]:
+    """Returns the last entry that each unfinished erasure of a partition covers, by user."""
+    rows = state.scan(*change_rows.erasure_range(head_key))
+    return {user_id: left.last for user_id, left in (change_rows.decode_erasure(*each) for each in rows)}
+
+
+class Batches:
+    """Builds the result of a lease. It writes the wire format, because every message passes through here."""
+
+    __slots__ = ("_clock_ms", "_include_payloads", "_is_partial", "_state", "_writer")
+
+    def __init__(self, state: StateReader, clock_ms: int, include_payloads: bool, is_partial: bool) -> None:
+        """`is_partial`: `state` lacks the shards of other cells."""
+        self._state, self._clock_ms = state, clock_ms
+        self._include_payloads, self._is_partial = include_payloads, is_partial
+        self._writer = Writer()
+
+    def add(self, head_key: bytes, head: Head) -> None:
+        """Adds the leased gap and entries of a partition."""
+        writer = self._writer
+        batch = writer.begin(_BATCHES)
+        writer.integer(_PARTITION, change_rows.partition_of(head_key))
+        writer.integer(_LEASE_REVISION, head.lease_revision)
+        writer.integer(_ATTEMPT, head.attempts)
+        if head.lost():
+            self._add_event(change_rows.gap(head.gap_ms, head.lost()))
+        erased = erased_users(self._state, head_key) if head.erasures else None
+        for seq in range(head.first, head.leased_through + 1):
+            entry = change_rows.decode_entry(self._state.get(change_rows.entry_key(head_key, seq)) or b"")
+            self._add_event(contents.without_erased(entry, seq, erased) if erased else entry)
+        writer.end(batch)
+
+    def result(self) -> LeaseChangesResult:
+        """Returns the batches that were added."""
+        return LeaseChangesResult.FromString(self._writer.take())
+
+    def event(self, entry: Entry) -> ChangeEvent:
+        """Returns a single event, instead of batches. The caller applies erasures."""
+        self._write_event(entry)
+        return ChangeEvent.FromString(self._writer.take())
+
+    def _add_event(self, entry: Entry) -> None:
+        start = self._writer.begin(_EVENTS)
+        self._write_event(entry)
+        self._writer.end(start)
+
+    def _write_event(self, entry: Entry) -> None:
+        if not self._include_payloads:
+            entry = contents.without_payload(entry)
+        if entry.flags & HAS_CONTENT and self._has_expired(entry):
+            entry = contents.without_content(entry)
+        writer, kind, flags = self._writer, entry.kind, entry.flags
+        writer.integer(_KIND, kind)
+        writer.integer(_REVISION, entry.revision)
+        writer.timestamp(_TIME, entry.time_ms)
+        if kind == CHANGE_KIND_ERASURE:
+            writer.data(_ERASED_USER_ID, entry.body)
+        elif kind == CHANGE_KIND_GAP:  # 0 must be written too
+            writer.fields(ChangeEvent(lost_events=int.from_bytes(entry.body)).SerializeToString())
+        else:
+            writer.data(_MESSAGE, entry.body)
+        if flags & HAS_HISTORY and kind == CHANGE_KIND_SEND:
+            writer.integer(_HAS_HISTORY, 1)
+        if flags & BLOCKED:
+            writer.integer(_BLOCKED, 1)
+        if flags & CONTENT_REMOVED:
+            writer.integer(_CONTENT_REMOVED, 1)
+        if flags & REDACTED:
+            writer.integer(_REDACTED, 1)
+
+    def _has_expired(self, entry: Entry) -> bool:
+        """Returns whether a message's time has passed, or the history no longer has it."""
+        if 0 < entry.expire_ms <= self._clock_ms:
+            return True
+        if not entry.flags & HAS_HISTORY:
+            return False
+        reader = Reader(entry.body)
+        reader.data(_MESSAGE_ID)
+        sender_id = reader.text(_SENDER_ID)
+        reader.data(_SENDER_DEVICE_ID)
+        if user_id := reader.text(_USER_ID):
+            return self._has_left_both_sides(entry, sender_id, user_id)
+        log = self._state.get(history_rows.group_log(reader.text(_GROUP_ID)).thread())
+        return log is None or entry.message_revision <= history_rows.decode_thread(log).floor_revision()
+
+    def _has_left_both_sides(self, entry: Entry, sender_id: str, user_id: str) -> bool:
+        """A side in another cell cannot be read. The local one then decides, if it must have had the
+        message."""
+        state, local = self._state, []
+        sides = [(user_id, sender_id), (sender_id, user_id)]
+        if entry.flags & BLOCKED:
+            del sides[0]
+        for owner_id, peer_id in sides:
+            if not self._is_partial or placement.is_served(state, owner_id):
+                log = history_rows.direct(owner_id, peer_id)
+                if state.get(log.key(history_rows.ENTRY, entry.message_revision)) is not None:
+                    return False
+                local.append(owner_id)
+        return len(local) == len(sides) or _any_is_current(state, local)
+
+
+def _any_is_current(state: StateReader, user_ids: list[str]) -> bool:
+    """Returns whether one of these users exists and has no change of history waiting."""
+    return any(
+        state.get(keys.user_key(each)) is not None and not previews.of_user(state, each) for each in user_ids
+    )
