@@ -6,15 +6,17 @@ The four kvctl commands need an admin token; the worker uses the token that they
     kvctl role set indexer write:change-feed read:users:
     kvctl principal set indexer indexer
     kvctl token add indexer > indexer.token
-    KVRAFT_TOKEN_FILE=indexer.token python examples/search/worker.py index.db
-    python examples/search/worker.py index.db --search 'lunch OR dinner'
+    export KVRAFT_TOKEN_FILE=indexer.token
+    python examples/search/worker.py index.db
+    python examples/search/worker.py index.db --user bob --search 'lunch OR dinner'
 
 The worker reads KVRAFT_ENDPOINTS and KVRAFT_{CA,CERT,KEY,TOKEN}_FILE, as kvctl does. Several workers can
 share one file. A batch is committed before it is acknowledged, and applying it again changes nothing.
 
 Like the history, the index has a text message once for a group, and once for each side of a direct
-conversation. The history is read in full at the first start, after a gap, and every --rebuild-interval,
-because retention and cleared conversations have no events.
+conversation. Retention, quotas and cleared conversations have no events, so a search confirms each match in
+the user's history before it returns it. A rebuild removes such messages from the file: it reads the history
+in full at the first start, after a gap, and every --rebuild-interval.
 """
 
 # ruff: noqa: S608, T201 - the queries interpolate only constants; a search prints its result
@@ -24,6 +26,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import hashlib
+import itertools
 import logging
 import os
 import sqlite3
@@ -247,16 +250,24 @@ def work(index: Index, subscription: str, *, lease_s: float, rebuild_interval_s:
             time.sleep(1)
 
 
-def search(database: sqlite3.Connection, query: str) -> None:
-    """Prints the matching messages of all users. An application must filter by owner and group membership."""
+def search(database: sqlite3.Connection, client: SyncClient, user_id: str, query: str) -> Iterator[str]:
+    """Yields the matches that are in a user's history now, best first. Each costs one read."""
+    groups = {each.group_id for each in client.history.all_conversations(user_id)}
     rows = database.execute(
         "SELECT owner, conversation, revision, sender, messages.text"
         " FROM words JOIN messages ON id = words.rowid"
-        " WHERE words MATCH ? AND coalesce(disappear_time > ?, TRUE) ORDER BY rank",
-        (query, time.time()),
+        " WHERE words MATCH ? AND owner IN (?, '') ORDER BY rank",
+        (query, user_id),
     )
     for owner, conversation, revision, sender, text in rows:
-        print(f"{owner or 'group'}/{conversation} {revision} {sender}: {text!r}")
+        peer, group = (conversation, "") if owner else ("", conversation)
+        if peer or group in groups:
+            with contextlib.suppress(NotFound):
+                page = client.history.messages(
+                    user_id, peer=peer, group=group, after=revision - 1, page_size=1
+                )
+                if [(each.revision, each.message.text) for each in page.entries] == [(revision, text)]:
+                    yield f"{'user' if peer else 'group'}/{conversation} {revision} {sender}: {text!r}"
 
 
 def connect() -> SyncClient:
@@ -275,6 +286,8 @@ def main() -> None:
     )
     parser.add_argument("database", type=Path, help="SQLite file of the index")
     parser.add_argument("--search", metavar="QUERY", help="print the matches of an FTS5 query, and exit")
+    parser.add_argument("--user", help="with --search: the user whose conversations are searched")
+    parser.add_argument("--limit", type=int, default=20, help="with --search: maximum matches (default: 20)")
     parser.add_argument("--subscription", default="search", help="name of the subscription (default: search)")
     parser.add_argument("--lease", type=float, default=30, help="lease duration in seconds (default: 30)")
     parser.add_argument(
@@ -282,18 +295,24 @@ def main() -> None:
     )
     arguments = parser.parse_args()
     logging.basicConfig(format="%(asctime)s %(message)s")
+    if (arguments.search is None) != (arguments.user is None):
+        parser.error("--search and --user must be used together")
     if arguments.search is not None and not arguments.database.exists():
         parser.error(f"{arguments.database} does not exist")
-    with contextlib.closing(
-        sqlite3.connect(arguments.database, timeout=600, isolation_level=None)
-    ) as database:
+    with (
+        contextlib.closing(
+            sqlite3.connect(arguments.database, timeout=600, isolation_level=None)
+        ) as database,
+        connect() as client,
+    ):
         if arguments.search is not None:
-            search(database, arguments.search)
+            matches = search(database, client, arguments.user, arguments.search)
+            for match in itertools.islice(matches, arguments.limit):
+                print(match)
             return
         database.executescript(SCHEMA)
-        with connect() as client:
-            index, interval_s = Index(database, client), arguments.rebuild_interval
-            work(index, arguments.subscription, lease_s=arguments.lease, rebuild_interval_s=interval_s)
+        index, interval_s = Index(database, client), arguments.rebuild_interval
+        work(index, arguments.subscription, lease_s=arguments.lease, rebuild_interval_s=interval_s)
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import asyncio
 import os
 import random
@@ -16,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from kvraft.client import Client, ContentType, Grant, NotFound, SyncClient
+from kvraft.client import Client, ContentType, Grant, NotFound, Retention, SyncClient
 from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
 from tests.cluster.cells import Cells
@@ -117,6 +118,13 @@ class Workers:
             columns = "owner, conversation, revision, sender, messages.text"
             found = f"SELECT {columns} FROM words JOIN messages ON id = words.rowid WHERE words MATCH ?"
             return set(database.execute(found, (query,)))
+
+    async def served(self, endpoints: str, user: str, query: str) -> set[str]:
+        """Returns the texts that the example's own search prints for a user."""
+        command = [sys.executable, WORKER, self.database, f"--user={user}", f"--search={query}"]
+        environment = {**os.environ, "KVRAFT_ENDPOINTS": endpoints}
+        printed = await asyncio.to_thread(subprocess.check_output, command, env=environment, text=True)
+        return {ast.literal_eval(line.partition(": ")[2]) for line in printed.splitlines()}
 
 
 @contextmanager
@@ -275,6 +283,61 @@ def test_the_index_recovers_from_a_gap_and_a_restore(tmp_path: Path) -> None:
         async with new, new.admin() as client:
             workers.start(new.endpoints)
             await equals_history(client, workers, rebuilds + 1)
+
+    with workers_in(tmp_path) as workers:
+        asyncio.run(run(workers))
+
+
+@pytest.mark.nightly
+def test_a_search_returns_nothing_that_the_history_has_removed_without_an_event(tmp_path: Path) -> None:
+    async def story(endpoints: str, client: Client, workers: Workers) -> None:
+        async def send(text: str, **to: Any) -> None:
+            await client.messages.send("ann", text=f"tea {text}", keep_history=True, **to)
+
+        for user in ("ann", "bob", "cy", "dee"):
+            await client.sessions.register_device(user, "phone")
+        for group in ("aged", "counted", "full", "cleared"):
+            await client.groups.create(group, "ann", member_ids=["bob"])
+        await client.changes.subscribe("search", include_payloads=True)
+        workers.start(endpoints)
+        await workers.rebuilt(1)
+        for group in ("aged", "counted", "full", "cleared"):
+            await send(group, group=group)
+        await send("kept", group="counted")
+        await send("cleared by both", to="cy")
+        await send("cleared by ann", to="bob")
+        await client.settings.update_conversation("ann", peer="dee", disappear_after_s=3)
+        await send("disappearing", to="dee")
+        await drained(client)
+        workers.kill()  # a search must not depend on a running worker
+        assert len({row[4] for row in workers.search("tea NOT disappearing")}) == 7
+
+        await client.groups.update("aged", history_retention=Retention(max_age_s=1))
+        await client.groups.update("counted", history_retention=Retention(max_messages=1))
+        await client.admin.update_quotas(group_history_bytes=1 << 20)
+        for _ in range(20):
+            await client.messages.send("ann", group="full", payload=bytes(65_000), keep_history=True)
+        for user, peer in (("ann", "cy"), ("cy", "ann"), ("ann", "bob")):
+            await client.history.clear(user, peer=peer)
+        for user in ("ann", "bob"):
+            await client.history.clear(user, group="cleared")
+        expected = {"ann": {"tea kept"}, "bob": {"tea kept", "tea cleared by ann"}, "cy": set(), "dee": set()}
+
+        async def is_removed() -> bool:
+            return {row[4] for row in await history(client, list(expected))} == expected["bob"]
+
+        await eventually(is_removed, "the history has removed the messages")
+        assert {user: await workers.served(endpoints, user, "tea") for user in expected} == expected
+
+        with closing(sqlite3.connect(workers.database)) as database, database:
+            database.execute("UPDATE rebuild SET due_time = 0")  # the interval has passed
+        workers.start(endpoints)
+        await workers.rebuilt(2)
+        assert workers.search("tea") == await history(client, list(expected))
+
+    async def run(workers: Workers) -> None:
+        async with Cluster(tmp_path / "nodes", nodes=1) as cluster, cluster.admin() as client:
+            await story(cluster.endpoints, client, workers)
 
     with workers_in(tmp_path) as workers:
         asyncio.run(run(workers))
