@@ -162,6 +162,10 @@ HISTORY_QUOTA_BYTES_MIN = 1 << 20
 """Minimum history quota of a user or group."""
 READ_RECEIPT_MESSAGES_MAX = 1_000
 """Newest messages of one MarkRead whose senders receive a read receipt."""
+CURSOR_AGE_MS_MAX = 30 * DAY_MS
+"""Age at which a cursor of Synchronize expires."""
+SYNCHRONIZED_ENTRIES_MAX = 100
+"""Maximum entries of one conversation that Synchronize returns. With more changes, it resets the timeline."""
 PUSH_TOKEN_BYTES_MAX = 4_096
 """Maximum size of a push token."""
 PUSH_ENTRIES_MAX = 256

@@ -62,3 +62,5 @@ RECEIPTS_ACROSS_GAPS = 3
 """A read receipt also reaches the senders from before entries that the reader has missed."""
 CHANGE_FEED = 3
 """Changes are recorded for the subscriptions of the back end."""
+SYNCHRONIZATION = 3
+"""Each user has a journal of changed conversations."""

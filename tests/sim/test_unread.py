@@ -12,7 +12,7 @@ from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.history import retention
-from kvraft.rpc.users import history_service
+from kvraft.rpc.users import history_reads
 from kvraft.v1 import group_pb2, history_pb2, message_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 from tests.sim.cells.site import batch, on_three_cells, send, succeeded
@@ -134,7 +134,7 @@ async def test_a_total_in_steps_counts_each_group_once(chat: Chat) -> None:
     await chat.send(ANN, BOB, "direct")
     await chat.settle()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(history_service, "_WORK_MAX", 12)
+        patch.setattr(history_reads, "WORK_MAX", 12)
         assert await total(chat, BOB) == 8
 
 
@@ -211,7 +211,7 @@ async def test_a_page_of_conversations_ends_after_a_bounded_number_of_rows(chat:
     await apply_all(chat, [send(ANN, "m", f"peer{each}", keep_history=True) for each in range(20)])
     request, pages = history_pb2.ListConversationsRequest(user_id=ANN), list[int]()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(history_service, "_WORK_MAX", 20)
+        patch.setattr(history_reads, "WORK_MAX", 20)
         while not pages or request.page_token:
             response = await chat.client.read(request)
             pages.append(len(response.conversations))

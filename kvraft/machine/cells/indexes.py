@@ -6,7 +6,7 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaRow
 from kvraft.machine import shards
 from kvraft.machine.users.changes import change_rows
-from kvraft.machine.users.core import cleared_rows, conversation_rows, keys, outbox, timers
+from kvraft.machine.users.core import cleared_rows, conversation_rows, journal, keys, outbox, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import history_rows
@@ -68,6 +68,8 @@ def _index_rows(row_key: bytes, row: bytes) -> list[tuple[bytes, bytes]]:
     for tag, deadline in ((departures.TAG, departures.deadline), (cleared_rows.TAG, cleared_rows.deadline)):
         if rest.startswith(tag):
             return [(timers.key(deadline(row), tag, row_key), keys.NO_ROW)]
+    if rest == journal.TAG:
+        return [(timers.key(journal.deadline(row), journal.TIMER, row_key), keys.NO_ROW)]
     if rest.startswith(conversation_rows.TAG) and rest[1:]:
         due_ms = conversation_rows.decode(row).due_ms
         return [(timers.key(due_ms, conversation_rows.TIMER, row_key), keys.NO_ROW)] if due_ms else []

@@ -14,7 +14,7 @@ from kvraft.machine import shards
 from kvraft.machine.users.accounts import account_check, conversation_check
 from kvraft.machine.users.auth import audit
 from kvraft.machine.users.changes import change_check
-from kvraft.machine.users.core import cleared_rows, conversation_rows, keys, timers
+from kvraft.machine.users.core import cleared_rows, conversation_rows, journal, keys, timers
 from kvraft.machine.users.core.invariants import MISPLACED_INDEX, UNREADABLE, UNREADABLE_ROW, Report, read_row
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.groups.group_check import GroupCheck
@@ -35,6 +35,7 @@ _DEADLINES: dict[bytes, Callable[[bytes], int]] = {
     push_feed.TIMER: push_check.deadline,
     **media_rows.DEADLINES,
     cleared_rows.TIMER: cleared_rows.deadline,
+    journal.TIMER: journal.deadline,
     departures.TAG: departures.deadline,
 }
 """By kind of timer: reads the deadline in a row."""

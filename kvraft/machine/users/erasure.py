@@ -24,6 +24,7 @@ from kvraft.machine.users.core import (
     effects,
     group_rows,
     incarnations,
+    journal,
     keys,
     placement,
     previews,
@@ -83,6 +84,7 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     yield from media.erase(space, user_id)
     yield from conversation_settings.erase(space, user_id)
     yield from cleared_rows.erase(space, user_id)
+    journal.cancel_timer(space, user_id)
     # Not across the queues: to pass over so many rows that were deleted just now is a long step by itself.
     queues_start, queues_end = keys.of_user_range(user_id, b"q")
     for left in ((start, queues_start), (queues_end, end)):
@@ -111,7 +113,7 @@ def _work_of(state: StateReader, user_id: str, user: row_pb2.UserRow) -> int:
     """Returns how much work the erasure is at most; a group may have to be looked through for an owner."""
     if subscriptions.of(state):
         return work.ENDLESS  # each has a partition in every shard
-    for tag in (history_rows.THREAD, departures.TAG, conversation_rows.TAG, cleared_rows.TAG):
+    for tag in (history_rows.THREAD, departures.TAG, conversation_rows.TAG, cleared_rows.TAG, journal.TAG):
         if next(state.scan(*keys.of_user_range(user_id, tag)), None) is not None:
             return work.ENDLESS  # the number of these rows is not recorded
     rows = 3 * (user.contacts + user.deleted_contacts + user.blocked)

@@ -11,6 +11,8 @@ Reads use the node's local state at the requested consistency level.
     feature_level                      fields that need a feature level
     stored_ids                         existing IDs that would be rejected as new ones
     message_responses                  send results and queue descriptions
+    history_reads                      work limits and read markers of history reads
+    synchronization, sync_cursor       what has changed for a user since a cursor
     queue_pages                        pagination of queues and dead letters
     receive_service, pulling           message delivery by stream or by pull
     receive_frames                     the responses of a delivery stream

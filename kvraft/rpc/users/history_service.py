@@ -5,7 +5,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Set
+from collections.abc import Set
 from functools import partial
 from itertools import islice
 from typing import NamedTuple
@@ -13,14 +13,14 @@ from typing import NamedTuple
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import MEMBERS_MAX, PAGE_SIZE_MAX, USER_ID_BYTES_MAX
 from kvraft.api.reasons import Reason
-from kvraft.api.shards import shard_of
 from kvraft.machine import shards
-from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.core import conversation_rows, group_rows, keys, previews
 from kvraft.machine.users.history import conversations, history_rows, unread
 from kvraft.rpc.context import Context
 from kvraft.rpc.page_tokens import unknown_token
-from kvraft.rpc.pages import PAGE_BYTES_MAX, Page, last_id
+from kvraft.rpc.pages import PAGE_BYTES_MAX, PAGE_SIZE_DEFAULT, Page, last_id
+from kvraft.rpc.rules import check_page_size
+from kvraft.rpc.users import history_reads, sync_cursor, synchronization
 from kvraft.rpc.users.checks import check_user_id
 from kvraft.rpc.users.field_rules import check_fields
 from kvraft.rpc.users.user_service import UserService, user_of
@@ -31,29 +31,6 @@ _REVISION_BYTES = 8
 _POSITION_BYTES_MAX = _REVISION_BYTES + 1 + USER_ID_BYTES_MAX
 _SETTLED_MS = 10_000
 """By then, a concurrent send has ended."""
-_WORK_MAX = 8_000
-"""Of one page of conversations, or one step of an unread total: some 25 ms."""
-_SCAN_WORK = 5
-
-
-class _Metered:
-    """A reader that counts its work. One conversation may need thousands of rows."""
-
-    def __init__(self, state: StateReader) -> None:
-        self._state = state
-        self.work = 0
-
-    def get(self, key: bytes) -> bytes | None:
-        self.work += 1
-        return self._state.get(key)
-
-    def scan(
-        self, start: bytes, end: bytes | None, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
-        self.work += _SCAN_WORK
-        for row in self._state.scan(start, end, reverse=reverse):
-            self.work += 1
-            yield row
 
 
 class _Sum(NamedTuple):
@@ -92,7 +69,7 @@ class HistoryServicer(UserService):
         unavailable: Set[int],
     ) -> history_pb2.ListConversationsResponse:
         user_of(state, request.user_id)
-        state = _Metered(self._previewed(state, request.user_id))
+        state = history_reads.Metered(self._previewed(state, request.user_id))
         response = history_pb2.ListConversationsResponse(header=self._header())
         size_bytes, last = 0, b""
         views = conversations.by_activity(state, request.user_id, page.after)
@@ -101,7 +78,7 @@ class HistoryServicer(UserService):
                 len(response.conversations) == page.size
                 or size_bytes > PAGE_BYTES_MAX
                 or examined == PAGE_SIZE_MAX
-                or state.work > _WORK_MAX
+                or state.is_exhausted()
             ):
                 response.next_page_token = page.token(response.header.revision, last)
                 break
@@ -125,7 +102,7 @@ class HistoryServicer(UserService):
         response = await self._read(partial(self._conversation, request, page))
         if request.group_id and response.read_markers:
             markers, response.read_markers_incomplete = await self._read_available(
-                partial(_unblocked, request.user_id, list(response.read_markers))
+                partial(history_reads.unblocked, request.user_id, list(response.read_markers))
             )
             del response.read_markers[:]
             response.read_markers.extend(markers)
@@ -197,9 +174,14 @@ class HistoryServicer(UserService):
         self, request: history_pb2.SynchronizeRequest, _context: Context
     ) -> history_pb2.SynchronizeResponse:
         check_fields(request)
-        user_of(await self._fresh(common_pb2.CONSISTENCY_LINEARIZABLE, 0), request.user_id)
-        header = self._header()
-        return history_pb2.SynchronizeResponse(header=header, cursor=str(header.revision), reload=True)
+        user_id, size = request.user_id, check_page_size(request.page_size, PAGE_SIZE_DEFAULT)
+        cursor = sync_cursor.decode(user_id, request.cursor)
+        await self._await_few_previews(user_id)
+        await self._fresh(common_pb2.CONSISTENCY_LINEARIZABLE, 0)
+        query = synchronization.Query(user_id, cursor, size, self._node.time_ms())
+        response = await self._read_available(partial(synchronization.read_page, query))
+        response.header.CopyFrom(self._header())
+        return response
 
     async def ListHistory(
         self, request: history_pb2.ListHistoryRequest, _context: Context
@@ -276,25 +258,16 @@ def _add_unread(
 ) -> _Sum:
     """Returns an unread total after its next step."""
     user_of(state, user_id)
-    state = _Metered(previews.including(state, user_id, clock_ms))
+    state = history_reads.Metered(previews.including(state, user_id, clock_ms))
     if before is None:
         stored, uncounted = unread.find(state, keys.user_key(user_id))
         before = _Sum(stored, False, uncounted, history_rows.GROUP)
     count, is_approximate, uncounted, first = before
     for place, view in conversations.without_stored_counts(state, user_id, first, uncounted):
-        if state.work > _WORK_MAX:
+        if state.is_exhausted():
             return _Sum(count, is_approximate, uncounted, place.name)
         if view.last_number > view.seen_number:
             conversation, is_unavailable = _find(state, place, unavailable)
             count += 0 if conversation is None else conversation.unread_count()
             is_approximate |= is_unavailable
     return _Sum(count, is_approximate, uncounted, b"")
-
-
-def _unblocked(
-    user_id: str, markers: list[history_pb2.ReadMarker], state: StateReader, unavailable: Set[int]
-) -> tuple[list[history_pb2.ReadMarker], bool]:
-    """Returns the markers that no block hides, and whether others are omitted because a block might."""
-    unblocked = [each for each in markers if not blocks.is_between(state, user_id, each.user_id)]
-    known = [each for each in unblocked if shard_of(each.user_id) not in unavailable]
-    return known, len(known) < len(unblocked)

@@ -14,11 +14,11 @@ MUTANTS = (
     _mutant(
         "a send ignores its sender's revision",
         _edit(foreign.attach, "command.foreign_revision + 1", "0"),
-        _edit(sends._follows, "if _has_copies(request):", "if False:"),
+        _edit(sends._follows, "if not message.group_id:", "if False:"),
     ),
     _mutant(
         "a reply overtakes the copy of its question",
-        _edit(sends._follows, "if _has_copies(request):", "if False:"),
+        _edit(sends._follows, "if not message.group_id:", "if False:"),
     ),
     _mutant("a write does not await its effects", _edit(urgent.may_await, "host.feature_level", "0")),
     _mutant("reads omit previews", _edit(previews.including, "if not found:", "if True:")),

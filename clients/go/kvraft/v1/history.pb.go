@@ -1833,7 +1833,7 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\fconversation\"i\n" +
 	"\x12SynchronizeRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1d\n" +
-	"\x06cursor\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x04R\x06cursor\x12\x1b\n" +
+	"\x06cursor\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\bR\x06cursor\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\"\xec\x01\n" +
 	"\x13SynchronizeResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x127\n" +

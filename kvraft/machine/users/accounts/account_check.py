@@ -10,7 +10,7 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.machine import leases
 from kvraft.machine.users.accounts import contacts, sessions
 from kvraft.machine.users.accounts.conversation_check import ConversationCheck
-from kvraft.machine.users.core import cleared_rows, keys, placement, timers
+from kvraft.machine.users.core import cleared_rows, journal, keys, placement, timers
 from kvraft.machine.users.core.invariants import (
     DANGLING_REFERENCE,
     MISPLACED_INDEX,
@@ -37,6 +37,7 @@ class UserCheck:
         self._user = report.owner(keys.user_key(user_id), row_pb2.UserRow.FromString, self.subject)
         self._counts = Counter[str]()
         self._prekey_counts: dict[str, int] = {}
+        self._segments = range(0)
         self._queue: QueueCheck | None = None
         self._history = HistoryCheck(report, keys.user_key(user_id), self.subject)
         self._conversations = ConversationCheck(report, user_id, self.subject)
@@ -56,6 +57,8 @@ class UserCheck:
                 self._contact_change(name, row)
             case b"g":
                 self._membership(name.decode(), *_U64.unpack(row))
+            case b"j":
+                self._journal(name, row)
             case b"l":
                 self._departure(name.decode(), _U64.unpack_from(row)[0])
             case b"x":
@@ -87,6 +90,7 @@ class UserCheck:
             "deleted_contacts": user.deleted_contacts,
             "blocked": user.blocked,
             "groups": user.groups,
+            "journal segments": len(self._segments),
             **self._prekey_counts,
         }
         for what, count in counted.items():
@@ -116,6 +120,21 @@ class UserCheck:
         row_key = keys.user_key(self._user_id) + b"l" + group_id.encode()
         if self._report.state.get(timers.key(due_ms, b"l", row_key)) is None:
             self._misplaced(f"the record of having left group {group_id!r} has no timer")
+
+    def _journal(self, number: bytes, row: bytes) -> None:
+        if number:
+            self._counts["journal segments"] += 1
+            if _U64.unpack(number)[0] not in self._segments:
+                self._dangling(f"has segment {int.from_bytes(number)}, which is not part of the journal")
+        else:
+            header, row = journal.decode_head(row)
+            self._segments = range(header.first, header.end)
+            timer = timers.key(header.due_ms, journal.TIMER, journal.key(self._user_id))
+            if self._report.state.get(timer) is None:
+                self._misplaced("the journal has no timer")
+        revisions = [each.revision for each in journal.decode_records(row)]
+        if revisions != sorted(revisions, reverse=True):
+            self._misplaced("the records of the journal are not in revision order")
 
     def _clearing(self, rest: bytes, due_ms: int) -> None:
         timer = timers.key(due_ms, cleared_rows.TIMER, keys.user_key(self._user_id) + rest)

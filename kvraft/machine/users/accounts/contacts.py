@@ -16,7 +16,7 @@ from kvraft.api.limits import CONTACTS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.results import Failed
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import conversation_rows, journal, keys
 from kvraft.machine.users.core.registry import command
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
@@ -135,6 +135,8 @@ def delete(
     user, user_row = found
     space.delete(row_key, row)
     _move_change(space, request.user_id, contact, _DELETED)
+    if contact.HasField("mute_until"):
+        _note_muting(space, request.user_id, contact)
     deletion_key = keys.contact_deletion_key(request.user_id, request.contact_id)
     space.put(deletion_key, _REVISION.pack(space.revision), None)
     space.touched.visibility[request.user_id] = None
@@ -180,7 +182,10 @@ def _update(
         if contact is None:
             contact = contact_pb2.Contact(contact_id=each.contact.contact_id)  # noqa: PLW2901
             user.deleted_contacts -= _delete_tombstone(space, user_id, contact.contact_id)
+        mute_ns = contact.mute_until.ToNanoseconds()
         _set_fields(contact, each)
+        if contact.mute_until.ToNanoseconds() != mute_ns:
+            _note_muting(space, user_id, contact)
         _move_change(space, user_id, contact, _CHANGED)
         contact.mod_revision = space.revision
         contact.etag = str(space.revision)
@@ -193,6 +198,12 @@ def _update(
         user.contacts += created
         put_user(space, user_id, user, user_row)
     return updated
+
+
+def _note_muting(space: UserSpace, user_id: str, contact: contact_pb2.Contact) -> None:
+    """`mute_until` is also a setting of the conversation."""
+    name = conversation_rows.name_of(contact.contact_id, "")
+    journal.add(space, keys.user_key(user_id), name, journal.SUMMARY)
 
 
 def _set_fields(contact: contact_pb2.Contact, update: contact_pb2.ContactUpdate) -> None:

@@ -12,7 +12,7 @@ from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.users.accounts import blocks
-from kvraft.machine.users.core import effects, keys
+from kvraft.machine.users.core import conversation_rows, effects, journal, keys
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import Device, devices_and_blocks
 from kvraft.machine.users.core.space import UserSpace
@@ -162,8 +162,23 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
     """`effect.prepared` may hold the users who receive the message, and the result of `open_for`."""
     if len(user_ids) > 1 or effect.prepared is not None or effect.body.log_number:
         return _receive_in_steps(space, user_ids, effect)
-    _enqueue_at_once(space, _address(space, user_ids, effect)[1], effect)
+    readers, devices = _address(space, user_ids, effect)
+    _enqueue_at_once(space, devices, effect)
+    if effect.message.group_id:
+        _add_to_journals(space, readers, effect)
     return None
+
+
+def _add_to_journals(space: UserSpace, user_ids: list[str], effect: Effect) -> None:
+    """Records a group's read receipt, or its entry if that is late."""
+    is_receipt = effect.body.honors_blocks and effect.message.content_type == CONTENT_TYPE_EVENT
+    if is_receipt or (effect.body.log_number and journal.is_late(space, effect)):
+        name = conversation_rows.name_of("", effect.message.group_id)
+        for user_id in user_ids:
+            if is_receipt:
+                journal.add(space, keys.user_key(user_id), name, journal.RECEIPT)
+            else:
+                journal.add_entry(space, keys.user_key(user_id), name, effect.revision)
 
 
 def _enqueue_at_once(space: UserSpace, devices: list[Device], effect: Effect) -> None:
@@ -185,6 +200,8 @@ def _receive_in_steps(space: UserSpace, user_ids: Sequence[str], effect: Effect)
     else:
         readers, accepting, full = effect.prepared
     yield from enqueue(space, effect, accepting, full)
+    if message.group_id:
+        _add_to_journals(space, readers, effect)
     if order.log_number:
         log = Thread(order.log_number, effect.revision, trimmed_revision=order.log_floor_revision)
         log.active_revision, log.messages_from = effect.arrival_revision, order.log_messages_from

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import IntEnum
 
-from kvraft.machine.users.core import keys, timers
+from kvraft.machine.users.core import journal, keys, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.contact_pb2 import Contact
@@ -131,6 +131,8 @@ def store(space: UserSpace, user_id: str, name: bytes, row: Row | None) -> None:
     if after.due_ms:
         timers.put(space, after.due_ms, TIMER, row_key)
     _replace(space, row_key, None if row is None else row.encode())
+    if before.settings != after.settings:
+        journal.add(space, keys.user_key(user_id), name, journal.SUMMARY)
     if before.pool != after.pool:
         totals = [
             count + (pool == after.pool) - (pool == before.pool)

@@ -6,6 +6,7 @@
     04 <S> 01 <user> 00 d <revision> <contact>  their contacts by the revision that changed or deleted them
     04 <S> 01 <user> 00 d <0> <contact>         the revision of a deletion
     04 <S> 01 <user> 00 g <group>               their groups, each with the join revision
+    04 <S> 01 <user> 00 j                       their changed conversations (`journal`)
     04 <S> 01 <user> 00 l <group>               the groups that they have left (`departures`)
     04 <S> 01 <user> 00 p <device> 00           the prekeys of a device, followed by
                                     a <algorithm>           the counts of an algorithm

@@ -14,7 +14,7 @@ from kvraft.api.reasons import Reason
 from kvraft.machine import features, work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import settings
-from kvraft.machine.users.core import group_rows
+from kvraft.machine.users.core import group_rows, journal
 from kvraft.machine.users.core.group_rows import ADMIN, MEMBER, OWNER
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.space import UserSpace
@@ -92,6 +92,8 @@ def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> Steps:
     if is_announced:
         change = memberships.Update(fields=changed, title=group.title if "title" in changed else "")
         yield from announce(space, group, request.actor_id, change)
+    else:
+        yield from journal.add_for_members(space, group.group_id)
     return group_pb2.UpdateGroupResponse(group=group)
 
 

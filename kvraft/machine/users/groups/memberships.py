@@ -12,7 +12,15 @@ from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, conversation_settings, fanout
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import effects, group_rows, incarnations, keys, timers
+from kvraft.machine.users.core import (
+    conversation_rows,
+    effects,
+    group_rows,
+    incarnations,
+    journal,
+    keys,
+    timers,
+)
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
@@ -105,6 +113,11 @@ def _joined(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterat
         user.groups += listed is None
         put_user(space, user_id, user, previous)
         space.put(row_key, effect.revision.to_bytes(8), listed)
+        _note_membership(space, user_id, effect.body)
+
+
+def _note_membership(space: UserSpace, user_id: str, group_id: str) -> None:
+    journal.add(space, keys.user_key(user_id), conversation_rows.name_of("", group_id), journal.SUMMARY)
 
 
 def depart(
@@ -129,6 +142,7 @@ def _left(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
             put_user(space, user_id, user, previous)
             space.delete(row_key, listed)
             versions.note_departure(space, user_id, effect.body, int.from_bytes(listed), effect.revision)
+            _note_membership(space, user_id, effect.body)
             conversation_settings.leave(space, user_id, effect.body)
             departures.add_to_user(space, user_id, effect.body, int.from_bytes(listed))
 
@@ -196,6 +210,12 @@ def announce(
 
     Blocks do not apply: every member needs the member list."""
     recording.group_changed(space, group.group_id, actor_id, change)
+    # A join has its own record, and so has an event in the history.
+    is_recorded = isinstance(change, Change) and (
+        group.membership_events or change.change == message_pb2.MEMBERSHIP_CHANGE_CREATED
+    )
+    if not is_recorded:
+        yield from journal.add_for_members(space, group.group_id)
     if not group.membership_events:
         return
     event = fanout.new_event(space, actor_id, "", "", group.group_id)

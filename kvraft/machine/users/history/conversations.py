@@ -230,6 +230,14 @@ def by_activity(state: StateReader, user_id: str, before: bytes = b"") -> Iterat
         yield position, Place(keys.user_key(user_id), position[8:])
 
 
+def active_from(state: StateReader, user_id: str, first: int) -> Iterator[tuple[int, bytes]]:
+    """Yields the revisions and names of a user's views from a position on, least recently active first."""
+    start, end = keys.of_user_range(user_id, history_rows.ACTIVITY)
+    for row_key, _ in state.scan(start + first.to_bytes(8), end):
+        position = row_key[len(start) :]
+        yield int.from_bytes(position[:8]), position[8:]
+
+
 def without_stored_counts(
     state: StateReader, user_id: str, first: bytes, uncounted: bytes
 ) -> Iterator[tuple[Place, Thread]]:

@@ -26,9 +26,10 @@ _OWN_SHARE = 4
 """A conversation that has this fraction of the quota grows only at its own expense."""
 
 
-def enforce(space: UserSpace, place: Place, *, has_grown: bool) -> None:
+def enforce(space: UserSpace, place: Place, *, has_grown: bool, is_delivered: bool = False) -> None:
     """Brings the owner of a log within the quota. The caller must have written the log, and any of the
-    owner's logs may be changed or deleted."""
+    owner's logs may be changed or deleted. `is_delivered`: a new entry already reports the log as changed."""
+    noted = [place] if is_delivered else []
     quota_sweep.note_write(space)
     quota, work_max = sizes.quota_of(space.state, place), space.work + WORK_MAX
     while quota and (victim := _victim(space, place, quota, has_grown=has_grown)) is not None:
@@ -40,10 +41,14 @@ def enforce(space: UserSpace, place: Place, *, has_grown: bool) -> None:
             sizes.count_older(space, victim, log)
         elif victim.name and not log.is_known and sizes.is_with_contact(space.state, victim):
             sizes.make_known(space, victim, log)
-        elif not _free_block(space, victim, log):
-            timers.delete(space, log.due_ms, TIMER, victim.thread())
-            threads.store_or_delete(space, victim, log, 0, previous)
-            continue
+        else:
+            if victim not in noted:
+                noted.append(victim)
+                threads.note_removal(space, victim)
+            if not _free_block(space, victim, log):
+                timers.delete(space, log.due_ms, TIMER, victim.thread())
+                threads.store_or_delete(space, victim, log, 0, previous)
+                continue
         space.put(victim.thread(), log.encode(), previous)
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvraft.machine import features
-from kvraft.machine.users.core import effects, keys, previews, timers
+from kvraft.machine.users.core import effects, journal, keys, previews, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversations, eviction, removals, retention, sizes, threads, unread
@@ -49,6 +49,8 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
     if thread.floor_number and effect.revision <= thread.floor_revision():
         removals.report(space, place, effect.revision, effect.message.encoded)
         return
+    if effect.is_delayed and (effect.revision < thread.last_revision or journal.is_late(space, effect)):
+        journal.add_entry(space, place.owner, place.name, effect.revision)
     _move_to_front(space, place, thread, effect.revision, effect.arrival_revision)
     last_number, blocks = thread.last_number, thread.blocks()
     if is_own and not thread.is_known and space.level >= features.FAIR_SHARES:
@@ -65,7 +67,7 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
     if 0 < effect.message.disappear_ms <= space.clock_ms:  # it was delayed in another cell
         retention.catch_up(space, place)
     elif thread.blocks() > blocks:
-        eviction.enforce(space, place, has_grown=True)
+        eviction.enforce(space, place, has_grown=True, is_delivered=True)
 
 
 @effects.handler("keep_for_sender", for_users=True)
@@ -93,9 +95,10 @@ def add_to_group(space: UserSpace, effect: Effect) -> None:
         order.log_messages_from = max(log.messages_from, log.floor_number + 1)
     space.put(place.thread(), log.encode(), previous)
     if log.blocks() > blocks:
-        eviction.enforce(space, place, has_grown=True)
+        eviction.enforce(space, place, has_grown=True, is_delivered=True)
         if space.get(place.thread()) is None:  # the message alone exceeds the quota
             order.log_number = 0
+            threads.note_removal(space, place)
 
 
 def show(space: UserSpace, user_id: str, group_id: str, log: Thread, is_own: bool) -> None:
@@ -138,9 +141,12 @@ def note_deletion(space: UserSpace, place: Place, entry: Entry) -> None:
 
 def note_deletion_in_view(space: UserSpace, user_id: str, group_id: str, revision: int) -> None:
     """Records in a member's view that a message, which may be unread, has been deleted for everyone."""
-    row_key = group_view(user_id, group_id).thread()
+    place = group_view(user_id, group_id)
+    row_key = place.thread()
     previous = space.get(row_key)
     view = decode_thread(previous or b"")
+    if view.cleared_revision < revision <= view.last_revision:
+        journal.add_entry(space, place.owner, place.name, revision)
     if revision > view.read_revision and 0 < view.messages_from <= view.last_number:
         view.messages_from = view.last_number + 1
         space.put(row_key, view.encode(), previous)

@@ -128,6 +128,8 @@ def _expire(space: UserSpace, row_key: bytes) -> None:
         return
     disappear_ms = removals.remove_disappeared(space, place, thread, _ROWS_AT_ONCE)
     due_ms = trim(space, place, thread, _limits_of(space, place), _ROWS_AT_ONCE)
+    if thread.encode() != previous:
+        threads.note_removal(space, place)
     has_quota = sizes.quota_of(space.state, place) > 0
     if due_ms and has_quota and thread.sized_from != COUNTED:
         sizes.count_older(space, place, thread)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvraft.machine import features
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import journal, keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import (
     conversations,
@@ -64,6 +64,8 @@ def change_entry(space: UserSpace, log: Place, event: message_pb2.Message) -> No
     entry.message = message.SerializeToString(deterministic=True)
     row_key = log.key(history_rows.ENTRY, entry.revision)
     space.put(row_key, entry.encode(), space.get(row_key))
+    if log.name:
+        journal.add_entry(space, log.owner, log.name, entry.revision)
     _resize(space, log, entry.revision, sizes.of_entry(space.state, log, entry) - size_bytes)
 
 

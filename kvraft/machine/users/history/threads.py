@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvraft.machine.users.core import keys, timers
+from kvraft.machine.users.core import journal, keys, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import gaps, sizes
 from kvraft.machine.users.history.history_rows import MARKER, MEMBERSHIPS, TIMER, Place, Thread, decode_thread
@@ -28,6 +28,15 @@ def wake(space: UserSpace, place: Place, thread: Thread, previous: bytes) -> Non
     space.put(place.thread(), thread.encode(), previous)
 
 
+def note_removal(space: UserSpace, log: Place) -> None:
+    """Records for the readers of a log that it has lost entries."""
+    if log.name:
+        journal.add(space, log.owner, log.name, journal.SUMMARY)
+    else:
+        for _ in journal.add_for_members(space, keys.owner_of_row(log.owner)):
+            pass
+
+
 def store_or_delete(space: UserSpace, place: Place, thread: Thread, due_ms: int, previous: bytes) -> None:
     """Writes a thread that has no timer with a new one or, if `due_ms` is 0, deletes the empty thread."""
     if due_ms:
@@ -37,6 +46,7 @@ def store_or_delete(space: UserSpace, place: Place, thread: Thread, due_ms: int,
         return
     if place.name:
         space.delete(place.activity(thread.listed_revision()), keys.NO_ROW)
+        journal.add(space, place.owner, place.name, journal.RESET)
     for tag in (MARKER, MEMBERSHIPS):
         for row_key, row in list(space.state.scan(*place.all(tag))):
             space.delete(row_key, row)

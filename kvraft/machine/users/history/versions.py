@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from kvraft.machine import features, work
-from kvraft.machine.users.core import group_rows, keys, placement
+from kvraft.machine.users.core import group_rows, journal, keys, placement
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history.history_rows import (
     MEMBERSHIPS,
@@ -116,12 +116,19 @@ def _delete(space: UserSpace, row_key: bytes) -> None:
 
 
 def note_edit(space: UserSpace, user_id: str, event: Message, edit_revision: int) -> None:
-    """Records in a member's view whether they miss the edit in an event, if a block has a bearing on that."""
+    """Records the edit in an event for a member: in their journal unless they miss it, and in their view if a
+    block has a bearing on that."""
     if space.level < features.MESSAGE_LIFETIME:
         return
     view, revision = group_view(user_id, event.group_id), event.event.edited.revision
     row_key = view.key(MISSED, revision)
     bounds, block = _bounds(space.state, row_key), _block(space.state, user_id, event.sender_id)
+    thread = decode_thread(space.get(view.thread()) or b"")
+    if (
+        block.scope != BLOCK_SCOPE_DIRECT_AND_GROUPS
+        and thread.cleared_revision < revision <= thread.last_revision
+    ):
+        journal.add_entry(space, view.owner, view.name, revision)
     if len(bounds) % 2 != (block.scope == BLOCK_SCOPE_DIRECT_AND_GROUPS):
         bounds.append(edit_revision)
     elif block.scope == BLOCK_SCOPE_DIRECT:
@@ -131,7 +138,7 @@ def note_edit(space: UserSpace, user_id: str, event: Message, edit_revision: int
         return
     if len(bounds) > _BOUNDS_MAX:
         del bounds[1:3]
-    if revision <= decode_thread(space.get(view.thread()) or b"").last_revision:
+    if revision <= thread.last_revision:
         _put_bounds(space, row_key, bounds)
 
 

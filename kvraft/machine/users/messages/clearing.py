@@ -9,7 +9,7 @@ from kvraft.machine import work
 from kvraft.machine.plain import outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
-from kvraft.machine.users.core import cleared_rows, effects, keys, previews
+from kvraft.machine.users.core import cleared_rows, effects, journal, keys, previews
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import Device, devices_of
@@ -59,6 +59,7 @@ def clear(space: UserSpace, request: ClearConversationRequest) -> Steps:
         last = max(last, (yield from _clear_queue(space, request, device)))
     cleared_rows.add(space, user_id, (peer_id, group_id), last, request.through_revision or space.revision)
     if last:
+        journal.add(space, place.owner, place.name, journal.RESET)
         event = fanout.new_event(space, user_id, request.device_id, peer_id, group_id)
         event.event.cleared.through_revision = last
         order = fanout.Order(collapse_key=collapse_keys.internal("clear", peer_id, group_id))

@@ -15,7 +15,7 @@ from kvraft.machine.plain import Outgoing, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, fanout
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import effects, group_rows, keys, previews
+from kvraft.machine.users.core import effects, group_rows, journal, keys, previews
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.rows import devices_and_blocks
@@ -73,6 +73,7 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
     senders_max = min(MEMBERS_MAX, view.seen_number - seen_before) if group_id else 1
     yield work.ahead_for_queues(senders_max * DEVICES_MAX + len(previewed))
     _store(space, user_id, place, view, unread_before)
+    journal.add(space, place.owner, place.name, journal.SUMMARY)
     spans: list[int] = []
     if group_id:
         if before < view.after_revision and conversation is not None:
@@ -241,6 +242,8 @@ def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iter
     if space.get(log.thread()) is not None:
         marker_key = log.marker(reader_id)
         space.put(marker_key, through.to_bytes(8), space.get(marker_key))
+        if not group_id:
+            journal.add(space, log.owner, log.name, journal.SUMMARY)
     return Route(space, group_id or event.user_id, user_ids).send(_notification(space, event, True))
 
 

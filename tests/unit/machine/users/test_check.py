@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.check import StateCheck
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.invariants import Finding
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.v1 import contact_pb2, group_pb2, message_pb2, session_pb2
@@ -341,6 +341,7 @@ def test_each_row_counts_once(store: MessageStore) -> None:
         keys.DUE,
         keys.DUE_SLOTS,
         keys.AUDIT,
+        timers.ALL,
     )
     rows = [sum(1 for _ in store.state.scan(*space)) for space in spaces]
     assert all(rows)

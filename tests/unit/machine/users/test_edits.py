@@ -253,4 +253,6 @@ def test_expired_history_leaves_no_rows(store) -> None:
     assert history_keys()
     store.pass_time(DAY_MS)
     store.pass_time(7 * DAY_MS)
+    store.pass_time(30 * DAY_MS)  # the journals record the removal for up to two such periods
+    store.pass_time(30 * DAY_MS)
     assert history_keys() == []

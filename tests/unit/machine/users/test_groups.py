@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvraft.api.limits import LIST_WORK_MAX
+from kvraft.api.limits import CURSOR_AGE_MS_MAX, LIST_WORK_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Failed, ListResult, UserDataResult
@@ -48,8 +48,9 @@ class GroupStore(UserStore):
         return self.do("remove_group_members", removal(*user_ids, actor_id=actor_id, group_id=group_id))
 
     def forget_former_members(self) -> None:
-        self.now_ms += departures.KEPT_MS
-        self.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
+        for ms in (departures.KEPT_MS, CURSOR_AGE_MS_MAX):  # their journals end after the second
+            self.now_ms += ms
+            self.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
 
     def set_role(self, user_id: str, role: Any, actor_id: str = "", group_id: str = "g") -> Any:
         return self.do("set_group_member_role", role_change(user_id, role, actor_id, group_id))

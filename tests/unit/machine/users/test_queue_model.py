@@ -10,6 +10,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from kvraft.api.limits import CURSOR_AGE_MS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine.users import due
 from kvraft.machine.users.core.keys import RESTORE_TIME
@@ -140,6 +141,7 @@ class QueueMachine(RuleBasedStateMachine):
         self.store.pass_time(4 * LIFE_MS)
         self.store.do("delete_group", group_pb2.DeleteGroupRequest(group_id="g"))
         self.store.pass_time(departures.KEPT_MS)
+        self.store.pass_time(CURSOR_AGE_MS_MAX)  # ends the journals
         left = {key for key in self.store.rows() if not key.endswith(b"\x00")} - self.rows
         assert left <= {RESTORE_TIME}
 

@@ -1,0 +1,196 @@
+"""Each user's journal of changed conversations, which HistoryService.Synchronize reads.
+
+    04 <S> 01 <user> 00 j               the head: a `Header` and the newest records
+    04 <S> 01 <user> 00 j <number>      a segment: the records of an earlier head
+
+A record is `00 <kind> <entry> : <name> 00 <revision>`, with hexadecimal numbers. It says that something
+changed, and never what it became. Records are in revision order, and a head has one for each subject.
+
+New entries need no record, because the conversation list is already ordered by their arrival.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from kvraft.api.limits import CURSOR_AGE_MS_MAX
+from kvraft.machine import features
+from kvraft.machine.users.core import effects, group_rows, keys, timers
+from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.storage.interfaces import StateReader
+
+TAG = TIMER = b"j"
+
+SUMMARY, RECEIPT, RESET = b"S:", b"R:", b"T:"
+"""What changed: the fields that every change has, a group's read markers, or any number of entries."""
+ENTRY = b"E"
+
+SEGMENT_BYTES, SEGMENTS_MAX = 512, 256
+LATE_MS = 5_000
+"""An entry from another shard has a record if it took longer. A reader finds the others by their time."""
+
+_HEADER = struct.Struct(">5Q")
+_HEADER_BYTES = _HEADER.size
+
+
+class Header(NamedTuple):
+    """The state of a journal."""
+
+    due_ms: int
+    """The deadline of its timer."""
+    floor_revision: int = 0
+    """That of the newest deleted record."""
+    first: int = 0
+    end: int = 0
+    """The numbers of its segments are `range(first, end)`."""
+    aged: int = 0
+    """The segments below this number existed when the timer last fired."""
+
+
+class Record(NamedTuple):
+    """A change of the conversation `name` (`conversation_rows.name_of`)."""
+
+    revision: int
+    name: bytes
+    kind: bytes
+    entry_revision: int
+    """Of an `ENTRY` record: the entry that was edited, deleted or inserted."""
+
+
+def key(user_id: str) -> bytes:
+    """Returns the key of the head."""
+    return keys.user_key(user_id) + TAG
+
+
+def segment_key(head_key: bytes, number: int) -> bytes:
+    """Returns the key of a segment."""
+    return head_key + number.to_bytes(8)
+
+
+def decode_head(row: bytes) -> tuple[Header, bytes]:
+    """Returns the header and the encoded records. Raises struct.error."""
+    return Header(*_HEADER.unpack_from(row)), row[_HEADER_BYTES:]
+
+
+def deadline(row: bytes) -> int:
+    """Returns when the timer of a head fires. Raises struct.error."""
+    return decode_head(row)[0].due_ms
+
+
+def decode_records(encoded: bytes) -> Iterator[Record]:
+    """Yields records, newest first. Raises ValueError."""
+    fields = encoded.split(b"\0")
+    for subject, revision in zip(fields[-2::-2], fields[:0:-2], strict=True):
+        kind, name = subject.split(b":", 1)
+        if kind.startswith(ENTRY):
+            yield Record(int(revision, 16), name, ENTRY, int(kind[1:], 16))
+        else:
+            yield Record(int(revision, 16), name, kind + b":", 0)
+
+
+def floor_revision(state: StateReader, user_id: str) -> int:
+    """Returns the revision after which no record of the last `CURSOR_AGE_MS_MAX` is missing."""
+    row = state.get(key(user_id))
+    return 0 if row is None else decode_head(row)[0].floor_revision
+
+
+def after(state: StateReader, user_id: str, revision: int) -> Iterator[Record]:
+    """Yields a user's records after a revision, newest first."""
+    head_key = key(user_id)
+    if (row := state.get(head_key)) is None:
+        return
+    header, encoded = decode_head(row)
+    for number in range(header.end, header.first - 1, -1):
+        if number < header.end:
+            encoded = state.get(segment_key(head_key, number)) or b""
+        for record in decode_records(encoded):
+            if record.revision <= revision:
+                return
+            yield record
+
+
+def add(space: UserSpace, owner: bytes, name: bytes, kind: bytes) -> None:
+    """Records a change. `owner` is the key of a user who exists."""
+    if space.level < features.SYNCHRONIZATION:
+        return
+    head_key, subject = owner + TAG, b"\0%b%b\0" % (kind, name)
+    row = previous = space.get(head_key)
+    if row is None:
+        row = _set_timer(space, head_key, Header(0))
+    elif (start := row.find(subject, _HEADER_BYTES)) >= 0:
+        end = row.find(b"\0", start + len(subject))
+        row = row[:start] if end < 0 else row[:start] + row[end:]
+    elif len(row) >= SEGMENT_BYTES:
+        row = _HEADER.pack(*_seal(space, head_key, *decode_head(row)))
+    space.put(head_key, b"%b%b%x" % (row, subject, space.revision), previous)
+
+
+def add_entry(space: UserSpace, owner: bytes, name: bytes, entry_revision: int) -> None:
+    """Records that an entry was edited, deleted or inserted."""
+    add(space, owner, name, b"%b%x:" % (ENTRY, entry_revision))
+
+
+def is_late(space: UserSpace, effect: Effect) -> bool:
+    """Returns whether the entry that an effect appends needs a record."""
+    return space.clock_ms - effect.clock_ms > LATE_MS
+
+
+def add_for_members(space: UserSpace, group_id: str) -> Iterable[int]:
+    """Records a change of a group for each of its members. Returns steps, which the caller must run."""
+    if space.level < features.SYNCHRONIZATION:
+        return ()
+    route = effects.Route(space, group_id, group_rows.member_ids(space.state, group_id))
+    return route.send(Effect(space, "group_changed", group_id))
+
+
+@effects.handler("group_changed")
+def _group_changed(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
+    name = b"g" + effect.body.encode()
+    for user_id in user_ids:
+        if space.get(keys.user_group_key(user_id, effect.body)) is not None:
+            add(space, keys.user_key(user_id), name, SUMMARY)
+
+
+def _set_timer(space: UserSpace, head_key: bytes, header: Header) -> bytes:
+    """Returns the encoded header."""
+    due_ms = space.clock_ms + CURSOR_AGE_MS_MAX
+    timers.put(space, due_ms, TIMER, head_key)
+    return _HEADER.pack(*header._replace(due_ms=due_ms))
+
+
+def _seal(space: UserSpace, head_key: bytes, header: Header, encoded: bytes) -> Header:
+    space.put(segment_key(head_key, header.end), encoded, None)
+    return _trim(space, head_key, header._replace(end=header.end + 1), header.end + 1 - SEGMENTS_MAX)
+
+
+def _trim(space: UserSpace, head_key: bytes, header: Header, first: int) -> Header:
+    """Deletes the segments below a number."""
+    for number in range(header.first, first):
+        encoded = space.get(segment_key(head_key, number))
+        assert encoded is not None, f"segment {number} of journal {head_key.hex()} is missing"
+        space.delete(segment_key(head_key, number), encoded)
+        header = header._replace(first=number + 1, floor_revision=next(decode_records(encoded)).revision)
+    return header
+
+
+@timers.fires(TIMER)
+def _expire(space: UserSpace, head_key: bytes) -> None:
+    """Deletes the records that existed a whole period ago, and the journal with its last one."""
+    previous = space.get(head_key) or b""
+    header, encoded = decode_head(previous)
+    header = _trim(space, head_key, header, header.aged)
+    if encoded:
+        header = _seal(space, head_key, header, encoded)
+    if header.first == header.end:
+        space.delete(head_key, previous)
+    else:
+        space.put(head_key, _set_timer(space, head_key, header._replace(aged=header.end)), previous)
+
+
+def cancel_timer(space: UserSpace, user_id: str) -> None:
+    """Prepares the erasure of a user's rows."""
+    if (row := space.get(key(user_id))) is not None:
+        timers.delete(space, deadline(row), TIMER, key(user_id))

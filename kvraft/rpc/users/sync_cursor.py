@@ -1,0 +1,94 @@
+"""The cursor of HistoryService.Synchronize: opaque to devices, and valid on every node."""
+
+from __future__ import annotations
+
+import base64
+import struct
+from typing import NamedTuple
+
+import xxhash
+
+from kvraft.api.shards import SHARDS
+from kvraft.rpc.rules import invalid
+
+_VERSION = 1
+# version, hash of the user ID, `since`, `deferred_since`, `after`'s revision, lengths of the shard sets
+_FIXED = struct.Struct(">B6Q2B")
+_CHECKSUM_BYTES = 4
+
+
+class Position(NamedTuple):
+    """A state of the user's cell. A move lowers neither value."""
+
+    revision: int = 0
+    clock_ms: int = 0
+
+
+class Cursor(NamedTuple):
+    """What a device has. A *pass* is the series of pages that ends without `has_more`. Sets of shards are
+    bitmaps."""
+
+    since: Position
+    """The end of the last pass."""
+    deferred: int = 0
+    """The shards whose groups that pass omitted."""
+    deferred_since: Position = Position()
+    """What the device has of those groups."""
+    omitted: int = 0
+    """The shards whose groups the current pass has omitted."""
+    after: tuple[int, bytes] = (0, b"")
+    """The revision and name of the last change in the current pass."""
+
+    def oldest(self) -> Position:
+        """Returns the position up to which the device has every change."""
+        return self.deferred_since if self.deferred else self.since
+
+    def of_group(self, shard: int) -> Position:
+        """Returns what the device has of the groups of a shard."""
+        return self.deferred_since if self.deferred >> shard & 1 else self.since
+
+    def after_pass(self, now: Position) -> Cursor:
+        """Returns the cursor that ends the current pass."""
+        if not self.omitted:
+            return Cursor(now)
+        return Cursor(now, self.omitted, self.deferred_since if self.omitted & self.deferred else self.since)
+
+
+def encode(user_id: str, cursor: Cursor) -> str:
+    """Returns a user's cursor as a string."""
+    sets = [each.to_bytes((each.bit_length() + 7) // 8) for each in (cursor.deferred, cursor.omitted)]
+    numbers = *cursor.since, *cursor.deferred_since, cursor.after[0], *map(len, sets)
+    data = b"".join((_FIXED.pack(_VERSION, _hash(user_id), *numbers), *sets, cursor.after[1]))
+    return base64.urlsafe_b64encode(xxhash.xxh32_digest(data) + data).decode()
+
+
+def decode(user_id: str, text: str) -> Cursor | None:
+    """Returns None if the string is empty, or a cursor of another user or version. Raises RequestError."""
+    if not text:
+        return None
+    try:
+        decoded = base64.b64decode(text, altchars=b"-_", validate=True)
+        data = decoded[_CHECKSUM_BYTES:]
+        if decoded[:_CHECKSUM_BYTES] != xxhash.xxh32_digest(data):
+            raise ValueError(text)
+        if data[:1] != bytes((_VERSION,)):
+            return None
+        _, user_hash, *positions, revision, deferred_bytes, omitted_bytes = _FIXED.unpack_from(data)
+        if max(deferred_bytes, omitted_bytes) > SHARDS // 8:
+            raise ValueError(text)
+    except (ValueError, struct.error):
+        raise invalid("cursor", "is invalid; pass the `cursor` of a response unchanged, or omit it") from None
+    if user_hash != _hash(user_id):
+        return None
+    deferred, rest = data[_FIXED.size :][:deferred_bytes], data[_FIXED.size + deferred_bytes :]
+    return Cursor(
+        Position(*positions[:2]),
+        int.from_bytes(deferred),
+        Position(*positions[2:]),
+        int.from_bytes(rest[:omitted_bytes]),
+        (revision, rest[omitted_bytes:]),
+    )
+
+
+def _hash(user_id: str) -> int:
+    return xxhash.xxh3_64_intdigest(user_id.encode())
