@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from contextlib import closing
 from datetime import timedelta
 
@@ -29,7 +29,7 @@ from kvraft.rpc.pages import Page
 from kvraft.rpc.rules import invalid
 from kvraft.rpc.sending import send
 from kvraft.rpc.users import admin_requests
-from kvraft.rpc.users.export import export_across_cells, export_lines
+from kvraft.rpc.users.export import Line, Part, export_across_cells
 from kvraft.rpc.users.field_rules import check_fields
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.storage.interfaces import StateReader
@@ -73,13 +73,13 @@ class AdminServicer(UserService):
     async def _export(self, view: StateReader, user_id: str) -> AsyncIterator[bytes]:
         """Yields the export in pieces of whole lines."""
         user = user_of(view, user_id)
-        if not self._node.cells.is_sharded:
-            lines = export_lines(view, user_id, user)
-            while piece := _next_lines(lines):
-                yield piece
-            return
+
+        async def read(part: Part) -> tuple[list[Line], Part | None]:
+            await asyncio.sleep(0)  # many parts in a row may have no lines
+            return await self._read(part) if self._node.cells.is_sharded else part(view)
+
         taken, rows = bytearray(), 0
-        async for line in export_across_cells(view, user_id, user, self._read, self._node.time_ms()):
+        async for line in export_across_cells(view, user_id, user, read, self._node.time_ms()):
             taken += line
             rows += 1
             if rows >= SLICE_ROWS or len(taken) >= SLICE_BYTES:
@@ -198,17 +198,6 @@ class AdminServicer(UserService):
         )
         entries = [audit.decode(row) for _, row in found]
         return admin_pb2.ListAuditEntriesResponse(header=header, entries=entries, next_page_token=token)
-
-
-def _next_lines(lines: Iterator[bytes]) -> bytes:
-    taken: list[bytes] = []
-    size_bytes = 0
-    for line in lines:
-        taken.append(line)
-        size_bytes += len(line)
-        if len(taken) >= SLICE_ROWS or size_bytes >= SLICE_BYTES:
-            break
-    return b"".join(taken)
 
 
 def _checked(

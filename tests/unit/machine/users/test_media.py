@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import itertools
 from collections.abc import Iterator
@@ -14,7 +15,7 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import timers
 from kvraft.machine.users.media import media, media_rows, media_shares
-from kvraft.rpc.users.export import export_lines
+from kvraft.rpc.users.export import Line, Part, export_across_cells
 from kvraft.rpc.users.user_service import user_of
 from kvraft.v1 import admin_pb2, group_pb2, media_pb2, message_pb2
 from tests.unit.machine.users.message_store import DAY_MS, MessageStore
@@ -234,11 +235,15 @@ def test_a_group_message_shares_with_the_members_of_that_time(
 def test_erasure_takes_the_files_and_a_successor_of_the_id_inherits_no_access(store: MediaStore) -> None:
     names = [store.upload("f"), store.reserve("unfinished")]
     store.send(media=REF)
-    exported = [
-        line
-        for line in export_lines(store.state, "ada", user_of(store.state, "ada"))
-        if b'"kind": "media"' in line
-    ]
+
+    async def read(part: Part) -> tuple[list[Line], Part | None]:
+        return part(store.state)
+
+    async def export() -> list[bytes]:
+        lines = export_across_cells(store.state, "ada", user_of(store.state, "ada"), read, store.now_ms)
+        return [line async for line in lines if b'"kind": "media"' in line]
+
+    exported = asyncio.run(export())
     assert [REF.uri.encode() in line for line in exported] == [True]
     store.erase("bob")
     assert not any(
