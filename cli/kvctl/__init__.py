@@ -5,7 +5,7 @@ the result. The client library, gRPC and rich are imported lazily to keep help a
 
 - Dispatch: `groups` (lazy command lookup), `aliases` (other tools' names), `settings` (global options).
 - Arguments: `parameters` (types), `encoding` (bytes and text), `reading` (consistency), `grants` (RBAC),
-  `retention` (history limits), `units` (times, durations and sizes), `conversations`.
+  `retention` (history limits), `units` (times, durations and sizes), `conversations`, `leasing` (feeds).
 - Cluster access: `connection` (the client), `endpoints` (per-node queries), `log_comparison`, `audit_log`.
 - Sharding: `cells` (per-cell clients), `shard_plan`, `moving` (runs moves), `cell_backup`, `cell_erasure`.
 - Output: `output` (text or JSON), `objects` (JSON conversion), `messages` (message formatting), `progress`,

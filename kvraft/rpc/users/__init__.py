@@ -24,5 +24,5 @@ Reads use the node's local state at the requested consistency level.
     presence_watch                     streams of presence changes
     media_upload, media_slots          one upload; limits on concurrent transfers
     media_keeper                       ownership and garbage collection of the media store
-    export                             export of a user's data as JSON Lines
+    export, export_changes             export of a user's data as JSON Lines
 """
