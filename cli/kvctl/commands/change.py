@@ -10,6 +10,7 @@ from kvctl import messages
 from kvctl.connection import connect
 from kvctl.encoding import to_cell
 from kvctl.groups import CommandGroup
+from kvctl.leasing import lease_options
 from kvctl.output import Columns, show, show_each, warn
 from kvctl.parameters import POSITIVE, Seconds
 from kvctl.settings import Command, Settings, pass_settings
@@ -135,30 +136,7 @@ def list_(settings: Settings) -> None:
 
 @change.command(cls=Command)
 @click.argument("name")
-@click.option(
-    "--max",
-    "max_events",
-    type=click.IntRange(1, CHANGE_EVENTS_MAX),
-    default=100,
-    show_default=True,
-    help="Maximum number of events to lease.",
-)
-@click.option(
-    "--duration",
-    "lease_s",
-    type=Seconds(at_least=1, at_most=CHANGE_LEASE_S_MAX),
-    default=30.0,
-    metavar="SECONDS",
-    help="Seconds until unacknowledged events return to the feed (default: 30).",
-)
-@click.option(
-    "--wait",
-    "wait_s",
-    type=Seconds(),
-    default=0.0,
-    metavar="SECONDS",
-    help="Seconds to wait for an event if none is available (default: 0).",
-)
+@lease_options("event", "events", count_max=CHANGE_EVENTS_MAX, lease_s_max=CHANGE_LEASE_S_MAX)
 @pass_settings
 def lease(settings: Settings, *, name: str, max_events: int, lease_s: float, wait_s: float) -> None:
     """Lease and print the oldest events of a subscription.

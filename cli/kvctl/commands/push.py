@@ -9,6 +9,7 @@ import click
 from kvctl.connection import connect
 from kvctl.encoding import to_cell
 from kvctl.groups import CommandGroup
+from kvctl.leasing import lease_options
 from kvctl.output import Columns, print_note, show, show_each
 from kvctl.parameters import POSITIVE, Seconds
 from kvctl.reading import consistency_option
@@ -130,30 +131,7 @@ def rm(settings: Settings, *, user_id: str, device_id: str, kind: str | None) ->
 
 
 @push.command(cls=Command)
-@click.option(
-    "--max",
-    "max_entries",
-    type=click.IntRange(1, PUSH_ENTRIES_MAX),
-    default=100,
-    show_default=True,
-    help="Maximum number of entries to lease.",
-)
-@click.option(
-    "--duration",
-    "lease_s",
-    type=Seconds(at_least=1, at_most=PUSH_LEASE_S_MAX),
-    default=30.0,
-    metavar="SECONDS",
-    help="Seconds until unacknowledged entries return to the feed (default: 30).",
-)
-@click.option(
-    "--wait",
-    "wait_s",
-    type=Seconds(),
-    default=0.0,
-    metavar="SECONDS",
-    help="Seconds to wait for an entry if none is available (default: 0).",
-)
+@lease_options("entry", "entries", count_max=PUSH_ENTRIES_MAX, lease_s_max=PUSH_LEASE_S_MAX)
 @pass_settings
 def lease(settings: Settings, *, max_entries: int, lease_s: float, wait_s: float) -> None:
     """Lease and print the oldest entries of the feed.
