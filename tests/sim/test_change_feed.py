@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections import defaultdict
 from contextlib import suppress
 from itertools import count
@@ -14,11 +15,13 @@ from kvraft.api.errors import RequestError
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.machine.cells import directory
-from kvraft.machine.users.changes import change_leases, change_rows, partitions, recording
+from kvraft.machine.users.changes import change_rows, partitions, recording
 from kvraft.machine.users.core import keys, outbox
 from kvraft.node.cells import holds, host
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.users.change_service import ChangeServicer
+from kvraft.rpc.users.export import export_across_cells
+from kvraft.rpc.users.user_service import user_of
 from kvraft.v1 import admin_pb2, change_pb2, message_pb2
 from kvraft.v1.message_pb2 import CHANGE_KIND_ERASURE, CHANGE_KIND_GAP, CHANGE_KIND_SEND
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
@@ -187,7 +190,7 @@ MUTANTS = (
         "a reply overtakes its question", _edit(recording.follows, "return anchor", "return False and anchor")
     ),
     _mutant("each direction has a partition", _edit(recording.anchor, "sender_id < user_id", "False")),
-    _mutant("a leased partition is leased again", _edit(change_leases.lease, "partition.hide(", "(")),
+    _mutant("a leased partition is leased again", _edit(partitions.Partition.lease, "self.hide(", "(")),
     _mutant(
         "a deletion misses edits", _edit(change_rows.Entry.is_indexed, "return bool", "return False and bool")
     ),
@@ -264,6 +267,26 @@ async def test_an_erasure_reaches_an_event_in_an_outbox(chat: Chat) -> None:
     for cell in chat.site.world.cells:
         rows = [key + row for key, row in cell.state.scan(*keys.OWNED) if key[3] == keys.RowKind.CHANGES]
         assert not [row for row in rows if ANN.encode() in row or CY.encode() in row]
+
+
+@chatting
+async def test_an_export_has_its_events_from_every_cell(chat: Chat) -> None:
+    await chat.create_team()
+    await Feed(chat).subscribe()
+    for sender, to in ((BOB, ANN), (CY, BOB), (BOB, "team"), (ANN, CY), (DEE, BOB)):
+        await chat.send(sender, to, f"{sender} to {to}")
+    await chat.settle()
+    serving = Serving(node := chat.site.node(1))
+    await node.fresh()
+    view = node.state.view()
+    lines = export_across_cells(view, BOB, user_of(view, BOB), serving.cells.read, node.time_ms())
+    events = [each async for line in lines if (each := json.loads(line))["kind"] == "change_event"]
+    assert {each["message"]["message_id"]: each.get("content_removed", False) for each in events} == {
+        f"{BOB} to {ANN}": False,
+        f"{BOB} to team": False,
+        f"{CY} to {BOB}": True,
+        f"{DEE} to {BOB}": True,
+    }
 
 
 @chatting

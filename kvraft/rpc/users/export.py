@@ -21,6 +21,7 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users.accounts import blocks, contacts, prekeys, sessions
 from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.changes import subscriptions
 from kvraft.machine.users.core import conversation_rows, group_rows, keys, previews
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import conversations
@@ -28,40 +29,29 @@ from kvraft.machine.users.history.history_rows import Place
 from kvraft.machine.users.media import media_rows
 from kvraft.machine.users.queues import push_feed, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
+from kvraft.rpc.users import export_changes
 from kvraft.storage.interfaces import StateReader
 
 Line = tuple[str, dict[str, Any]]
 """Kind and fields."""
 Part = Callable[[StateReader], tuple[list[Line], "Part | None"]]
-"""Reads a bounded number of lines from a group's rows, which may be in another cell, and returns the rest."""
+"""Reads a bounded number of lines from rows that may be in another cell, and returns the rest."""
 Read = Callable[[Part], Awaitable[tuple[list[Line], Part | None]]]
 ENTRIES_MAX, ENTRY_BYTES_MAX = 100, 1 << 20
 """In one part."""
 
 
-def export_lines(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[bytes]:
-    """Yields the export of a user, whose row is `user`, line by line. Of a state that stays as it is: a
-    view."""
-    counts = Counter[str]()
-    for item in _items(state, user_id, user):
-        lines, part = ([item], None) if isinstance(item, tuple) else item(state)
-        yield from _counted(lines, counts)
-        while part is not None:
-            lines, part = part(state)
-            yield from _counted(lines, counts)
-    yield _line("end", {"counts": dict(counts)})
-
-
 async def export_across_cells(
     state: StateReader, user_id: str, user: row_pb2.UserRow, read: Read, clock_ms: int
 ) -> AsyncIterator[bytes]:
-    """Like `export_lines`, but reads the rows of groups through `read`, at later revisions."""
+    """Yields the export of a user, whose row is `user`, line by line. `state` is a view. Groups, history and
+    the change feed are read through `read`, which on several cells sees later revisions."""
     counts = Counter[str]()
 
     def read_part(part: Part) -> Awaitable[tuple[list[Line], Part | None]]:
         return read(lambda rows: part(previews.including(rows, user_id, clock_ms)))
 
-    for item in _items(previews.including(state, user_id, clock_ms), user_id, user):
+    for item in _items(previews.including(state, user_id, clock_ms), user_id, user, clock_ms):
         lines, part = ([item], None) if isinstance(item, tuple) else await read_part(item)
         for line in _counted(lines, counts):
             yield line
@@ -78,7 +68,7 @@ def _counted(lines: list[Line], counts: Counter[str]) -> Iterator[bytes]:
         yield _line(kind, fields)
 
 
-def _items(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[Line | Part]:
+def _items(state: StateReader, user_id: str, user: row_pb2.UserRow, clock_ms: int) -> Iterator[Line | Part]:
     yield "user", _user(state, user_id, user)
     for device in user.devices:
         yield "device", _fields(device)
@@ -111,6 +101,26 @@ def _items(state: StateReader, user_id: str, user: row_pb2.UserRow) -> Iterator[
     yield from _history(state, user_id)
     for media in media_rows.files_of(state, user_id):
         yield "media", _fields(media)
+    for subscription in subscriptions.of(state):
+        yield partial(_changes, user_id, subscription, None, clock_ms)
+
+
+def _changes(
+    user_id: str,
+    subscription: subscriptions.Subscription,
+    spans: list[export_changes.Span] | None,
+    clock_ms: int,
+    state: StateReader,
+) -> tuple[list[Line], Part | None]:
+    lines = list[Line]()
+    if spans is None:
+        spans = export_changes.spans_of(state, subscription)
+    else:
+        events, spans = export_changes.search(state, subscription, spans, user_id, clock_ms)
+        for fields in map(_fields, events):
+            names = {"subscription": subscription.name, "change_kind": fields.pop("kind")}
+            lines.append(("change_event", names | fields))
+    return lines, partial(_changes, user_id, subscription, spans, clock_ms) if spans else None
 
 
 def _group(user_id: str, group_id: str, state: StateReader) -> tuple[list[Line], None]:

@@ -31,7 +31,7 @@ def without_content(entry: Entry) -> Entry:
     return _with(entry, message, CONTENT_REMOVED)
 
 
-def _named_users(entry: Entry) -> list[str]:
+def named_users(entry: Entry) -> list[str]:
     """Returns the IDs that `without_user` would remove, and possibly empty ones."""
     if entry.kind in _WITHOUT_MESSAGE:
         return []
@@ -42,7 +42,7 @@ def _named_users(entry: Entry) -> list[str]:
 
 def without_erased(entry: Entry, seq: int, erased: Mapping[str, int]) -> Entry:
     """Returns an entry without the users whose erasure covers it. `erased` has the last entry of each."""
-    for user_id in _named_users(entry) if erased else ():
+    for user_id in named_users(entry) if erased else ():
         if seq <= erased.get(user_id, 0):
             entry = without_user(entry, user_id)
     return entry

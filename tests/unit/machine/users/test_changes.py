@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
+from base64 import b64decode
 from typing import Any
 
 import pytest
@@ -13,6 +16,8 @@ from kvraft.machine.users import due
 from kvraft.machine.users.changes import backlog, change_rows, partitions, subscriptions
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import keys, rewrites
+from kvraft.rpc.users import export, export_changes
+from kvraft.rpc.users.user_service import user_of
 from kvraft.v1 import admin_pb2, group_pb2, message_pb2, settings_pb2
 from kvraft.v1.message_pb2 import (
     CHANGE_KIND_DELETION,
@@ -78,6 +83,20 @@ class Feed(MessageStore):
         """Returns the keys and values of all partitions."""
         rows = self.state.scan(*keys.OWNED)
         return b"".join(key + row for key, row in rows if key[3] == keys.RowKind.CHANGES)
+
+    def exported(self, user_id: str) -> list[dict[str, Any]]:
+        """Returns the events in a user's export, oldest first."""
+
+        async def read(part: export.Part) -> Any:
+            return part(self.state)
+
+        async def lines() -> list[dict[str, Any]]:
+            user = user_of(self.state, user_id)
+            found = export.export_across_cells(self.state, user_id, user, read, self.now_ms)
+            return [json.loads(each) async for each in found]
+
+        events = [each for each in asyncio.run(lines()) if each["kind"] == "change_event"]
+        return sorted(events, key=lambda each: int(each["revision"]))
 
     def findings(self) -> list[str]:
         check = StateCheck(self.state)
@@ -165,6 +184,31 @@ def test_a_partition_has_one_worker_at_a_time() -> None:
     assert (feed.finish(second), feed.lease()) == (0, [])
     feed.pass_time(2_000)
     assert ids(feed.drain()) == ["1", "2", "3"]
+
+
+def test_the_partition_that_has_waited_longest_is_leased_first() -> None:
+    feed, groups = Feed(kinds=[CHANGE_KIND_SEND]), ["g3", "g1", "g4", "g2", "g5"]
+    for group_id in groups:
+        feed.do("create_group", group_pb2.CreateGroupRequest(group={"group_id": group_id}, owner_id="ada"))
+    first_ms = feed.now_ms
+    for group_id in groups:
+        feed.send(group_id, group_id=group_id)
+        feed.now_ms += 1
+    assert feed.backlog().oldest_ms == first_ms
+    assert [ids(feed.lease(max_events=1)[0].events) for _ in groups] == [[each] for each in groups]
+    assert feed.backlog().oldest_ms == first_ms
+
+
+@pytest.mark.parametrize("max_events", [2, 100])
+def test_only_the_proposing_node_reads_the_events_of_a_lease(max_events: int) -> None:
+    proposer, other = Feed(), Feed()
+    other.machine.node_id = 99
+    for feed in (proposer, other):
+        for name in "123":
+            feed.send(name, keep_history=True)
+    assert ids(proposer.lease(max_events=max_events)[0].events) == ["1", "2", "3"][:max_events]
+    assert other.lease(max_events=max_events) == []
+    assert (other.state.rows, other.machine._work) == (proposer.state.rows, proposer.machine._work)
 
 
 def test_a_lease_is_limited_in_size() -> None:
@@ -336,6 +380,54 @@ def test_waiting_erasures_share_their_passes(monkeypatch: pytest.MonkeyPatch) ->
     assert b"private" not in feed.stored()
     assert feed.stored().count(b"gone") == len(users) + 2  # the ERASURE events, and those of the new owner
     assert [each.message.payload for each in feed.drain() if each.message.payload] == [b"new owner"]
+
+
+@pytest.mark.parametrize("entries_max", [200, 2])
+def test_an_export_has_the_events_that_name_its_user(
+    entries_max: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(export_changes, "ENTRIES_MAX", entries_max)
+    feed = Feed()
+    feed.send("acknowledged", sender_id="bob", user_id="ada")
+    feed.drain()
+    feed.create_group("ada", "bob")
+    feed.send("direct", payload=b"first", sender_id="bob", user_id="ada")
+    feed.change("direct", b"second", sender_id="bob", user_id="ada")
+    feed.send("received", payload=b"of ada")
+    feed.send("of others", payload=b"about bob", user_id="carol")
+    feed.send("of a member", group_id="g")
+    feed.send("in group", payload=b"third", sender_id="bob", group_id="g")
+    feed.send("expired", payload=b"PIN", sender_id="bob", group_id="g", ttl={"seconds": 1})
+    feed.block("carol", "bob")
+    feed.block("bob", "carol")
+    feed.send("unwelcome", payload=b"fourth", sender_id="bob", user_id="carol")
+    feed.send("blocked", sender_id="carol")
+    feed.lease()
+    feed.now_ms += 1_000
+    joined, *events = feed.exported("bob")
+    assert joined["message"]["event"]["membership"]["user_ids"] == ["ada", "bob"]
+    assert [(each["change_kind"], b64decode(each["message"].get("payload", ""))) for each in events] == [
+        ("CHANGE_KIND_SEND", b"first"),
+        ("CHANGE_KIND_EDIT", b"second"),
+        ("CHANGE_KIND_SEND", b""),
+        ("CHANGE_KIND_SEND", b"third"),
+        ("CHANGE_KIND_SEND", b""),
+        ("CHANGE_KIND_SEND", b"fourth"),
+    ]
+    assert [events[at]["message"]["message_id"] for at in (2, 4)] == ["received", "expired"]
+    assert {(each["subscription"], each.get("blocked")) for each in events} == {("s", None)}
+
+
+def test_the_new_owner_of_an_id_exports_no_earlier_event(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(partitions, "ENTRIES_AT_ONCE", 1)
+    feed = Feed()
+    for _ in range(5):
+        feed.send(payload=b"private")
+    feed.erase("ada")
+    feed.register("ada", "phone")
+    feed.send("new")
+    assert b"private" in feed.stored(), "the erasure is unfinished"
+    assert [each["message"]["message_id"] for each in feed.exported("ada")] == ["new"]
 
 
 def test_a_deletion_rewrites_a_bounded_number_of_edits() -> None:
