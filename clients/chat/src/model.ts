@@ -15,6 +15,7 @@ import {
   OUTBOX,
   type OutboxRow,
   STALE,
+  UNSENT_READS,
 } from "./records.js";
 import type { Store } from "./store.js";
 import { type Entry, keyOfMessage, keyOfTarget, millisOf, ROLES, rowOf, settingsOf } from "./wire.js";
@@ -127,7 +128,10 @@ export class Model {
   /** Applies the last entry and the unread count of a listed conversation. */
   summarize(key: string, { lastEntry, unreadCount, readRevision, unavailable }: Conversation): void {
     if (lastEntry) this.addNewest(key, [lastEntry]);
-    this.#setUnread(key, unreadCount, readRevision);
+    this.#advanceMarker(key, this.userId, Number(readRevision));
+    if (!this.store.get(UNSENT_READS, key)) this.update(key, { unread: Number(unreadCount) });
+    // The user's last message may not be among the device's entries.
+    if (lastEntry && !unreadCount) this.#advanceReply(key, Number(lastEntry.revision));
     if (unavailable) this.store.set(STALE, key, "all");
   }
 
@@ -220,6 +224,7 @@ export class Model {
     const isOwn = row.senderId === this.userId;
     const queued = isOwn ? this.store.get(OUTBOX, id) : undefined;
     if (queued && !queued.discarded) this.dequeue(id);
+    if (isOwn && !row.membership) this.#advanceReply(key, revision);
     if (revision <= this.conversation(key).removedThrough) return;
     const old = this.store.get(messagesOf(key), String(revision));
     const disappearTime = row.body ? row.disappearTime : (row.disappearTime ?? old?.disappearTime);
@@ -257,6 +262,10 @@ export class Model {
   #advanceMarker(key: string, userId: string, revision: number): void {
     if (userId !== this.userId) this.addMarkers(key, [{ userId, readRevision: BigInt(revision) } as ReadMarker]);
     else if (revision > this.conversation(key).readThrough) this.update(key, { readThrough: revision });
+  }
+
+  #advanceReply(key: string, revision: number): void {
+    if (revision > this.conversation(key).repliedThrough) this.update(key, { repliedThrough: revision });
   }
 
   #setUnread(key: string, count: bigint, readRevision: bigint): void {

@@ -3,7 +3,7 @@ import { backoff } from "./async.js";
 import { ChatError } from "./errors.js";
 import { asChatError, errorRow, ignoring } from "./failures.js";
 import type { Files } from "./files.js";
-import { FAULTS, FILES, LOCAL_FILE, OUTBOX, type OutboxRow, PROGRESS, PUSH, UNSENT_READS } from "./records.js";
+import { FAULTS, FILES, LOCAL_FILE, OUTBOX, type OutboxRow, PROGRESS, PUSH, STALE, UNSENT_READS } from "./records.js";
 import { pages, type Session } from "./session.js";
 import { byOrder } from "./snapshots.js";
 import type { Store } from "./store.js";
@@ -101,7 +101,10 @@ export class Outbox {
     const upload = new AbortController();
     this.#uploads.set(id, upload);
     try {
-      const onProgress = (fraction: number) => this.#store.set(PROGRESS, id, Math.floor(fraction * 100) / 100);
+      const onProgress = (fraction: number) => {
+        this.#store.set(PROGRESS, id, Math.floor(fraction * 100) / 100);
+        this.#session.socket.noteActivity(); // a ping can wait behind an upload for many seconds
+      };
       const media = await this.#files.upload(id, file, onProgress, upload.signal);
       this.#update(id, { body: { ...body, media } });
     } finally {
@@ -163,7 +166,10 @@ export class Outbox {
       .call("MarkRead", { userId, deviceId, conversation: targetOf(key), throughRevision: BigInt(revision) })
       .catch((error) => this.#final(error))
       .then(() => {
-        if (this.#store.get(UNSENT_READS, key) === revision) this.#store.set(UNSENT_READS, key, undefined);
+        if (this.#store.get(UNSENT_READS, key) !== revision) return;
+        this.#store.set(UNSENT_READS, key, undefined);
+        // If the device lacks some of the later messages, only the server can count them.
+        if ((this.#session.model.conversation(key).from ?? 0) > revision) this.#store.set(STALE, key, "all");
       });
   }
 

@@ -1,11 +1,10 @@
 // The reads that complete one conversation or the account. Each applies its response, and then calls `replay`.
 import { ignoring } from "./failures.js";
 import { CONTACTS, CONTACTS_CURSOR, MEMBERS, PRIVACY, STALE } from "./records.js";
-import { listMembers, pages, type Session } from "./session.js";
+import { listMembers, NOT_A_MEMBER, pages, type Session } from "./session.js";
 import { millisOf, targetOf, VISIBILITIES } from "./wire.js";
 
 const HISTORY_PAGE_SIZE = 50;
-const NOT_A_MEMBER = ["FORBIDDEN", "NOT_MEMBER", "GROUP_NOT_FOUND"];
 
 /** Loads the page before the entries that the device has. */
 export async function loadPage({ socket, model, userId }: Session, key: string, replay: () => void): Promise<void> {
@@ -26,7 +25,7 @@ export async function open(session: Session, key: string, replay: () => void): P
   // An ID that cannot exist has an empty conversation. A message to it fails with the reason.
   const found = await socket
     .call("GetConversation", { userId, conversation: targetOf(key) })
-    .catch(ignoring("CONVERSATION_NOT_FOUND", "INVALID_ARGUMENT"));
+    .catch(ignoring("CONVERSATION_NOT_FOUND", "INVALID_ARGUMENT", ...NOT_A_MEMBER));
   if (found) await loadPage(session, key, replay);
   model.addMarkers(key, found?.readMarkers ?? []);
   model.update(key, found ? { loaded: true } : { loaded: true, from: 0 });
@@ -51,7 +50,7 @@ export async function refresh(session: Session, key: string, replay: () => void)
   if (isAll) {
     const found = await socket
       .call("GetConversation", { userId, conversation: targetOf(key), omitReadMarkers: true })
-      .catch(ignoring("CONVERSATION_NOT_FOUND"));
+      .catch(ignoring("CONVERSATION_NOT_FOUND", ...NOT_A_MEMBER));
     if (found?.conversation) model.summarize(key, found.conversation);
     else model.update(key, { from: 0, unread: 0 });
     replay();

@@ -21,6 +21,8 @@ export interface ConversationRow {
   loaded?: boolean;
   removedThrough: number;
   readThrough: number;
+  /** Messages up to this revision are not unread, whatever the read marker: the user has replied to them. */
+  repliedThrough: number;
   /** The server's unread count. It is used only if the device lacks some of the unread messages. */
   unread: number;
   /** The newest own message that another user has acknowledged. */
@@ -37,6 +39,7 @@ export interface ConversationRow {
 export const EMPTY_CONVERSATION: ConversationRow = {
   removedThrough: 0,
   readThrough: 0,
+  repliedThrough: 0,
   unread: 0,
   deliveredThrough: 0,
   markers: [],

@@ -1,4 +1,6 @@
 // Replaces all conversations with the server's, and finds the sent messages that a restore has lost.
+
+import { ignoring } from "./failures.js";
 import type { Conversation } from "./gen/kvraft/v1/history_pb.js";
 import {
   CONTACTS_CURSOR,
@@ -9,7 +11,7 @@ import {
   STALE,
   UNSENT_READS,
 } from "./records.js";
-import { pages, type Session } from "./session.js";
+import { NOT_A_MEMBER, pages, type Session } from "./session.js";
 import { keyOfTarget, roleOf, settingsOf, targetOf } from "./wire.js";
 
 const CLOCK_MARGIN_MS = 3_600_000;
@@ -81,13 +83,17 @@ async function findLost(
   if (!sent[0]) return [];
   const found = new Set<number>();
   let oldest = Infinity;
-  for await (const { entries } of pages(socket, "ListHistory", { userId, conversation: targetOf(key) }, true)) {
-    for (const { revision } of entries) found.add(Number(revision));
-    oldest = Number(entries.at(-1)?.revision ?? oldest);
-    if (oldest <= sent[0].revision) break;
+  try {
+    for await (const { entries } of pages(socket, "ListHistory", { userId, conversation: targetOf(key) }, true)) {
+      for (const { revision } of entries) found.add(Number(revision));
+      oldest = Number(entries.at(-1)?.revision ?? oldest);
+      if (oldest <= sent[0].revision) break;
+    }
+  } catch (error) {
+    ignoring(...NOT_A_MEMBER)(error); // the restore has lost the group, or the membership
   }
   // A restore removes the end of a history. Clearing and retention remove its start.
-  const start = rows.some(({ revision }) => revision === oldest) ? oldest : 0;
+  const start = oldest < deviceRevision && rows.some(({ revision }) => revision === oldest) ? oldest : 0;
   const exists = ({ disappearTime = Infinity }: MessageRow) => disappearTime > Date.now();
   return sent.filter((row) => row.revision > start && !found.has(row.revision) && exists(row));
 }

@@ -8,6 +8,9 @@ import { roleOf } from "./wire.js";
 /** Small enough that a page arrives before the pong timeout on a slow network. */
 const LIST_PAGE_SIZE = 200;
 
+/** The reasons for which a read of a group fails if the user is not in it. */
+export const NOT_A_MEMBER = ["FORBIDDEN", "NOT_MEMBER", "GROUP_NOT_FOUND"];
+
 export interface Session {
   readonly socket: Socket;
   readonly model: Model;

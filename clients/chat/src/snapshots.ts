@@ -9,6 +9,7 @@ import {
   type ConversationRow,
   EMPTY_CONVERSATION,
   idOf,
+  LOCAL_FILE,
   type MessageRow,
   messagesOf,
   OUTBOX,
@@ -111,8 +112,7 @@ export class Snapshots {
     const entries = [...this.#store.rows(messagesOf(key)).values()]
       .filter((row) => row.revision >= (conversation.from ?? 0) && !discarded.has(row.id))
       .sort((a, b) => a.revision - b.revision);
-    const lastOwn = entries.filter((row) => row.senderId === this.#userId && !row.membership).at(-1);
-    const seenThrough = Math.max(conversation.readThrough, lastOwn?.revision ?? 0);
+    const seenThrough = Math.max(conversation.readThrough, conversation.repliedThrough);
     return { conversation, entries, unsent: queued.filter((row) => !row.discarded).sort(byOrder), seenThrough };
   }
 
@@ -134,7 +134,8 @@ export class Snapshots {
 
   #unsent(row: OutboxRow): Message {
     const { id, time, body, error } = row;
-    const progress = body.media && !error ? (this.#store.get(PROGRESS, id) ?? 0) : undefined;
+    const uploaded = body.media?.uri.startsWith(LOCAL_FILE) ? (this.#store.get(PROGRESS, id) ?? 0) : 1;
+    const progress = body.media && !error ? uploaded : undefined;
     return this.#cached(row, `${progress}`, () => ({
       ...{ key: id, id, senderId: this.#userId, own: true, time, readBy: NOBODY, unread: false, progress },
       ...contentOf(body),

@@ -51,7 +51,7 @@ export class Socket {
     socket.onerror = socket.onclose = () => this.close(new ChatError("OFFLINE", "The gateway cannot be reached."));
     socket.onmessage = ({ data }) => {
       if (this.#error) return;
-      this.#watch();
+      this.noteActivity();
       try {
         const frame = fromBinary(ConnectDeviceResponseSchema, new Uint8Array(data));
         this.#settle(frame);
@@ -64,7 +64,7 @@ export class Socket {
         this.close(new ChatError("OFFLINE", `A frame could not be processed: ${cause}`, { cause }));
       }
     };
-    this.#watch();
+    this.noteActivity();
   }
 
   get isOpen(): boolean {
@@ -139,8 +139,11 @@ export class Socket {
     if (results.length) this.#callEnded.ring();
   }
 
-  // The timeout starts with the ping, so the delayed timers of a background tab do not end a healthy connection.
-  #watch(): void {
+  /** Restarts the wait before the next ping, because the network has just been seen to work. */
+  noteActivity(): void {
+    if (this.#error) return;
+    // The timeout starts with the ping, so the delayed timers of a background tab do not end a healthy connection.
+
     clearTimeout(this.#timer);
     this.#timer = startTimer(() => {
       this.#timer = startTimer(() => {

@@ -59,14 +59,14 @@ export class Synchronizer {
       // Each round gives every kind of read a turn, so that a busy conversation cannot starve the others.
       const requests = this.#requests.splice(0);
       const synchronize: Job = ["synchronize", (replay) => this.#synchronize(replay)];
-      let steps = await this.#step(this.#dueTime <= startTime ? [synchronize] : []);
+      await this.#step(this.#dueTime <= startTime ? [synchronize] : []);
       for (const request of requests) await model.read(request);
       if (this.#done.has("synchronize")) {
-        steps += await this.#step(this.#observedJobs());
-        steps += await this.#step(this.#staleJobs(), REFRESHES_PER_STEP);
+        const observed = await this.#step(this.#observedJobs());
+        const stale = await this.#step(this.#staleJobs(), REFRESHES_PER_STEP);
+        if (observed || stale || !socket.isOpen) continue;
+        this.#host.onIdle();
       }
-      if (steps || requests.length || this.#requests.length || !socket.isOpen) continue;
-      if (this.#done.has("synchronize")) this.#host.onIdle();
       const retryTimes = Array.from(this.#failed.values(), ({ retryTime }) => retryTime);
       const dueTime = Math.max(this.#dueTime, this.#failed.get("synchronize")?.retryTime ?? 0);
       await this.#pause(Math.min(dueTime, ...retryTimes.filter((time) => time > startTime)));
@@ -193,7 +193,7 @@ export class Synchronizer {
   async #synchronizePage(replay: () => void): Promise<boolean> {
     const { socket, model, userId, deviceRevision } = this.#session;
     const stored = model.store.get(SYNC_CURSOR);
-    const response = await socket.retry("Synchronize", { userId, cursor: stored?.cursor });
+    const response = await socket.call("Synchronize", { userId, cursor: stored?.cursor });
     if (response.reload) {
       const apply = await reload(this.#session, stored?.deviceRevision !== deviceRevision);
       apply();

@@ -159,6 +159,7 @@ export class Tabs {
   #probe(): void {
     if (this.#leader || this.#isClosed) return;
     this.#post({ type: "join" });
+    this.setInterests(this.#interests.get(this.#id) ?? []);
     clearTimeout(this.#probeTimer);
     if (globalThis.document?.hidden) return;
     this.#probeTimer = startTimer(() => this.#queueForLock({ steal: true }), LEADER_TIMEOUT_MS);

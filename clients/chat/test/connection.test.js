@@ -1,0 +1,197 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { entry, Gateway, jwt, observed, refusal, START, settle, texts } from "./gateway.js";
+
+/** Returns a `getToken` whose tokens last 100 s by the issuer's clock. */
+function issuer(clockOffsetS = 0) {
+  const getToken = () => {
+    if (getToken.isDown) throw new Error("the back end is down");
+    const iat = Math.floor(Date.now() / 1000) + clockOffsetS;
+    return jwt({ sub: "ann", iat, exp: iat + 100, jti: ++getToken.count });
+  };
+  return Object.assign(getToken, { count: 0, isDown: false });
+}
+
+const refreshes = (gateway) => gateway.frames.filter(({ refreshToken }) => refreshToken).length;
+
+test("the status goes from connecting through synchronizing to online", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.network = "silent";
+  const chat = await gateway.open();
+  const seen = [];
+  chat.status.subscribe(({ state }) => seen.push(state));
+  await gateway.advance(8_000);
+  gateway.network = "up";
+  await gateway.advance(1_000);
+  await chat.close();
+  assert.deepEqual(seen, ["connecting", "offline", "synchronizing", "online", "closed"]);
+});
+
+test("an idle connection stays open, and a silent loss shows within 10 s", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open();
+  await gateway.advance(60_000, 500);
+  assert.equal(gateway.sockets.length, 1);
+  gateway.network = "silent";
+  await gateway.advance(9_500);
+  assert.equal(chat.status.get().state, "offline");
+});
+
+test("a timer that a background tab delays by a minute does not end the connection", async (t) => {
+  const gateway = new Gateway(t);
+  await gateway.open();
+  await gateway.advance(180_000, 60_000);
+  assert.equal(gateway.sockets.length, 1);
+});
+
+test("reconnection backs off exponentially up to 15 s, with jitter", async (t) => {
+  const gateway = new Gateway(t);
+  let turn = 0;
+  t.mock.method(Math, "random", () => (turn++ % 2 ? 0.999999 : 0));
+  gateway.network = "down";
+  await gateway.open();
+  await gateway.advance(35_000);
+  const gaps = gateway.sockets.slice(1).map(({ time }, index) => time - gateway.sockets[index].time);
+  assert.deepEqual(gaps, [250, 1_000, 1_000, 4_000, 4_000, 15_000, 7_500]);
+});
+
+test("reconnection waits for the server's retry delay", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open();
+  await gateway.send({ close: refusal("OVERLOADED", { retryAfterMs: 20_000n }) });
+  await gateway.advance(20_000);
+  assert.deepEqual([gateway.sockets.length, chat.status.get().error.reason], [1, "OVERLOADED"]);
+  await gateway.advance(500);
+  assert.equal(chat.status.get().state, "online");
+});
+
+for (const reason of ["SESSION_REVOKED", "SESSION_SUPERSEDED", "TOO_MANY_DEVICES"]) {
+  test(`${reason} stops the chat until it is asked to reconnect`, async (t) => {
+    const gateway = new Gateway(t);
+    const getToken = issuer();
+    const chat = await gateway.open({ getToken });
+    await gateway.send({ close: refusal(reason) });
+    await gateway.advance(600_000, 10_000);
+    const { state, error } = chat.status.get();
+    assert.deepEqual([state, error.reason, gateway.sockets.length, getToken.count], ["stopped", reason, 1, 1]);
+    await assert.rejects(chat.setContact("bob"), { reason });
+    chat.reconnect();
+    await settle();
+    assert.equal(chat.status.get().state, "online");
+  });
+}
+
+for (const offsetS of [0, 3_600, -3_600]) {
+  test(`the token is replaced once before it expires, with the issuer's clock off by ${offsetS} s`, async (t) => {
+    const gateway = new Gateway(t);
+    await gateway.open({ getToken: issuer(offsetS) });
+    await gateway.advance(90_000, 1_000);
+    assert.deepEqual([refreshes(gateway), gateway.sockets.length], [1, 1]);
+  });
+}
+
+test("a failed refresh is retried on the same connection", async (t) => {
+  const gateway = new Gateway(t);
+  const getToken = issuer();
+  await gateway.open({ getToken });
+  getToken.isDown = true;
+  await gateway.advance(70_000, 1_000);
+  getToken.isDown = false;
+  await gateway.advance(25_000, 1_000);
+  assert.deepEqual([refreshes(gateway), gateway.sockets.length], [1, 1]);
+});
+
+test("a refused token is replaced", async (t) => {
+  const gateway = new Gateway(t);
+  await gateway.open({ getToken: issuer() });
+  await gateway.send({ close: refusal("CREDENTIALS_INVALID") });
+  await gateway.advance(500);
+  assert.equal(new Set(gateway.hellos.map(({ token }) => token)).size, 2);
+});
+
+test("the app opens from the storage while getToken fails, and connects once it works", async (t) => {
+  const gateway = new Gateway(t);
+  const getToken = issuer();
+  gateway.history = [entry(1, "hello")];
+  await (await gateway.openBob({ getToken })).chat.close();
+  getToken.isDown = true;
+  const { chat, bob } = await gateway.openBob({ getToken });
+  assert.deepEqual([texts(bob), chat.status.get().error.reason], [["hello"], "TOKEN_UNAVAILABLE"]);
+  await assert.rejects(gateway.open({ getToken, userId: undefined }), { reason: "TOKEN_UNAVAILABLE" });
+  getToken.isDown = false;
+  await gateway.advance(1_000);
+  assert.equal(chat.status.get().state, "online");
+});
+
+test("the token names the user and the device", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open({ userId: undefined, getToken: () => jwt({ sub: "zoë", dev: "phone" }) });
+  assert.deepEqual([chat.userId, chat.status.get().deviceId], ["zoë", "phone"]);
+});
+
+test("invalid options are rejected", async (t) => {
+  const gateway = new Gateway(t);
+  await assert.rejects(gateway.open({ url: "gateway.test" }), { reason: "INVALID_ARGUMENT" });
+  await assert.rejects(gateway.open({ userId: undefined }), { reason: "INVALID_ARGUMENT" });
+  const storage = { open: () => Promise.reject(new Error("denied")) };
+  await assert.rejects(gateway.open({ storage }), { reason: "STORAGE_FAILED" });
+});
+
+test("a write waits 10 s for a connection", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.network = "down";
+  const { chat, bob } = await gateway.openBob();
+  const refused = assert.rejects(bob.mute(), { reason: "OFFLINE" });
+  await gateway.advance(10_000);
+  await refused;
+  const muted = bob.mute(START + 60_000);
+  await gateway.reconnect(chat);
+  await muted;
+  assert.equal(gateway.requests("UpdateConversationSettings").length, 1);
+});
+
+test("users do not share data, and a logout deletes all of it but the device ID", async (t) => {
+  const gateway = new Gateway(t);
+  const storage = observed(gateway.storage);
+  const other = await gateway.open({ userId: "cid" });
+  await other.close();
+  const { chat, bob } = await gateway.openBob({ storage });
+  await bob.send("secret");
+  await settle();
+  assert.deepEqual((await gateway.open({ userId: "cid" })).conversations.get(), []);
+  const { deviceId } = chat.status.get();
+  await chat.logout();
+  assert.equal(gateway.requests("RevokeSessions")[0].deviceId, deviceId);
+  assert.deepEqual([JSON.parse(await storage.dump()).length, texts(bob)], [1, []]);
+  await assert.rejects(bob.send("late"), { reason: "CLOSED" });
+  assert.equal((await gateway.open()).status.get().deviceId, deviceId);
+});
+
+test("the push token is sent once, and again after a restore", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open();
+  await chat.setPushToken({ provider: "apns", token: "t" });
+  await settle();
+  await gateway.reconnect(chat);
+  assert.equal(gateway.requests("SetPushToken").length, 1);
+  gateway.deviceRevision++;
+  await gateway.reconnect(chat);
+  assert.equal(gateway.requests("SetPushToken").length, 2);
+});
+
+test("presence is watched while it has a subscriber, and is unknown while offline", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open();
+  const unsubscribe = chat.presence("bob").subscribe(() => {});
+  chat.presence("cid").subscribe(() => {});
+  chat.presence("not\nvalid").subscribe(() => {});
+  await settle();
+  await gateway.send({ presences: [{ userId: "bob", online: true }] });
+  assert.equal(chat.presence("bob").get().online, true);
+  await gateway.reconnect(chat);
+  assert.equal(chat.presence("bob").get().online, undefined);
+  unsubscribe();
+  await settle();
+  const watched = gateway.frames.flatMap(({ watchPresence }) => watchPresence?.userIds.join() ?? []);
+  assert.deepEqual(watched, ["bob,cid", "bob,cid", "cid"]);
+});

@@ -1,0 +1,247 @@
+import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
+import { test } from "node:test";
+import { DAY, entry, event, Gateway, refusal, settle, statuses, texts } from "./gateway.js";
+
+const receipt = (id, senderId = "bob") => entry(0, "", { contentType: 6, senderId, receipt: { messageIds: [id] } });
+
+test("a message is pending at once, then sent, delivered and read, under one key", async (t) => {
+  const gateway = new Gateway(t);
+  const { chat, bob } = await gateway.openBob();
+  const release = gateway.hold("SendMessage");
+  const sent = bob.send("hello");
+  const [{ key, status }] = bob.timeline.get().messages;
+  assert.equal(status, "pending");
+  const id = await sent;
+  await release();
+  await gateway.deliver(receipt(id, "ann"));
+  assert.deepEqual(statuses(bob), ["sent"]);
+  await gateway.deliver(receipt(id));
+  assert.deepEqual(statuses(bob), ["delivered"]);
+  await gateway.deliver(event(102, "read", { throughRevision: 101n }));
+  await chat.close();
+  const [message] = (await gateway.openBob()).bob.timeline.get().messages;
+  assert.deepEqual([message.key, message.status, message.readBy], [key, "read", ["bob"]]);
+});
+
+test("a receipt that overtakes the response counts", async (t) => {
+  const gateway = new Gateway(t);
+  const { bob } = await gateway.openBob();
+  const release = gateway.hold("SendMessage");
+  const id = await bob.send("hello");
+  await settle();
+  await gateway.deliver(receipt(id));
+  await release();
+  assert.deepEqual(statuses(bob), ["delivered"]);
+});
+
+test("messages written offline survive a reload, and are sent once and in order", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.network = "down";
+  const first = await gateway.openBob();
+  await Promise.all(["a", "b", "c"].map((text) => first.bob.send(text)));
+  await first.chat.close();
+  const { chat, bob } = await gateway.openBob();
+  assert.deepEqual(statuses(bob), ["pending", "pending", "pending"]);
+  await gateway.reconnect(chat);
+  assert.deepEqual(gateway.attempts, ["a", "b", "c"]);
+  assert.deepEqual(
+    [texts(bob), statuses(bob)],
+    [
+      ["a", "b", "c"],
+      ["sent", "sent", "sent"],
+    ],
+  );
+});
+
+test("a retry keeps the message's ID and place, and waits for the server's delay", async (t) => {
+  const gateway = new Gateway(t);
+  const { bob } = await gateway.openBob();
+  gateway.handlers.SendMessage = (request) => {
+    const response = gateway.accept(request);
+    if (gateway.attempts.length === 1) throw refusal("OUTCOME_UNKNOWN", { applied: "unknown", retryAfterMs: 2_000n });
+    return response;
+  };
+  bob.send("a");
+  bob.send("b");
+  await gateway.advance(2_000);
+  assert.deepEqual(gateway.attempts, ["a"]);
+  await gateway.advance(1_000);
+  assert.deepEqual([gateway.attempts, texts(bob), gateway.history.length], [["a", "a", "b"], ["a", "b"], 2]);
+});
+
+test("a refused message fails without blocking the next, and can be retried or discarded", async (t) => {
+  const gateway = new Gateway(t);
+  const { bob } = await gateway.openBob();
+  gateway.handlers.SendMessage = (request) => {
+    if (gateway.attempts.length <= 2) throw refusal("USER_NOT_FOUND");
+    return gateway.accept(request);
+  };
+  const [a, b] = await Promise.all(["a", "b", "c"].map((text) => bob.send(text)));
+  await settle();
+  assert.deepEqual(
+    [texts(bob), statuses(bob)],
+    [
+      ["c", "a", "b"],
+      ["sent", "failed", "failed"],
+    ],
+  );
+  assert.equal(bob.timeline.get().messages[1].error.reason, "USER_NOT_FOUND");
+  await Promise.all([bob.discard(a), bob.retry(b)]);
+  await settle();
+  assert.deepEqual(
+    [texts(bob), statuses(bob)],
+    [
+      ["c", "b"],
+      ["sent", "sent"],
+    ],
+  );
+});
+
+for (const wasAccepted of [true, false]) {
+  test(`after the deduplication window, a send that ${wasAccepted ? "was" : "was not"} accepted is not repeated`, async (t) => {
+    const gateway = new Gateway(t);
+    const first = await gateway.openBob();
+    gateway.hold("SendMessage");
+    await first.bob.send("a");
+    await settle();
+    await first.chat.close();
+    if (!wasAccepted) gateway.history = [];
+    await gateway.advance(2 * DAY, DAY);
+    const [message, ...others] = (await gateway.openBob()).bob.timeline.get().messages;
+    assert.deepEqual([gateway.attempts, others], [["a"], []]);
+    assert.deepEqual(
+      [message.status, message.error?.reason],
+      wasAccepted ? ["sent", undefined] : ["failed", "SEND_EXPIRED"],
+    );
+  });
+}
+
+test("a message that was never attempted is sent after any time", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.network = "down";
+  const { chat, bob } = await gateway.openBob();
+  await bob.send("a");
+  await gateway.advance(3 * DAY, DAY);
+  await gateway.reconnect(chat);
+  assert.deepEqual(statuses(bob), ["sent"]);
+});
+
+test("a message discarded in flight is deleted for everyone", async (t) => {
+  const gateway = new Gateway(t);
+  const { bob } = await gateway.openBob();
+  const release = gateway.hold("SendMessage");
+  const id = await bob.send("oops");
+  await settle();
+  await bob.discard(id);
+  assert.deepEqual(texts(bob), []);
+  await release();
+  assert.deepEqual([texts(bob), gateway.requests("DeleteMessage")[0].messageId], [["deleted"], id]);
+});
+
+test("locations and data round-trip, and empty content is rejected", async (t) => {
+  const gateway = new Gateway(t);
+  const { bob } = await gateway.openBob();
+  const [location, data] = [{ latitude: 1.5, longitude: -2 }, Uint8Array.of(0, 255)];
+  await Promise.all([bob.send({ location }), bob.send({ data })]);
+  await gateway.deliver(entry(200, '{"latitude":"north"}', { contentType: 5 }));
+  const { messages } = bob.timeline.get();
+  assert.deepEqual([messages[0].location, messages[1].data, messages[2].location], [location, data, undefined]);
+  for (const content of ["", {}, { text: "a", data }])
+    await assert.rejects(bob.send(content), { reason: "INVALID_ARGUMENT" });
+});
+
+test("a read marker set offline applies at once, and reaches the server after a reload", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.history = [entry(1, "a"), entry(2, "b")];
+  const { chat, bob } = await gateway.openBob();
+  gateway.network = "down";
+  await gateway.disconnect();
+  assert.equal(bob.state.get().unreadCount, 2);
+  bob.markRead();
+  assert.equal(bob.state.get().unreadCount, 0);
+  await chat.close();
+  gateway.network = "up";
+  (await gateway.openBob()).bob.markRead();
+  await settle();
+  assert.deepEqual(
+    gateway.requests("MarkRead").map(({ throughRevision }) => throughRevision),
+    [2n],
+  );
+});
+
+/** Replaces `fetch` with an upload route that reads one chunk for each call of the returned `read`. */
+function uploadRoute(t) {
+  const route = { requests: [] };
+  t.mock.method(globalThis, "fetch", (url, { body, signal }) => {
+    route.requests.push({ url: new URL(url), signal });
+    return new Promise((resolve, reject) => {
+      signal.addEventListener("abort", reject);
+      route.respond = (status, json) =>
+        resolve({ status, headers: new Headers(), text: async () => JSON.stringify(json) });
+      route.read = () => body.next().then(settle);
+    });
+  });
+  route.started = async (count) => {
+    while (route.requests.length < count) await settle();
+  };
+  return route;
+}
+
+const CONTENT = new Uint8Array(512 * 1024).fill(7);
+const picture = () => new Blob([CONTENT], { type: "image/png" });
+
+test("a file survives a reload, reports progress, and keeps its place through a retry", async (t) => {
+  const gateway = new Gateway(t);
+  const route = uploadRoute(t);
+  gateway.network = "down";
+  const first = await gateway.openBob();
+  await Promise.all([first.bob.send({ file: picture(), text: "look" }), first.bob.send("after")]);
+  await first.chat.close();
+  gateway.network = "up";
+  const { chat, bob } = await gateway.openBob();
+  const message = () => bob.timeline.get().messages[0];
+  assert.equal((await chat.download(message().file)).size, CONTENT.length);
+  await route.started(1);
+  await route.read();
+  await route.read();
+  assert.deepEqual([message().type, message().progress, gateway.attempts], ["image", 0.5, []]);
+  route.respond(503, { reason: "NO_LEADER" });
+  await gateway.advance(1_000);
+  await route.started(2);
+  const [{ url }, retry] = route.requests;
+  assert.equal(url.href, retry.url.href);
+  assert.equal(url.searchParams.get("sha256"), createHash("sha256").update(CONTENT).digest("hex"));
+  route.respond(200, { media: { ref: { uri: "kvraft://media/ann/f", mimeType: "image/png" } } });
+  await settle();
+  assert.deepEqual([gateway.attempts, message().file.uri], [["look", "after"], "kvraft://media/ann/f"]);
+});
+
+test("discarding a message cancels its upload, and a refused upload fails", async (t) => {
+  const gateway = new Gateway(t);
+  const route = uploadRoute(t);
+  const { bob } = await gateway.openBob();
+  const id = await bob.send({ file: picture() });
+  await bob.send({ file: picture() });
+  await route.started(1);
+  await bob.discard(id);
+  await route.started(2);
+  assert.equal(route.requests[0].signal.aborted, true);
+  route.respond(429, { reason: "MEDIA_QUOTA_EXCEEDED" });
+  await settle();
+  assert.deepEqual(
+    bob.timeline.get().messages.map(({ error }) => error.reason),
+    ["MEDIA_QUOTA_EXCEEDED"],
+  );
+});
+
+test("a file outside the media store is never fetched", async (t) => {
+  const gateway = new Gateway(t);
+  const route = uploadRoute(t);
+  const chat = await gateway.open();
+  for (const uri of ["https://elsewhere.test/a.png", "kvraft://media/ann/../../tickets"]) {
+    await assert.rejects(chat.download({ uri }), { reason: "MEDIA_NOT_FOUND" });
+    await assert.rejects(chat.fileUrl({ uri }), { reason: "MEDIA_NOT_FOUND" });
+  }
+  assert.deepEqual(route.requests, []);
+});

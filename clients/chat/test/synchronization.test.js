@@ -1,0 +1,330 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import {
+  BOB,
+  bytes,
+  entry,
+  event,
+  Gateway,
+  observed,
+  refusal,
+  START,
+  settle,
+  statuses,
+  texts,
+  timestamp,
+} from "./gateway.js";
+
+const range = (first, last) => Array.from({ length: last - first + 1 }, (_, index) => first + index);
+const numbered = (first, last) => range(first, last).map((revision) => entry(revision, String(revision)));
+const edited = (revision, target, text) =>
+  event(
+    revision,
+    "edited",
+    { revision: BigInt(target) },
+    { payload: bytes(text), editTime: timestamp(START + revision) },
+  );
+const base64 = (text) => Buffer.from(text).toString("base64");
+const GROUP = { case: "groupId", value: "g" };
+
+test("a delivery is acknowledged and announced only once it is stored", async (t) => {
+  const gateway = new Gateway(t);
+  const storage = observed(gateway.storage);
+  const { chat, bob } = await gateway.openBob({ storage });
+  const announced = [];
+  chat.onMessage(({ text }) => announced.push(text));
+  storage.isBroken = true;
+  await gateway.deliver(entry(1, "a"));
+  await gateway.reconnect(chat);
+  assert.deepEqual([gateway.acknowledged, gateway.hellos[1].processedThroughSeq, announced], [0, 0n, []]);
+  assert.equal(chat.status.get().error.reason, "STORAGE_FAILED");
+  await gateway.deliver({ ...entry(1, "a"), seq: 1n });
+  storage.isBroken = false;
+  await gateway.advance(15_000, 500);
+  assert.deepEqual(
+    [gateway.acknowledged, announced, texts(bob), chat.status.get().error],
+    [1, ["a"], ["a"], undefined],
+  );
+  await chat.close();
+  await gateway.open();
+  assert.equal(gateway.hellos.at(-1).processedThroughSeq, 1n);
+});
+
+test("history is paged without gaps, also around an old delivery", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.history = numbered(1, 120);
+  const { bob } = await gateway.openBob();
+  await gateway.deliver({ ...entry(3, "3"), unread: { count: 120n } });
+  assert.deepEqual([texts(bob), bob.state.get().unreadCount], [range(70, 120).map(String), 120]);
+  while (bob.timeline.get().hasOlder) await bob.loadOlder();
+  assert.deepEqual(texts(bob), range(1, 120).map(String));
+});
+
+test("an edit and a deletion that overtake their page are applied to it", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.history = numbered(1, 3);
+  const release = gateway.hold("ListHistory");
+  const { bob } = await gateway.openBob();
+  await gateway.deliver(edited(4, 1, "new"), event(5, "deleted", { revision: 2n }));
+  await release();
+  assert.deepEqual(texts(bob), ["new", "deleted", "3"]);
+});
+
+test("a delivery during Synchronize survives a reset of its timeline", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.history = numbered(1, 2);
+  const { chat, bob } = await gateway.openBob();
+  gateway.history = numbered(8, 9);
+  gateway.changes = [{ target: BOB, resetTimeline: true, conversation: gateway.summary(), entries: gateway.history }];
+  const release = gateway.hold("Synchronize");
+  await gateway.reconnect(chat);
+  await gateway.deliver(entry(10, "10"));
+  await release();
+  assert.deepEqual(texts(bob), ["8", "9", "10"]);
+});
+
+test("Synchronize brings what the queue has missed, and an older delivery does not undo it", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.history = numbered(1, 3);
+  const { bob } = await gateway.openBob();
+  const updatedEntries = [entry(2, "new", { editTime: timestamp(START + 9) }), { ...entry(3, ""), deleted: true }];
+  const settings = { muteUntil: timestamp(START + 2_000) };
+  gateway.changes = [{ target: BOB, removedThroughRevision: 1n, entries: numbered(4, 4), updatedEntries, settings }];
+  await gateway.deliver(event(10, "synchronize", {}));
+  await gateway.deliver(...numbered(1, 4), edited(5, 2, "older"));
+  assert.deepEqual([texts(bob), bob.state.get().mutedUntil], [["new", "deleted", "4"], START + 2_000]);
+  await gateway.advance(2_000);
+  assert.equal(bob.state.get().mutedUntil, undefined);
+});
+
+test("a group's title, role and members follow its events, and its deletion removes it", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open();
+  const group = chat.conversation({ groupId: "g" });
+  group.members.subscribe(() => {});
+  const change = async (delivery, fields, members = []) => {
+    gateway.handlers.ListGroupMembers = () => ({ members: members.map((userId) => ({ userId })) });
+    gateway.changes = [{ target: GROUP, ...fields }];
+    await gateway.deliver({ ...delivery, message: { ...delivery.message, destination: GROUP } });
+    const { title, role } = group.state.get();
+    return [title, role, group.members.get().length, chat.conversations.get().length];
+  };
+  const created = { group: { title: "A", role: "GROUP_ROLE_MEMBER", modRevision: 1n } };
+  assert.deepEqual(await change(event(1, "membership", { change: 1 }), created, ["ann"]), ["A", "member", 1, 1]);
+  const renamed = { group: { title: "B", role: "GROUP_ROLE_ADMIN", modRevision: 2n } };
+  assert.deepEqual(await change(event(2, "groupUpdate", {}), renamed, ["ann", "bob"]), ["B", "admin", 2, 1]);
+  assert.deepEqual(await change(event(3, "membership", { change: 3 }), {}), ["B", undefined, 0, 1]);
+  assert.deepEqual(await change(event(4, "membership", { change: 6 }), { resetTimeline: true }), [
+    "B",
+    undefined,
+    0,
+    0,
+  ]);
+});
+
+test("cleared and deleted content leaves the storage", async (t) => {
+  const gateway = new Gateway(t);
+  const storage = observed(gateway.storage);
+  const { bob } = await gateway.openBob({ storage });
+  await gateway.deliver(entry(1, "cleared!"), entry(2, "deleted!"), entry(3, "kept!"));
+  await gateway.deliver(event(4, "cleared", { throughRevision: 1n }), event(5, "deleted", { revision: 2n }));
+  const dump = await storage.dump();
+  assert.deepEqual(
+    ["cleared!", "deleted!", "kept!"].map((text) => dump.includes(base64(text))),
+    [false, false, true],
+  );
+  assert.deepEqual([texts(bob), bob.state.get().unreadCount], [["deleted", "kept!"], 1]);
+});
+
+test("messages disappear on time, offline and while the app is closed, also from the storage", async (t) => {
+  const gateway = new Gateway(t);
+  const storage = observed(gateway.storage);
+  const { chat, bob } = await gateway.openBob({ storage });
+  const until = (ms) => ({ disappearTime: timestamp(START + ms) });
+  gateway.changes = [{ target: BOB, settings: { disappearAfter: { seconds: 2n } } }];
+  await gateway.deliver(entry(1, "stays"), entry(2, "later", until(5_000)), event(3, "settings", {}));
+  await bob.send("mine!");
+  gateway.network = "down";
+  await settle();
+  await gateway.disconnect();
+  await gateway.advance(1_950);
+  assert.deepEqual(texts(bob), ["stays", "later", "mine!"]);
+  await gateway.advance(50);
+  assert.deepEqual([texts(bob), bob.state.get().unreadCount], [["stays", "later"], 0]);
+  await chat.close();
+  await gateway.advance(3_000);
+  assert.deepEqual(texts((await gateway.openBob({ storage })).bob), ["stays"]);
+  assert.doesNotMatch(await storage.dump(), new RegExp(`${base64("later")}|${base64("mine!")}`));
+});
+
+/** Sends three messages, of which the server then has only those that `keep` returns. */
+async function reloadAfter(t, keep, deviceRevision) {
+  const gateway = new Gateway(t);
+  const { chat, bob } = await gateway.openBob();
+  for (const text of ["a", "b", "c"]) await bob.send(text);
+  await gateway.deliver(entry(110, "theirs"));
+  await gateway.advance(60_000, 1_000);
+  const restored = BigInt(Date.now() * 1_000);
+  Object.assign(gateway, { history: keep(gateway.history), mustReload: true, revision: Number(restored) });
+  gateway.deviceRevision = deviceRevision ?? restored;
+  return { gateway, chat, bob };
+}
+
+test("own messages that a restore has lost show as failed, and can be sent again", async (t) => {
+  const { gateway, chat, bob } = await reloadAfter(t, (history) => history.slice(0, 1));
+  await gateway.reconnect(chat);
+  assert.deepEqual(
+    [texts(bob), statuses(bob)],
+    [
+      ["a", "b", "c"],
+      ["sent", "failed", "failed"],
+    ],
+  );
+  const { id, error } = bob.timeline.get().messages[1];
+  assert.equal(error.reason, "MESSAGE_LOST");
+  await bob.retry(id);
+  await settle();
+  assert.deepEqual(statuses(bob), ["sent", "sent", "failed"]);
+});
+
+test("a message that arrives after a restore does not hide the lost ones", async (t) => {
+  const { gateway, chat, bob } = await reloadAfter(t, () => []);
+  gateway.history = [entry(gateway.revision + 1, "new")];
+  const release = gateway.hold("Synchronize");
+  await gateway.reconnect(chat);
+  await gateway.deliver(...gateway.history);
+  await release();
+  assert.deepEqual(texts(bob), ["new", "a", "b", "c"]);
+});
+
+test("messages to a group that a restore has lost show as failed", async (t) => {
+  const { gateway, chat, bob } = await reloadAfter(t, () => []);
+  gateway.handlers.ListHistory = () => Promise.reject(refusal("FORBIDDEN"));
+  await gateway.reconnect(chat);
+  assert.deepEqual([chat.status.get().state, statuses(bob)], ["online", ["failed", "failed", "failed"]]);
+});
+
+for (const [cause, keep, deviceRevision, expected] of [
+  ["clearing before a restore", (history) => history.slice(2), undefined, ["c"]],
+  ["an expired cursor", () => [], 1n, []],
+  ["an erasure", () => [], 500n, []],
+]) {
+  test(`messages that are gone after ${cause} do not show as failed`, async (t) => {
+    const { gateway, chat, bob } = await reloadAfter(t, keep, deviceRevision);
+    await gateway.reconnect(chat);
+    assert.deepEqual(texts(bob), expected);
+  });
+}
+
+test("an unavailable group neither blocks the chat nor stays incomplete", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.handlers.ListUserGroups = () => ({ groups: [{ groupId: "g", unavailable: true }] });
+  gateway.handlers.GetGroup = () => Promise.reject(refusal("NO_LEADER", { retryAfterMs: 100n }));
+  const chat = await gateway.open();
+  assert.equal(chat.status.get().state, "online");
+  gateway.handlers.GetGroup = () => ({ group: { title: "Team" } });
+  gateway.handlers.ListGroupMembers = () => ({ members: [{ userId: "ann", role: 3 }] });
+  await gateway.advance(1_000);
+  assert.deepEqual(
+    chat.conversations.get().map(({ title, role }) => [title, role]),
+    [["Team", "owner"]],
+  );
+});
+
+test("Synchronize is repeated after an error, and while it is incomplete", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open();
+  const script = [refusal("OVERLOADED"), { incomplete: true }, { changes: [{ target: BOB, entries: numbered(1, 1) }] }];
+  gateway.handlers.Synchronize = () =>
+    script[0].reason ? Promise.reject(script.shift()) : { cursor: "c", ...script.shift() };
+  await gateway.reconnect(chat);
+  assert.equal(chat.status.get().state, "synchronizing");
+  await gateway.advance(2_000);
+  assert.deepEqual([chat.status.get().state, chat.conversations.get().length], ["online", 1]);
+});
+
+test("a conversation that is not shown keeps 200 messages, and loads the others again", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open();
+  const bob = chat.conversation({ peerId: "bob" });
+  gateway.history = numbered(1, 230);
+  await gateway.deliver(...gateway.history.map((each) => ({ ...each, unread: { count: 230n } })));
+  await gateway.advance(30_000, 1_000);
+  assert.deepEqual([texts(bob).length, bob.state.get().unreadCount], [200, 230]);
+  await bob.loadOlder();
+  assert.deepEqual(texts(bob), range(1, 230).map(String));
+});
+
+test("typing ends with the message or after 5 s, and is throttled", async (t) => {
+  const gateway = new Gateway(t);
+  const { bob } = await gateway.openBob();
+  for (const end of [() => gateway.deliver(entry(1, "a")), () => gateway.advance(5_000)]) {
+    await gateway.send({ deliveries: [entry(0, "typing")] });
+    assert.deepEqual(bob.state.get().typing, ["bob"]);
+    await end();
+    assert.deepEqual(bob.state.get().typing, []);
+  }
+  for (const _ of range(1, 5)) bob.typing();
+  await settle();
+  assert.deepEqual([gateway.attempts, texts(bob)], [["typing"], ["a"]]);
+});
+
+test("snapshots keep their identity, and a subscriber is called once per change", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.history = numbered(1, 2);
+  const { chat, bob } = await gateway.openBob();
+  const seen = [];
+  const { subscribe, get } = bob.timeline;
+  subscribe((timeline) => seen.push(timeline));
+  await gateway.deliver(...numbered(1, 2));
+  await gateway.reconnect(chat);
+  await gateway.deliver(...numbered(3, 4));
+  assert.deepEqual(
+    seen.map(({ messages }) => messages.length),
+    [2, 4],
+  );
+  assert.equal(seen[1], get());
+  assert.equal(seen[1].messages[0], seen[0].messages[0]);
+});
+
+test("contacts name conversations, and are read again if the server has dropped their changes", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.handlers.ListContacts = () => ({ contacts: [{ contactId: "bob", displayName: "Bob" }], syncRevision: 5n });
+  const { chat, bob } = await gateway.openBob();
+  assert.equal(bob.state.get().title, "Bob");
+  gateway.handlers.ListContacts = ({ sinceRevision }) =>
+    sinceRevision ? Promise.reject(refusal("RESYNC_REQUIRED")) : {};
+  await gateway.reconnect(chat);
+  assert.deepEqual([bob.state.get().title, chat.account.get().contacts], ["bob", []]);
+});
+
+test("catching up on 10 changes costs the same with 100 and 10,000 conversations", async (t) => {
+  const gateway = new Gateway(t);
+  const target = (number) => ({ case: "peerId", value: `user${number}` });
+  const costs = [];
+  for (const size of [100, 10_000]) {
+    const storage = observed(gateway.storage);
+    const conversations = range(1, size).map((n) => ({ conversation: target(n), lastEntry: entry(n, "old") }));
+    gateway.handlers.ListConversations = () => ({ conversations });
+    const chat = await gateway.open({ storage, deviceId: `device${size}` });
+    const before = new Set(chat.conversations.get());
+    gateway.changes = range(1, 10).map((n) => ({ target: target(n), entries: [entry(20_000 + n, "new")] }));
+    gateway.calls = [];
+    storage.writes = [];
+    // Every access to a table, a view or a cache is a `Map` lookup.
+    const lookups = t.mock.method(Map.prototype, "get");
+    await gateway.reconnect(chat);
+    const list = chat.conversations.get();
+    lookups.mock.restore();
+    assert.deepEqual([list.length, list[0].title, list[10].title], [size, "user10", `user${size}`]);
+    costs.push({
+      calls: gateway.calls.length,
+      rowsWritten: storage.writes.reduce((sum, batch) => sum + batch.size, 0),
+      newSnapshots: list.filter((state) => !before.has(state)).length,
+      lookups: lookups.mock.callCount(),
+    });
+    await chat.close();
+  }
+  assert.ok(costs[1].lookups <= costs[0].lookups, JSON.stringify(costs));
+  assert.deepEqual({ ...costs[1], lookups: 0 }, { ...costs[0], lookups: 0, calls: 2, newSnapshots: 10 });
+});
