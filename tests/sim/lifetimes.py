@@ -73,6 +73,10 @@ class Sent:
     has_file: bool
     end_s: float
     """When it is gone at the latest."""
+    due_s: float = 0
+    """When it is due at the latest, if it is a scheduled group message."""
+    may_be_cancelled: bool = False
+    """Whether its sender left the group before that."""
     is_inherited: bool = False
     """Whether its sender's ID has a new owner."""
 
@@ -208,7 +212,8 @@ class Story:
             disappears = self._is_disappearing if is_group else {sender_id, user_id} == set(PRIVATE)
             ends = disappears or (has_ttl and not request.keep_history)
             end_s = self._now_s() + LIFETIME_S * (1 + is_scheduled) if ends else inf
-            self._sent[message_id] = Sent(name, has_file, end_s)
+            due_s = self._now_s() + LIFETIME_S + SKEW_MS_MAX / 1_000 if is_scheduled and is_group else 0
+            self._sent[message_id] = Sent(name, has_file, end_s, due_s)
 
     async def _upload(self, user_id: str, media_id: str) -> str:
         digest = sha256(media_id.encode()).digest()
@@ -226,7 +231,8 @@ class Story:
             return
         text = f"<{sent.name['message_id']}.{self._number}>".encode()
         request = message_pb2.EditMessageRequest(payload=text, **sent.name)
-        if await self._write(request, "NOT_MEMBER", *(["MESSAGE_NOT_FOUND"] if sent.end_s < inf else [])):
+        may_be_gone = sent.end_s < inf or sent.may_be_cancelled
+        if await self._write(request, "NOT_MEMBER", *(["MESSAGE_NOT_FOUND"] if may_be_gone else [])):
             for user_id, hidden in self._hidden.items():
                 if request.group_id and user_id not in self._members:
                     hidden.texts.add(text)
@@ -262,6 +268,8 @@ class Story:
         user_id = self._chance.choice(USERS[1:])
         is_member = user_id in self._members
         request = group_pb2.RemoveGroupMembersRequest if is_member else group_pb2.AddGroupMembersRequest
+        for sent in self._sent.values():
+            sent.may_be_cancelled |= sent.name["sender_id"] == user_id and self._now_s() < sent.due_s
         await self._write(request(group_id=GROUP, user_ids=[user_id]))
         self._members ^= {user_id}
 
