@@ -102,7 +102,8 @@ export class Model {
     const key = keyOfTarget(change.target);
     const { conversation, group } = change;
     if (change.resetTimeline) {
-      this.#remove(key, () => true);
+      const first = change.entries[0]?.revision ?? 0;
+      this.#remove(key, (row) => row.revision >= first || !this.#isRecentlySent(row));
       this.update(key, conversation ? { from: undefined, loaded: false } : { from: 0, unread: 0 });
     }
     this.removeThrough(key, Number(change.removedThroughRevision));
@@ -194,12 +195,12 @@ export class Model {
   }
 
   /** Removes old entries from the device. They can be loaded again. */
-  trim(key: string, now: number): void {
+  trim(key: string): void {
     const rows = this.messages(key);
     if (rows.length <= ENTRIES_KEPT) return;
     const from = rows.sort((a, b) => b.revision - a.revision)[ENTRIES_KEPT - 1]!.revision;
     this.update(key, { from: Math.max(from, this.conversation(key).from ?? 0) });
-    this.#remove(key, (row) => row.revision < from && !(row.senderId === this.userId && row.time > now - SENT_KEPT_MS));
+    this.#remove(key, (row) => row.revision < from && !this.#isRecentlySent(row));
   }
 
   /** Removes a conversation and its entries. */
@@ -211,6 +212,10 @@ export class Model {
   dequeue(id: string): void {
     this.store.set(OUTBOX, id, undefined);
     this.store.set(FILES, id, undefined);
+  }
+
+  #isRecentlySent({ senderId, time }: MessageRow): boolean {
+    return senderId === this.userId && time > Date.now() - SENT_KEPT_MS;
   }
 
   #append(key: string, row: MessageRow, isDelivery = false): void {

@@ -182,7 +182,7 @@ export class Synchronizer {
     const open = new Set(this.#host.interests());
     for (const key of [...this.#changed]) {
       if (open.has(`timeline ${key}`)) continue;
-      this.#session.model.trim(key, Date.now());
+      this.#session.model.trim(key);
       this.#changed.delete(key);
     }
     if (!this.#done.has("synchronize")) this.#host.onCurrent();

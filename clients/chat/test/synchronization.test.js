@@ -197,6 +197,24 @@ test("a message that arrives after a restore does not hide the lost ones", async
   assert.deepEqual(texts(bob), ["new", "a", "b", "c"]);
 });
 
+test("a lost message shows as failed although its timeline was reset before the restore", async (t) => {
+  const { gateway, chat, bob } = await reloadAfter(t, () => []);
+  const { deviceRevision } = gateway;
+  gateway.history = numbered(360, 400);
+  gateway.changes = [{ target: BOB, resetTimeline: true, conversation: gateway.summary(), entries: gateway.history }];
+  Object.assign(gateway, { mustReload: false, deviceRevision: 1n });
+  await gateway.reconnect(chat);
+  Object.assign(gateway, { history: [], mustReload: true, deviceRevision });
+  await gateway.reconnect(chat);
+  assert.deepEqual(
+    [texts(bob), statuses(bob)],
+    [
+      ["a", "b", "c"],
+      ["failed", "failed", "failed"],
+    ],
+  );
+});
+
 test("messages to a group that a restore has lost show as failed", async (t) => {
   const { gateway, chat, bob } = await reloadAfter(t, () => []);
   gateway.handlers.ListHistory = () => Promise.reject(refusal("FORBIDDEN"));
