@@ -42,6 +42,7 @@ $(VENV)/.installed-tools: $(VENV)/.installed
 tools: $(VENV)/.installed-tools
 
 IF_GO := command -v go > /dev/null || { echo "SKIPPED clients/go/kvraft/v1: go is not installed"; exit 0; };
+IF_NPM := command -v npm > /dev/null || { echo "SKIPPED clients/chat: npm is not installed"; exit 0; };
 
 .PHONY: protos
 protos: install ## Generate Python code from protos/, and Go code if Go is installed
@@ -74,6 +75,7 @@ protos-breaking: install ## Check protos/ for breaking changes against every rel
 docs: install ## Regenerate the reference pages and build the site in dist/docs/site
 	@set -e; for generator in errors_page client_tables metrics_page openapi_document api_pages limits_page \
 		configuration_page kvctl_page python_api; do $(BIN)/python -m tests.docs.$$generator; done
+	@$(IF_NPM) npm --silent --prefix clients/chat ci && $(BIN)/python -m tests.docs.chat_api
 	@$(MAKE) --no-print-directory site
 
 # Files that the pages link to.
@@ -148,9 +150,9 @@ test-oldest: install ## Run the kvctl and storage tests on the oldest supported 
 	$(VENV)/oldest/bin/python -m pytest -m 'not nightly' --numprocesses=auto --dist=worksteal tests/cli tests/unit/storage
 
 .PHONY: clients
-clients: install ## Test the client libraries, examples and etcd clients for each installed language, and the S3 media store
+clients: install ## Test the client libraries, chat SDK, tutorial, examples and etcd clients for each installed language, and the S3 media store
 	$(BIN)/python -m pytest -m 'toolchain and not nightly' --numprocesses=auto --dist=loadscope tests/clients \
-		tests/cluster/test_etcd.py tests/cluster/test_load_generator.py tests/cluster/test_media.py tests/compat/libraries tests/interop
+		tests/docs tests/cluster/test_etcd.py tests/cluster/test_load_generator.py tests/cluster/test_media.py tests/compat/libraries tests/interop
 
 SEEDS ?= 1..300
 
@@ -227,9 +229,10 @@ chart: ## Render the Helm chart with the values in tests/deploy (needs Helm)
 	done
 
 .PHONY: release
-release: install ## Reproducibly build the wheel, source archive and protobuf descriptors in dist/
+release: install ## Reproducibly build the wheel, source archive, protobuf descriptors and chat SDK in dist/
 	@rm -rf dist && KVRAFT_COMPILE=0 $(BIN)/python -m hatchling build
 	@$(PROTOC) --include_imports --include_source_info --descriptor_set_out=dist/kvraft.binpb $(PUBLIC_PROTOS)
+	@$(IF_NPM) cd clients/chat && npm --silent ci && npm --silent pack --pack-destination ../../dist
 	@cd dist && sha256sum * > SHA256SUMS && cat SHA256SUMS
 
 .PHONY: sbom

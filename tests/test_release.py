@@ -45,7 +45,9 @@ def test_a_wheel_of_the_checkout_is_that_of_its_source_distribution(tmp_path: Pa
         written = files.read("kvraft/commit.txt").decode().partition("-")[0].strip()
         assert commit.stdout.startswith(written)
         assert len(written) == 12
-        assert {"kvraft/py.typed", "kvctl/__main__.py"} <= set(files.namelist())
+        assert {"kvraft/py.typed", "kvctl/__main__.py", "kvraft/gateway/static/chat.js"} <= set(
+            files.namelist()
+        )
         files.extractall(tmp_path / "installed")
     ran = subprocess.run(
         [sys.executable, "-m", "kvraft", "--version"],

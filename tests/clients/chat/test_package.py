@@ -1,0 +1,71 @@
+"""The npm package in clients/chat. These tests share its build directory, so they are in one module."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from kvraft.testing import LocalCluster
+from kvraft.version import __version__
+from tests.docs import chat_api
+from tests.docs.blocks import ROOT, blocks_of
+from tests.docs.chat_api import PACKAGE
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.toolchain,
+    pytest.mark.skipif(shutil.which("npm") is None, reason="clients/chat: npm is not installed"),
+]
+TYPED = """
+import { ChatError, connect, type Message } from "kvraft-chat";
+
+const chat = await connect({ getToken: async () => "token" });
+export const messages: readonly Message[] = chat.conversation({ peerId: "bob" }).timeline.get().messages;
+export const error: ChatError | undefined = chat.status.get().error;
+export const label: string = (await chat.call("ListDevices", { userId: "ann" })).devices[0].label;
+// @ts-expect-error: a conversation has a peer or a group.
+chat.conversation({ peerId: "bob", groupId: "team" });
+// @ts-expect-error: there is no such field.
+chat.call("ListDevices", { user: "ann" });
+"""
+
+
+def run(directory: Path, *command: str | Path) -> str:
+    ran = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=600, check=False)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+    return ran.stdout
+
+
+@pytest.fixture(scope="module", autouse=True)
+def installed() -> None:
+    run(PACKAGE, "npm", "ci", "--no-audit")
+
+
+def test_lint_types_and_unit_tests_pass_and_the_bundle_is_current() -> None:
+    run(PACKAGE, "npm", "run", "check")
+
+
+def test_the_reference_is_current() -> None:
+    assert chat_api.PAGE.read_text() == chat_api.page(), "run make docs"
+
+
+def test_the_tarball_works_in_an_empty_project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its types are checked, and the example of the guide runs on it."""
+    run(PACKAGE, "npm", "pack", "--pack-destination", tmp_path)
+    (tmp_path / "package.json").write_text('{"type": "module"}')
+    run(tmp_path, "npm", "install", "--no-audit", f"./kvraft-chat-{__version__}.tgz", "ws@8")
+    assert (tmp_path / "node_modules" / "kvraft-chat" / "LICENSE").exists()
+    (tmp_path / "types.ts").write_text(TYPED)
+    tsc = PACKAGE / "node_modules" / ".bin" / "tsc"
+    run(tmp_path, tsc, "--strict", "--noEmit", "--target", "es2022", "--module", "nodenext", "types.ts")
+
+    (example,) = blocks_of(ROOT / "docs" / "clients" / "chat.md")
+    (tmp_path / "app.js").write_text(example.code)
+    with LocalCluster(1, auth=True) as cluster:
+        monkeypatch.setenv("GATEWAY", cluster.gateway_url)
+        for user_id, outcome in (("ann", "failed USER_NOT_FOUND"), ("bob", "sent"), ("ann", "sent")):
+            monkeypatch.setenv("JWT", cluster.user_token(user_id))
+            assert run(tmp_path, "node", "app.js").strip() == outcome
