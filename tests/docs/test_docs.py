@@ -40,6 +40,7 @@ NOT_RUN = {
     "browsers.md: needs a browser",
     "browsers.md: tests/docs/test_browser.py does",
     "browsers.md: tests/docs/test_messenger.py does",
+    "chat.md: tests/clients/chat/test_package.py does",
     "console.md: tests/cluster/test_console.py does",
     "data.md: needs etcd and Redis",
     "deploying.md: it installs, as make install does",
@@ -70,6 +71,7 @@ NOT_RUN = {
     "sharding.md: tests/cluster/test_cell_backup.py does",
     "sharding.md: tests/cluster/test_cell_operations.py does",
     "transactions.md: needs grpcurl",
+    "tutorial.md: tests/docs/test_tutorial.py does",
 }
 
 
