@@ -62,6 +62,10 @@ class Unsharded:
         """Reads the local state."""
         return read(self._node.state)
 
+    async def read_available(self, read: Callable[[Any, frozenset[int]], Any]) -> Any:
+        """No shard is unavailable."""
+        return read(self._node.state, frozenset())
+
 
 class Node:
     """A leader that applies each proposal at once, with a client that sends and receives."""

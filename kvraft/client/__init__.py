@@ -160,12 +160,15 @@ _NAMES = {
     "messaging.history": (
         "ClearConversationResult",
         "Conversation",
+        "ConversationChange",
         "ConversationPage",
         "ConversationResult",
+        "GroupSummary",
         "HistoryEntry",
         "HistoryPage",
         "MarkReadResult",
         "ReadMarker",
+        "SynchronizeResult",
         "UnreadTotal",
     ),
     "messaging.message": (

@@ -113,12 +113,15 @@ from kvraft.client.messaging.events import SynchronizeRequired
 from kvraft.client.messaging.events import UnknownEvent
 from kvraft.client.messaging.history import ClearConversationResult
 from kvraft.client.messaging.history import Conversation
+from kvraft.client.messaging.history import ConversationChange
 from kvraft.client.messaging.history import ConversationPage
 from kvraft.client.messaging.history import ConversationResult
+from kvraft.client.messaging.history import GroupSummary
 from kvraft.client.messaging.history import HistoryEntry
 from kvraft.client.messaging.history import HistoryPage
 from kvraft.client.messaging.history import MarkReadResult
 from kvraft.client.messaging.history import ReadMarker
+from kvraft.client.messaging.history import SynchronizeResult
 from kvraft.client.messaging.history import UnreadTotal
 from kvraft.client.messaging.message import ContentType
 from kvraft.client.messaging.message import Delivery
@@ -318,6 +321,7 @@ __all__ = [
     "ContactUpdate",
     "ContentType",
     "Conversation",
+    "ConversationChange",
     "ConversationCleared",
     "ConversationPage",
     "ConversationResult",
@@ -369,6 +373,7 @@ __all__ = [
     "GroupMember",
     "GroupResult",
     "GroupRole",
+    "GroupSummary",
     "GroupUpdated",
     "Header",
     "HeldLease",
@@ -509,6 +514,7 @@ __all__ = [
     "SyncSessionWatch",
     "SyncWatch",
     "SynchronizeRequired",
+    "SynchronizeResult",
     "TakePrekeysResult",
     "TakenPrekey",
     "TlsFiles",

@@ -163,3 +163,17 @@ def test_push_tokens_of_both_kinds(served: Served, run: Run) -> None:
     assert "the voip token of phone was rejected by the provider at" in listed.stderr
     assert run("push rm bob phone --kind voip") == "the device has no token"
     assert run("push rm bob phone --kind alert") == "deleted"
+
+
+def test_synchronizing(run: Run) -> None:
+    run("msg send ann bob one --id m1 --keep-history")
+    cursor = run("history sync bob").removeprefix("cursor ")
+    run("msg edit ann bob m1 edited")
+    run("msg send ann bob two --keep-history")
+    run("group set team --title Team")
+    table = run(f"history sync bob --cursor={cursor}").splitlines()
+    assert table[:3] == ["PEER GROUP UNREAD NEW UPDATED RESET", "ann 2 1 1 no", "team 0 0 0 yes"]
+    group = json.loads(run(f"history sync bob --cursor={cursor} -o json"))["changes"][1]["group"]
+    assert (group["title"], group["member_count"], group["role"]) == ("Team", 3, "member")
+    assert json.loads(run(f"history sync ann --cursor={cursor} -o json"))["reload"]
+    assert "cursor is invalid" in run("history sync bob --cursor=12", code=2)

@@ -11,7 +11,7 @@ from typing import Any
 
 from kvraft.api.reasons import Reason
 from kvraft.client import Grant, InvalidArgument, NotFound, SyncClient
-from kvraft.v1 import group_pb2
+from kvraft.v1 import group_pb2, history_pb2
 from tests.cluster.fronts import Front
 from tests.cluster.harness import PATIENCE_S, Cluster
 from tests.cluster.inboxes import INBOXES
@@ -138,15 +138,35 @@ class Row(ABC):
 class RequestRow(Row):
     """Creates a group with an idempotency key. A second application would fail with GROUP_EXISTS."""
 
+    _cursor = ""
+
     @property
     def _group(self) -> str:
         return f"{self.user}-group-{self._step:04}"
 
-    def _call(self, group_id: str, owner_id: str, key: str) -> Outcome:
+    def _send(self, request: Any, key: str = "") -> Outcome:
         self._link = self._link or Connection(self.route, self.gateway, self._token, self.user)
-        return self._link.call(
-            group_pb2.CreateGroupRequest(group={"group_id": group_id}, owner_id=owner_id), key
+        return self._link.call(request, key)
+
+    def _call(self, group_id: str, owner_id: str, key: str) -> Outcome:
+        return self._send(group_pb2.CreateGroupRequest(group={"group_id": group_id}, owner_id=owner_id), key)
+
+    def _synchronize(self, user_id: str) -> Outcome:
+        return settle(
+            lambda: self._send(history_pb2.SynchronizeRequest(user_id=user_id, cursor=self._cursor))
         )
+
+    def check_service(self) -> None:
+        """The cursor of the previous check also returns the new group, whatever has happened since."""
+        if self.route == "Pipeline":  # it carries only key-value reads
+            super().check_service()
+            return
+        assert self._synchronize("stranger").verdict == ("FORBIDDEN", "no")
+        self._cursor = self._cursor or self._synchronize(self.user).result.cursor
+        super().check_service()
+        response = self._synchronize(self.user).result
+        assert (response.changes[-1].group_id, response.changes[-1].group.member_count) == (self._group, 1)
+        self._cursor = response.cursor
 
     def write(self) -> Outcome:
         return self._call(self._group, self.user, self._group)
@@ -159,6 +179,9 @@ class RequestRow(Row):
     def check_restored(self) -> None:
         assert not self._is_applied()
         self.check_retry()
+        if self._cursor:
+            assert self._synchronize(self.user).result.reload
+            self._cursor = ""
 
     def _trespass(self) -> Outcome:
         return self._call("foreign", "stranger", "")

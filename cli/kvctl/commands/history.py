@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -19,13 +20,28 @@ from kvctl.reading import consistency_option
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
-    from kvraft.client import Consistency, Conversation, HistoryEntry, HistoryPage, ReadMarker
+    from kvraft.client import (
+        Consistency,
+        Conversation,
+        ConversationChange,
+        HistoryEntry,
+        HistoryPage,
+        ReadMarker,
+    )
 
 _PAGE_SIZE_MAX = 1_000
 _PREVIEW_CHARACTERS = 60
 _MARKERS: Columns[ReadMarker] = {
     "PARTICIPANT": lambda each: to_cell(each.user_id),
     "READ THROUGH": lambda each: each.read_revision,
+}
+_CHANGES: Columns[ConversationChange] = {
+    "PEER": lambda each: to_cell(each.peer_id),
+    "GROUP": lambda each: to_cell(each.group_id),
+    "UNREAD": lambda each: each.conversation.unread_count if each.conversation else 0,
+    "NEW": lambda each: len(each.entries),
+    "UPDATED": lambda each: len(each.updated_entries),
+    "RESET": lambda each: "yes" if each.reset_timeline else "no",
 }
 
 
@@ -143,6 +159,37 @@ def status(settings: Settings, *, conversation: dict[str, Any], consistency: Con
         *([f"settings      {text}"] if (text := settings_text(found.conversation.settings)) else []),
         *([Table(_MARKERS, found.read_markers)] if found.read_markers else []),
     )
+
+
+@history.command(cls=Command)
+@click.argument("user_id", metavar="USER")
+@click.option("--cursor", default="", metavar="CURSOR", help="The cursor that the previous call printed.")
+@pass_settings
+def sync(settings: Settings, *, user_id: str, cursor: str) -> None:
+    """List the conversations changed since a cursor.
+
+    Shows what a device of USER receives when it synchronizes, followed by the next cursor. Without --cursor,
+    prints only a cursor to start from.
+
+    \b
+    kvctl history sync bob
+    """
+    with connect(settings) as client:
+        result = client.history.synchronize(user_id, cursor)
+        changes = result.changes
+        while result.has_more:
+            result = client.history.synchronize(user_id, result.cursor)
+            changes = () if result.reload else changes + result.changes
+    show(
+        settings,
+        replace(result, changes=changes),
+        *([Table(_CHANGES, changes)] if changes else []),
+        f"cursor  {result.cursor}",
+    )
+    if cursor and result.reload and not settings.as_json:
+        print_note("the cursor is no longer valid; a device would reload its conversations")
+    if result.incomplete and not settings.as_json:
+        print_note("a cell is unavailable; the new cursor returns the changes of its groups later")
 
 
 @history.command("mark-read", cls=Command)

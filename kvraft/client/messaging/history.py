@@ -12,17 +12,20 @@ from kvraft.client.listing import Listing, whole_list
 from kvraft.client.messaging.message import Message
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
-from kvraft.client.users.conversation_settings import ConversationSettings, check_conversation
+from kvraft.client.users.conversation_settings import ConversationSettings, check_conversation, lifetime_of
+from kvraft.client.users.groups import GroupRole, role_of
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
-from kvraft.v1 import history_pb2, message_pb2
+from kvraft.v1 import group_pb2, history_pb2, message_pb2
 
 _SERVICE = "/kvraft.v1.HistoryService/"
 _CONVERSATIONS = Method(_SERVICE + "ListConversations", history_pb2.ListConversationsResponse.FromString)
 _CONVERSATION = Method(_SERVICE + "GetConversation", history_pb2.GetConversationResponse.FromString)
 _UNREAD_TOTAL = Method(_SERVICE + "GetUnreadTotal", history_pb2.GetUnreadTotalResponse.FromString)
+_SYNCHRONIZE = Method(_SERVICE + "Synchronize", history_pb2.SynchronizeResponse.FromString)
 _HISTORY = Method(_SERVICE + "ListHistory", history_pb2.ListHistoryResponse.FromString)
+_ROLE_NUMBERS = dict(group_pb2.GroupRole.items())
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +127,89 @@ class HistoryPage:
     """The entries: oldest first if `after` was given, otherwise newest first."""
     next_page_token: str
     """Token of the next page; empty on the last one."""
+
+
+@dataclass(frozen=True, slots=True)
+class GroupSummary:
+    """A group as one of its members sees it. The fields are those of `Group`."""
+
+    title: str
+    data: bytes
+    member_count: int
+    mod_revision: int
+    """When it changes, a stored member list is out of date."""
+    admins_only: bool
+    disappear_after_s: float | None
+    role: GroupRole
+    """The user's role."""
+
+    @classmethod
+    def of(cls, group: history_pb2.GroupSummary) -> GroupSummary:
+        return cls(
+            group.title,
+            group.data,
+            group.member_count,
+            group.mod_revision,
+            group.admins_only,
+            lifetime_of(group.disappear_after),
+            role_of(_ROLE_NUMBERS.get(group.role, 0)) or GroupRole.MEMBER,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class ConversationChange:
+    """The current state of a conversation that has changed. Apply the fields in their order."""
+
+    peer_id: str
+    """ID of the other user; empty for a group."""
+    group_id: str
+    """ID of the group; empty for a direct conversation."""
+    conversation: Conversation | None
+    """None if the conversation has no entries."""
+    settings: ConversationSettings
+    """The user's settings, which can exist without entries."""
+    group: GroupSummary | None
+    """None unless the user is a member."""
+    reset_timeline: bool
+    """Whether to discard the stored entries and read markers. `entries` then has the newest entries."""
+    removed_through_revision: int
+    """The entries up to this revision no longer exist for the user."""
+    entries: tuple[HistoryEntry, ...]
+    """The newest entries, oldest first and without gaps."""
+    updated_entries: tuple[HistoryEntry, ...]
+    """Earlier entries that were edited, deleted or inserted late, oldest first."""
+    read_markers: tuple[ReadMarker, ...]
+    """Read markers of other participants. Keep the highest of each."""
+
+    @classmethod
+    def of(cls, change: history_pb2.ConversationChange) -> ConversationChange:
+        return cls(
+            change.peer_id,
+            change.group_id,
+            Conversation.of(change.conversation) if change.HasField("conversation") else None,
+            ConversationSettings.of(change.settings),
+            GroupSummary.of(change.group) if change.HasField("group") else None,
+            change.reset_timeline,
+            change.removed_through_revision,
+            tuple(map(HistoryEntry.of, change.entries)),
+            tuple(map(HistoryEntry.of, change.updated_entries)),
+            tuple(ReadMarker(each.user_id, each.read_revision) for each in change.read_markers),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class SynchronizeResult:
+    header: Header
+    changes: tuple[ConversationChange, ...]
+    """The changed conversations, least recently changed first."""
+    cursor: str
+    """The cursor for the next call. Store it together with the changes, or after them."""
+    has_more: bool
+    """Whether more changes are available now."""
+    reload: bool
+    """Whether to discard all conversations and list them again, before continuing with `cursor`."""
+    incomplete: bool
+    """Whether changes of groups were omitted because a cell is unavailable. A later call returns them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -290,6 +376,22 @@ class History:
             consistency=consistency,
         )
         return whole_list(read, lambda page: page.entries)
+
+    async def synchronize(self, user_id: str, cursor: str = "", *, page_size: int = 50) -> SynchronizeResult:
+        """Returns up to `page_size` (1 to 1,000) conversations that have changed since `cursor`, which comes
+        from the previous result. Without a cursor, the result has `reload` set. Needs feature level 3.
+
+        Raises InvalidArgument if `cursor` is not a cursor."""
+        request = history_pb2.SynchronizeRequest(user_id=user_id, cursor=cursor, page_size=page_size)
+        response = await self._failover.call(_SYNCHRONIZE, request)
+        return SynchronizeResult(
+            Header.of(response.header),
+            tuple(map(ConversationChange.of, response.changes)),
+            response.cursor,
+            response.has_more,
+            response.reload,
+            response.incomplete,
+        )
 
     async def mark_read(
         self,

@@ -18,5 +18,6 @@ class SyncHistory(Blocking[History]):
     unread_total = blocking(History.unread_total)
     messages = blocking(History.messages)
     all_messages = blocking_stream(History.all_messages)
+    synchronize = blocking(History.synchronize)
     mark_read = blocking(History.mark_read)
     clear = blocking(History.clear)

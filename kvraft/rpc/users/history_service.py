@@ -14,6 +14,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import MEMBERS_MAX, PAGE_SIZE_MAX, USER_ID_BYTES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine import shards
+from kvraft.machine.machine import read_memory
 from kvraft.machine.users.core import conversation_rows, group_rows, keys, previews
 from kvraft.machine.users.history import conversations, history_rows, unread
 from kvraft.rpc.context import Context
@@ -177,8 +178,8 @@ class HistoryServicer(UserService):
         user_id, size = request.user_id, check_page_size(request.page_size, PAGE_SIZE_DEFAULT)
         cursor = sync_cursor.decode(user_id, request.cursor)
         await self._await_few_previews(user_id)
-        await self._fresh(common_pb2.CONSISTENCY_LINEARIZABLE, 0)
-        query = synchronization.Query(user_id, cursor, size, self._node.time_ms())
+        start = sync_cursor.Position(*read_memory(await self._fresh(common_pb2.CONSISTENCY_LINEARIZABLE, 0)))
+        query = synchronization.Query(user_id, cursor, size, start, self._node.time_ms())
         response = await self._read_available(partial(synchronization.read_page, query))
         response.header.CopyFrom(self._header())
         return response

@@ -17,7 +17,6 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import CURSOR_AGE_MS_MAX, SYNCHRONIZED_ENTRIES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
-from kvraft.machine.machine import read_memory
 from kvraft.machine.users.core import conversation_rows, group_rows, journal, keys, placement, previews
 from kvraft.machine.users.history import conversations, history_rows
 from kvraft.machine.users.history.conversations import Conversation
@@ -44,13 +43,16 @@ class Query:
     user_id: str
     cursor: Cursor | None
     page_size: int
+    start: Position
+    """Of the user's cell before any other cell was read. The rows of a group can be older than the user's
+    own, so the cursor must not advance beyond it."""
     time_ms: int
 
 
 def read_page(query: Query, stored: StateReader, unavailable: Set[int]) -> SynchronizeResponse:
     """Returns the response without its header. Raises RequestError."""
-    user_id, cursor, now = query.user_id, query.cursor, Position(*read_memory(stored))
-    if not placement.is_served(stored, user_id):  # `now` must be a position of the user's cell
+    user_id, cursor, now = query.user_id, query.cursor, query.start
+    if not placement.is_served(stored, user_id):  # the user's own rows must be of one revision
         raise RequestError.of(Reason.SHARD_MOVED)
     # A restore registers every device again.
     created = min(device.create_revision for device in user_of(stored, user_id).devices)
@@ -81,7 +83,8 @@ def read_page(query: Query, stored: StateReader, unavailable: Set[int]) -> Synch
             if not group_id or shard_of(group_id) not in unavailable:
                 response.changes.append(change)
                 size_bytes += change.ByteSize()
-        cursor = cursor._replace(after=(revision, name))
+        if revision <= now.revision:
+            cursor = cursor._replace(after=(revision, name))
     response.incomplete = cursor.omitted != 0
     response.cursor = sync_cursor.encode(user_id, cursor if response.has_more else cursor.after_pass(now))
     return response
@@ -136,7 +139,7 @@ def _change(
         change.entries.extend(
             map(conversations.shown, reversed(_fitting(conversation.entries(reverse=True))[0]))
         )
-    if not group_id or journal.RECEIPT in kinds:
+    if not group_id or journal.MARKERS in kinds or change.reset_timeline:
         markers = (each for each in conversation.markers() if each[0] != user_id)
         change.read_markers.extend(ReadMarker(user_id=each, read_revision=read) for each, read in markers)
     return change

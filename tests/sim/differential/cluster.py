@@ -80,7 +80,7 @@ def _is_partial(response: Message) -> bool:
     """Lost calls can make a cell unavailable for a moment."""
     entries = (*getattr(response, "conversations", ()), *getattr(response, "groups", ()))
     flags = (getattr(response, name, False) for name in ("read_markers_incomplete", "approximate"))
-    return any(each.unavailable for each in entries) or any(flags)
+    return any(getattr(each, "unavailable", False) for each in entries) or any(flags)
 
 
 class Client:

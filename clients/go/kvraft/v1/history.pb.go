@@ -1293,8 +1293,8 @@ type SynchronizeResponse struct {
 	// Set if the request's cursor is empty, has expired, is behind more changes than the server
 	// keeps, belongs to another user, or is from before a restore or the user's erasure.
 	Reload bool `protobuf:"varint,5,opt,name=reload,proto3" json:"reload,omitempty"`
-	// Whether changed groups were omitted because their cell is unavailable. `cursor` remembers them:
-	// call again later, with backoff.
+	// Whether changed groups, or some of their read markers, were omitted because a cell is
+	// unavailable. `cursor` remembers them: call again later, with backoff.
 	Incomplete    bool `protobuf:"varint,6,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1389,11 +1389,12 @@ type ConversationChange struct {
 	Settings *ConversationSettings `protobuf:"bytes,4,opt,name=settings,proto3" json:"settings,omitempty"`
 	// The group. Set if and only if the user is a member.
 	Group *GroupSummary `protobuf:"bytes,5,opt,name=group,proto3" json:"group,omitempty"`
-	// Whether the device must discard its entries of this conversation, because too many have changed
-	// or all were removed. `entries` then has the newest ones, and ListHistory any older ones.
+	// Whether the device must discard its entries and read markers of this conversation, as after
+	// clearing or too many changes. `entries` then has the newest ones, and ListHistory any older ones.
 	ResetTimeline bool `protobuf:"varint,6,opt,name=reset_timeline,json=resetTimeline,proto3" json:"reset_timeline,omitempty"`
 	// The entries up to this revision no longer exist for the user, because of clearing, retention or
 	// a quota. Entries that reach their `disappear_time` are not listed: the device removes them.
+	// A former member of a group learns of removals within 7 days.
 	RemovedThroughRevision uint64 `protobuf:"varint,7,opt,name=removed_through_revision,json=removedThroughRevision,proto3" json:"removed_through_revision,omitempty"`
 	// The newest entries in their current form, oldest first and without gaps. Unless
 	// `reset_timeline` is set, they include every entry appended since the cursor. At most 100.
@@ -1403,8 +1404,8 @@ type ConversationChange struct {
 	// older than the part of the timeline that the device has loaded.
 	UpdatedEntries []*HistoryEntry `protobuf:"bytes,9,rep,name=updated_entries,json=updatedEntries,proto3" json:"updated_entries,omitempty"`
 	// Read markers of the other participants, as in GetConversation; keep the highest of each. A
-	// direct conversation always has the peer's, if there is one. A group has them only if a member
-	// has read one of the user's messages since the cursor.
+	// direct conversation always has the peer's, if there is one. A group has them with
+	// `reset_timeline`, or if, since the cursor, the user has joined or received a read receipt.
 	ReadMarkers   []*ReadMarker `protobuf:"bytes,10,rep,name=read_markers,json=readMarkers,proto3" json:"read_markers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

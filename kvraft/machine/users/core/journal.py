@@ -24,7 +24,7 @@ from kvraft.storage.interfaces import StateReader
 
 TAG = TIMER = b"j"
 
-SUMMARY, RECEIPT, RESET = b"S:", b"R:", b"T:"
+SUMMARY, MARKERS, RESET = b"S:", b"M:", b"R:"
 """What changed: the fields that every change has, a group's read markers, or any number of entries."""
 ENTRY = b"E"
 

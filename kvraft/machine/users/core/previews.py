@@ -157,7 +157,7 @@ def applied(space: UserSpace, found: Iterable[tuple[int, Effect]]) -> Generator[
 def _apply(copy: _Overlay, revision: int, effect: Effect, level: int, clock_ms: int) -> int:
     """Returns the work."""
     space = UserSpace(KvSpace(copy, revision), max(clock_ms, effect.clock_ms), Touched(), level)
-    space.shards = copy.get(shards.TABLE)
+    space.shards, space.is_preview = copy.get(shards.TABLE), True
     for _ in effects.receive(space, effect, revision):
         pass
     return _DECODING_WORK + space.work

@@ -9,7 +9,7 @@ cdef class UserSpace:
     cdef public Touched touched
     cdef public object clock_ms, foreign, level, migrated, revision, shards, state
     cdef public Py_ssize_t looked_at
-    cdef public bint has_foreign_rows, lacks_foreign_rows, needs_result
+    cdef public bint has_foreign_rows, is_preview, lacks_foreign_rows, needs_result
     cdef object _bodies
     cdef Py_ssize_t _written
 

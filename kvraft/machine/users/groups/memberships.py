@@ -117,7 +117,8 @@ def _joined(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterat
 
 
 def _note_membership(space: UserSpace, user_id: str, group_id: str) -> None:
-    journal.add(space, keys.user_key(user_id), conversation_rows.name_of("", group_id), journal.SUMMARY)
+    """Only members see the read markers."""
+    journal.add(space, keys.user_key(user_id), conversation_rows.name_of("", group_id), journal.MARKERS)
 
 
 def depart(

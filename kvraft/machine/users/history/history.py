@@ -107,6 +107,8 @@ def show(space: UserSpace, user_id: str, group_id: str, log: Thread, is_own: boo
     previous = space.get(place.thread())
     view = _new_view(space, user_id, place) if previous is None else decode_thread(previous)
     if previous is None:
+        if space.level >= features.SYNCHRONIZATION:
+            view.trimmed_revision = log.last_revision - 1
         view.due_ms = space.clock_ms + retention.VIEW_CHECK_MS
         timers.put(space, view.due_ms, TIMER, place.thread())
     _move_to_front(space, place, view, log.last_revision, log.active_revision)

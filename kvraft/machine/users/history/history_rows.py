@@ -67,7 +67,7 @@ class Thread:
     due_ms: int = 0
     """The deadline of its timer."""
     trimmed_revision: int = 0
-    """Log: the entries up to this revision are deleted."""
+    """Log: the entries up to this revision are deleted. View of a group: the same, as of its last check."""
     seen_number: int = 0
     """View: the entries up to this number are not unread."""
     read_revision: int = 0

@@ -12,7 +12,8 @@ from itertools import islice
 
 from kvraft.api.limits import DAY_MS, HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users.core import effects, keys, placement, timers
+from kvraft.machine import features
+from kvraft.machine.users.core import effects, journal, keys, placement, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import eviction, gaps, history_rows, removals, sizes, threads
@@ -182,6 +183,10 @@ def _receive_floor(space: UserSpace, user_ids: Sequence[str], effect: Effect) ->
 
 def _trim_view(space: UserSpace, place: Place, view: Thread, floor: int) -> int:
     """Deletes the rows whose entries are gone. Returns when to check again, or 0 if no span is left."""
+    if floor > view.trimmed_revision and space.level >= features.SYNCHRONIZATION:
+        # No effect reports removals to a former member, or those that a blocked sender's message causes.
+        view.trimmed_revision = floor
+        journal.add(space, place.owner, place.name, journal.SUMMARY)
     found = (row for tag in (SPAN, MISSED) for row in space.state.scan(*place.between(tag, 0, floor)))
     rows = list(islice(found, _ROWS_AT_ONCE))
     for row_key, row in rows:

@@ -155,7 +155,9 @@ def test_every_row_of_the_user_is_in_an_export(alice: Service) -> None:
     indexes = {key for key in rows if key[prefix : prefix + 1] == b"d"}
     queue = keys.queue_key("alice", "phone")
     indexes |= {
-        key for key in rows if key.startswith(queue) and key[len(queue) : len(queue) + 1] in (b"k", b"t")
+        key
+        for key in rows
+        if key.startswith(queue) and key[len(queue) : len(queue) + 1] in (b"k", b"t", b"w")
     }
     counts = export(alice)[-1]["counts"]
     del counts["deleted_contact"], counts["device"]

@@ -1,0 +1,45 @@
+"""Known bugs of synchronization, each with the number of cells that shows it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from kvraft.machine.users.accounts import contacts
+from kvraft.machine.users.core import conversation_rows, journal
+from kvraft.machine.users.groups import memberships
+from kvraft.machine.users.history import eviction, history, retention, revisions, versions
+from kvraft.machine.users.messages import clearing, read_markers
+from kvraft.rpc.users import synchronization
+from tests.sim.cells.mutants import Mutant, _edit, _mutant
+
+
+def _without(function: Callable, call: str) -> Mutant:
+    name = f"{function.__module__.rpartition('.')[2]}.{function.__name__} omits {call}"
+    return _mutant(name, _edit(function, f"{call}(", "(lambda *_: ())("))
+
+
+MUTANTS = (
+    (1, _without(read_markers.mark_read, "journal.add")),
+    (1, _without(read_markers._receive, "journal.add")),
+    (1, _without(revisions.change_entry, "journal.add_entry")),
+    (1, _without(versions.note_edit, "journal.add_entry")),
+    (1, _without(history.note_deletion_in_view, "journal.add_entry")),
+    (1, _without(clearing.clear, "journal.add")),
+    (1, _without(conversation_rows.store, "journal.add")),
+    (1, _without(contacts._note_muting, "journal.add")),
+    (1, _without(memberships._note_membership, "journal.add")),
+    (1, _without(memberships.announce, "journal.add_for_members")),
+    (1, _without(retention._expire, "threads.note_removal")),
+    (1, _without(retention._trim_view, "journal.add")),
+    (1, _without(eviction.enforce, "threads.note_removal")),
+    (1, _mutant("a cursor outlives its user", _edit(synchronization.read_page, "max(created, ", "max(0, "))),
+    (1, _mutant("segments are not read", _edit(journal.after, "header.first - 1", "header.end - 1"))),
+    (3, _mutant("a late entry has no record", _edit(journal.is_late, "return ", "return False and "))),
+    (
+        3,
+        _mutant(
+            "entries are found only by revision",
+            _edit(synchronization._add_changed_entries, "0 if is_sharded else ", ""),
+        ),
+    ),
+)

@@ -1,0 +1,151 @@
+"""Synchronize on one cell and on several: convergence under random operations, and the faults of sharding."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from types import SimpleNamespace
+
+import pytest
+
+from kvraft.machine import features
+from kvraft.node.cells.cells import Cells
+from kvraft.rpc.calls import CALL
+from kvraft.v1 import group_pb2, history_pb2, message_pb2
+from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
+from tests.sim.cells.mutants import Mutant
+from tests.sim.synchronization.device import Device, load
+from tests.sim.synchronization.mutants import MUTANTS
+from tests.sim.synchronization.simulation import run
+
+TEAM = "group_id", "team"
+
+
+@pytest.mark.parametrize(("cells", "seeds"), [(1, range(1, 4)), (3, [6])])
+def test_devices_converge(cells: int, seeds: range) -> None:
+    seen = sum((run(seed, cells) for seed in seeds), Counter[str]())
+    assert {each.name for each in history_pb2.ConversationChange.DESCRIPTOR.fields} | {"has_more"} <= set(
+        seen
+    )
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("cells", [1, 3])
+@pytest.mark.parametrize("seed", range(1, 101))
+def test_devices_converge_with_more_seeds(seed: int, cells: int) -> None:
+    assert run(seed, cells)["entries"]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("cells", "mutant"), MUTANTS, ids=[each.name for _, each in MUTANTS])
+def test_a_known_bug_is_found(cells: int, mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
+    mutant.inject(monkeypatch)
+    with pytest.raises(AssertionError, match="has as"):
+        list(map(run, range(1, 301), [cells] * 300))
+
+
+async def member(chat: Chat, user: str) -> Device:
+    """Returns a current device of a member of the team, which is in cell 0."""
+    CALL.set(SimpleNamespace(is_end_user=False, level=lambda: features.LATEST, state=None))
+    await chat.create_team()
+    await chat.send(user, "team", "first")
+    await chat.drain()
+    device = Device(chat.client, user)
+    await device.catch_up()
+    return device
+
+
+def edit(sender: str, message_id: str, text: bytes) -> message_pb2.EditMessageRequest:
+    return message_pb2.EditMessageRequest(
+        message_id=message_id, sender_id=sender, group_id="team", payload=text
+    )
+
+
+@chatting
+async def test_an_unavailable_group_neither_blocks_other_changes_nor_loses_its_own(chat: Chat) -> None:
+    device, neighbor = await member(chat, BOB), chat.site.user(1, 1)
+    await chat.client.write(edit(BOB, "first", b"edited"))
+    await chat.send(ANN, "team", "second")
+    await chat.drain()
+    chat.site.hang(0, 20)
+    for name in ("one", "two"):
+        message = {"message_id": name, "sender_id": neighbor, "user_id": BOB, "content_type": 1}
+        await chat.site.apply(1, send_message={"message": message, "keep_history": True})
+        await asyncio.sleep(6)
+        assert [each.peer_id for each in await device.catch_up(page_size=1)] == [neighbor]
+        assert (await device.step()).incomplete
+    await asyncio.sleep(15)
+    response = await device.step()
+    assert ([each.group_id for each in response.changes], response.incomplete) == (["team"], False)
+    assert device.state == await load(chat.client, BOB)
+    assert await device.catch_up() == []
+
+
+@chatting
+async def test_an_edit_during_the_read_of_a_group_is_returned_by_the_next_call(chat: Chat) -> None:
+    device, read_rows = await member(chat, BOB), Cells.read_rows
+    await chat.send(ANN, "team", "second")
+    await chat.drain()
+    with pytest.MonkeyPatch.context() as patch:
+
+        async def read_and_edit(*arguments):
+            response = await read_rows(*arguments)
+            if any(b"second" in row.value for page in response.pages for row in page.rows):
+                patch.undo()
+                await chat.client.write(edit(ANN, "second", b"edited"))
+                await chat.drain()
+                await asyncio.sleep(0.1)  # for the follower
+            return response
+
+        patch.setattr(Cells, "read_rows", read_and_edit)
+        (change,) = (await device.step()).changes
+    assert change.entries[-1].message.payload == b""
+    await device.catch_up()
+    assert device.state == await load(chat.client, BOB)
+
+
+@chatting
+async def test_a_cursor_survives_a_move_and_an_election(chat: Chat) -> None:
+    device = await member(chat, BOB)
+    await chat.client.write(edit(BOB, "first", b"edited"))
+    await chat.site.move(BOB, 2)
+    chat.site.world.cells[2].elect(0.3)
+    await chat.send(ANN, BOB, "direct")
+    await chat.settle()
+    assert [each.group_id or each.peer_id for each in await device.catch_up()] == ["team", ANN]
+    assert (device.state, device.events["reload"]) == (await load(chat.client, BOB), 1)
+
+
+@chatting
+async def test_a_sender_and_a_returning_member_get_the_read_markers_of_a_group(chat: Chat) -> None:
+    device = await member(chat, BOB)
+    (revision,) = device.state.entries[TEAM]
+
+    async def mark_read(user: str) -> None:
+        await chat.client.write(
+            history_pb2.MarkReadRequest(user_id=user, group_id="team", through_revision=revision)
+        )
+        await chat.drain()
+        await device.catch_up()
+
+    await mark_read(ANN)
+    assert device.state.markers[TEAM] == {ANN: revision}
+    await chat.client.write(group_pb2.RemoveGroupMembersRequest(group_id="team", user_ids=[BOB]))
+    await mark_read(CY)
+    assert device.state.markers[TEAM] == {ANN: revision}
+    await chat.client.write(group_pb2.AddGroupMembersRequest(group_id="team", user_ids=[BOB]))
+    await device.catch_up()
+    assert device.state.markers[TEAM] == {ANN: revision, CY: revision}
+
+
+@chatting
+async def test_a_user_gets_their_own_message_during_a_backup(chat: Chat) -> None:
+    device = await member(chat, BOB)
+    await chat.hold()
+    await chat.send(BOB, CY, "direct")
+    (change,) = await device.catch_up()
+    assert [each.message.message_id for each in change.entries] == ["direct"]
+    await chat.client.write(message_pb2.ClearConversationRequest(user_id=BOB, peer_id=CY))
+    await chat.settle()
+    await device.catch_up()
+    assert list(device.state.entries) == [TEAM]
