@@ -22,7 +22,7 @@ from kvraft.machine.machine import read_memory
 from kvraft.machine.users.accounts import blocks, contacts, prekeys, sessions
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import subscriptions
-from kvraft.machine.users.core import conversation_rows, group_rows, keys, previews
+from kvraft.machine.users.core import conversation_rows, group_rows, journal, keys, previews
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import conversations
 from kvraft.machine.users.history.history_rows import Place
@@ -93,9 +93,8 @@ def _items(state: StateReader, user_id: str, user: row_pb2.UserRow, clock_ms: in
             yield "voip_token", {"device_id": device_id, **_fields(push.voip_token)}
     for name, row in conversation_rows.scan(state, user_id):
         if row.settings.ByteSize():
-            peer_id, group_id = conversation_rows.ids_of(name)
-            ids = {"group_id": group_id} if group_id else {"peer_id": peer_id}
-            yield "conversation_settings", ids | _fields(row.settings)
+            yield "conversation_settings", _ids(name) | _fields(row.settings)
+    yield from _changed_conversations(state, user_id)
     if user.HasField("settings"):
         yield "settings", _fields(user.settings)
     yield from _history(state, user_id)
@@ -103,6 +102,17 @@ def _items(state: StateReader, user_id: str, user: row_pb2.UserRow, clock_ms: in
         yield "media", _fields(media)
     for subscription in subscriptions.of(state):
         yield partial(_changes, user_id, subscription, None, clock_ms)
+
+
+def _ids(name: bytes) -> dict[str, Any]:
+    peer_id, group_id = conversation_rows.ids_of(name)
+    return {"group_id": group_id} if group_id else {"peer_id": peer_id}
+
+
+def _changed_conversations(state: StateReader, user_id: str) -> Iterator[Line]:
+    latest = {each.name: each.revision for each in sorted(journal.after(state, user_id, 0))}
+    for name, revision in latest.items():
+        yield "changed_conversation", _ids(name) | {"revision": str(revision)}
 
 
 def _changes(

@@ -116,6 +116,7 @@ def test_an_export_has_everything_of_the_user(alice: Service) -> None:
         "message",
         "scheduled",
         "dead_letter",
+        "changed_conversation",
         "end",
     ]
     assert by_kind["user"][0]["user_id"] == "alice"
