@@ -1,0 +1,140 @@
+"""Compares every device with the server, and the server with what the users did."""
+
+from __future__ import annotations
+
+import asyncio
+import difflib
+import time
+from typing import Any
+
+from kvraft.client import Client, HistoryEntry
+from tests.clients.chat.device import Device, Rejected, Target
+from tests.clients.chat.users import DELETED, Users
+from tests.cluster.harness import PATIENCE_S
+
+
+async def converge(users: Users, server: Client, devices: list[Device] | None = None) -> list[str]:
+    """Waits until these or all devices show the server's state, and checks it. Returns the failed IDs."""
+    await users.finish()
+    deadline = time.monotonic() + PATIENCE_S
+    while True:
+        failed: dict[str, tuple[Device, str]] = {}
+        if not (difference := await _first_difference(users, server, devices or users.devices, failed)):
+            break
+        assert time.monotonic() < deadline, difference
+        await asyncio.sleep(0.2)
+    for device in users.devices:
+        assert device.violations == [], f"{device} showed a message twice or out of order, or crashed"
+        assert [each for each in device.statuses if each.startswith("stopped")] == [], device
+        assert [each for each, count in device.announced.items() if count > 1] == [], device
+    await _check_messages(users, server, failed)
+    await _check_mutes(users, server)
+    return list(failed)
+
+
+def _named(target: Target) -> dict[str, str]:
+    return {target[0].removesuffix("Id"): target[1]}
+
+
+async def _history(server: Client, user_id: str, target: Target) -> list[HistoryEntry]:
+    entries = [each async for each in server.history.all_messages(user_id, **_named(target))]
+    return sorted(entries, key=lambda entry: entry.revision)
+
+
+def _text(entry: HistoryEntry) -> str:
+    return DELETED if entry.deleted else "" if entry.message.event else entry.message.text
+
+
+def _line(users: Users, target: Target, revision: int, text: str, readers: list[str]) -> str:
+    """A group keeps neither the read marker nor the receipts of a user's earlier membership."""
+    if text in ("", DELETED):
+        readers = []
+    elif target == users.group and revision < users.rejoin_revision:
+        rejoined = users.user_ids[-1]
+        readers = [] if text.startswith(rejoined) else [each for each in readers if each != rejoined]
+    return f"{target[1]} {revision} {text!r} read by {sorted(readers)}"
+
+
+async def _first_difference(
+    users: Users, server: Client, devices: list[Device], failed: dict[str, tuple[Device, str]]
+) -> str:
+    for user_id in users.user_ids:
+        expected = await _server_state(users, server, user_id)
+        for device in (each for each in devices if each.user_id == user_id):
+            if device.status != "online":
+                return f"{device} is not online: {device.statuses[-8:]}"
+            try:
+                shown = await _device_state(users, device, failed)
+            except Rejected as rejection:
+                return f"{device} cannot load a timeline: {rejection}"
+            if shown != expected:
+                return "\n".join(difflib.unified_diff(expected, shown, "server", str(device), lineterm=""))
+    return ""
+
+
+async def _server_state(users: Users, server: Client, user_id: str) -> list[str]:
+    listed = {each.peer_id or each.group_id: each async for each in server.history.all_conversations(user_id)}
+    muted = await _muted(server, user_id)
+    lines = []
+    for target in users.targets(user_id):
+        name, markers = target[1], ()
+        if name in listed:
+            markers = (await server.history.conversation(user_id, **_named(target))).read_markers
+            last, unread = listed[name].last_entry.revision, listed[name].unread_count
+            lines.append(f"{name}: last {last}, unread {unread}, muted {name in muted}")
+        for entry in await _history(server, user_id, target):
+            is_own = entry.message.sender_id == user_id
+            readers = [each.user_id for each in markers if is_own and each.read_revision >= entry.revision]
+            lines.append(_line(users, target, entry.revision, _text(entry), readers))
+    return lines
+
+
+async def _device_state(users: Users, device: Device, failed: dict[str, tuple[Device, str]]) -> list[str]:
+    listed = {each.get("peerId") or each["groupId"]: each for each in await device.do("list")}
+    lines = []
+    for target in users.targets(device.user_id):
+        name, messages = target[1], await device.do("view", target)
+        failed |= {each["id"]: (device, each["error"]) for each in messages if each["status"] == "failed"}
+        accepted = [each for each in messages if each["status"] != "failed"]
+        if accepted and name in listed:
+            state: dict[str, Any] = listed[name]
+            last = state["lastMessage"] if len(accepted) == len(messages) else accepted[-1]
+            unread, is_muted = state["unreadCount"], "mutedUntil" in state
+            lines.append(f"{name}: last {last.get('revision')}, unread {unread}, muted {is_muted}")
+        for each in accepted:
+            text = DELETED if each["type"] == "deleted" else each["text"]
+            lines.append(_line(users, target, each.get("revision", 0), text, each["readBy"]))
+    return lines
+
+
+async def _check_messages(users: Users, server: Client, failed: dict[str, tuple[Device, str]]) -> None:
+    """Each typed message is in both histories once and in its device's order, or else shown as failed."""
+    for message_id, (device, reason) in failed.items():
+        typed = users.typed[message_id]
+        assert (device, reason in typed.may_fail_with) == (typed.device, True), f"{typed} failed: {reason}"
+    users.sent = [each for each in users.typed if each not in failed]
+    owner_id = users.user_ids[0]  # is never removed from the group
+    for device in users.devices:
+        for target in users.targets(device.user_id):
+            ids = {key for key, each in users.typed.items() if (each.device, each.target) == (device, target)}
+            sides = [(device.user_id, target), (target[1], ("peerId", device.user_id))]
+            for user_id, side in [(owner_id, target)] if target == users.group else sides:
+                entries = [each for each in await _history(server, user_id, side) if not each.message.event]
+                assert [each for each in entries if each.message.message_id not in users.typed] == []
+                found = {each.message.message_id: _text(each) for each in entries}
+                assert len(found) == len(entries), f"{user_id} has a message twice in {side}"
+                expected = [each for each in users.sent if each in ids]
+                assert [each for each in found if each in ids] == expected, f"{device} to {target}: {found}"
+                for each in expected:
+                    assert found[each] in users.typed[each].text.allowed, users.typed[each]
+
+
+async def _muted(server: Client, user_id: str) -> set[str]:
+    settings = server.settings.all_conversations(user_id)
+    return {each.peer_id or each.group_id async for each in settings if each.settings.mute_until}
+
+
+async def _check_mutes(users: Users, server: Client) -> None:
+    muted = {user_id: await _muted(server, user_id) for user_id in users.user_ids}
+    for (user_id, target), value in users.muted.items():
+        assert (target[1] in muted[user_id]) in value.allowed, f"the mute of {user_id} for {target}"

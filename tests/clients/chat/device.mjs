@@ -1,0 +1,94 @@
+// node device.mjs URL USER DEVICE DIRECTORY: an app on the chat SDK that device.py operates.
+//
+// Reads commands from stdin and writes their results to stdout, as JSON lines. It may be killed at any time.
+import { readFile, rename, writeFile } from "node:fs/promises";
+import { createInterface } from "node:readline";
+
+const [url, userId, deviceId, directory] = process.argv.slice(2);
+const { connect } = await import(`${directory}/../chat.mjs`);
+const emit = (line) => process.stdout.write(`${JSON.stringify(line)}\n`);
+
+/** A ChatStorage in one file, which each write replaces atomically. */
+const storage = {
+  async open() {
+    const path = `${directory}/storage.json`;
+    const entries = new Map(JSON.parse(await readFile(path, "utf8").catch(() => "[]")));
+    let saved = Promise.resolve();
+    const save = () => {
+      const text = JSON.stringify([...entries]);
+      saved = saved.then(() => writeFile(`${path}.new`, text)).then(() => rename(`${path}.new`, path));
+      return saved;
+    };
+    return {
+      load: async () => [...entries],
+      write(changes) {
+        for (const [key, value] of changes) value === undefined ? entries.delete(key) : entries.set(key, value);
+        return save();
+      },
+      clear() {
+        entries.clear();
+        return save();
+      },
+      close() {},
+    };
+  },
+};
+
+const logins = [];
+const getToken = () =>
+  new Promise((resolve, reject) => {
+    logins.push((token) => (token ? resolve(token) : reject(new Error("the login service is down"))));
+    emit({ login: true });
+  });
+
+const chat = await connect({ url, userId, deviceId, getToken, storage });
+chat.status.subscribe(({ state, error }) => emit({ status: state, reason: error?.reason ?? "" }));
+chat.onMessage(({ id, revision }) => emit({ announced: `${id} ${revision}` }));
+
+/** Subscribes to a timeline, and reports any state of it that has a message twice or out of order. */
+const open = (conversation) =>
+  conversation.timeline.subscribe(({ messages }) => {
+    const ids = messages.filter(({ type }) => type !== "membership").map(({ id }) => id);
+    const revisions = messages.map(({ revision }) => revision ?? Number.MAX_SAFE_INTEGER);
+    if (new Set(ids).size < ids.length || revisions.some((each, index) => each < revisions[index - 1])) {
+      emit({ violation: messages.map(({ id, revision, text, status }) => [id, revision, text, status].join(" ")) });
+    }
+  });
+
+/** Returns what a user sees who opens a conversation and scrolls to its start. */
+async function view(conversation) {
+  const close = open(conversation);
+  try {
+    await new Promise((resolve) => {
+      const stop = conversation.timeline.subscribe(({ loading }) => loading || queueMicrotask(() => resolve(stop())));
+    });
+    while (conversation.timeline.get().hasOlder) await conversation.loadOlder();
+    const { messages } = conversation.timeline.get();
+    return messages.map((each) => ({ ...each, error: each.error?.reason }));
+  } finally {
+    close();
+  }
+}
+
+const commands = {
+  token: (_, token) => logins.shift()(token),
+  open: (conversation) => void open(conversation),
+  view,
+  reconnect: () => chat.reconnect(),
+  list: () => chat.conversations.get(),
+  createGroup: async (_, group) => void (await chat.createGroup(group)),
+};
+
+createInterface({ input: process.stdin })
+  .on("line", async (line) => {
+    const { id, method, target, values } = JSON.parse(line);
+    const conversation = target && chat.conversation(target);
+    try {
+      const result = method in commands ? commands[method](conversation, ...values) : conversation[method](...values);
+      emit({ id, result: await result });
+    } catch (error) {
+      console.error(`${userId}/${deviceId}: ${method}: ${error.reason}: ${error.message}`);
+      emit({ id, error: error.retryAfterMs ? "TRANSIENT" : (error.reason ?? error.stack) });
+    }
+  })
+  .on("close", () => process.exit());

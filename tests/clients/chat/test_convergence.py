@@ -1,0 +1,27 @@
+"""Every device of the chat SDK converges to the server's state, and no typed message is lost or repeated."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.clients.chat import story
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.toolchain,
+    pytest.mark.skipif(shutil.which("node") is None, reason="node is not installed"),
+]
+
+
+def test_devices_converge_after_each_fault(tmp_path: Path) -> None:
+    asyncio.run(story.run(1, tmp_path, overlap=False))
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("seed", range(2, 8))
+def test_devices_converge_after_overlapping_faults(seed: int, tmp_path: Path) -> None:
+    asyncio.run(story.run(seed, tmp_path, overlap=True))
