@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from kvraft.machine.users.queues import queues
 from kvraft.v1 import group_pb2, message_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 
@@ -73,6 +74,28 @@ async def test_the_max_age_ends_queued_copies_and_the_file(chat: Chat) -> None:
     await chat.settle()
     assert [chat.site.queue(each) for each in (ANN, BOB, CY)] == [[], ["2"], []]
     assert not await chat.can_read(ANN, CY)
+
+
+@chatting
+async def test_a_change_spares_a_message_with_the_same_id_and_revision(chat: Chat) -> None:
+    def versions(to: str) -> list[bytes]:
+        queued = queues.live_after(chat.site.world.cells[0].state, ANN, "phone", 0, 0)
+        return [each.message.payload for each in queued if each.message.user_id == to]
+
+    for number in range(30):  # both sends then follow the revision of the sender's cell
+        await chat.send(ANN, ANN, str(number), keep_history=False)
+    requests = [chat.request(ANN, to, "m", keep_history=False, copy_to_sender=True) for to in (BOB, CY)]
+    first, second = await asyncio.gather(*map(chat.client.write, requests))
+    assert first.header.revision == second.header.revision
+    for to, payload in ((BOB, b"for Bob"), (CY, b"for Cy")):
+        await chat.client.write(
+            message_pb2.EditMessageRequest(message_id="m", sender_id=ANN, user_id=to, payload=payload)
+        )
+        await chat.drain()
+    assert (versions(BOB), versions(CY)) == ([b"for Bob"] * 2, [b"for Cy"] * 2)
+    await chat.delete(ANN, BOB, "m")
+    await chat.settle()
+    assert (versions(BOB), versions(CY)) == ([b""], [b"for Cy"] * 2)
 
 
 def _messages(chat: Chat, user_id: str) -> list[str]:

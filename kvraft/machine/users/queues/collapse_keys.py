@@ -36,9 +36,12 @@ def internal(purpose: str, *ids: str) -> str:
     return purpose + ":" + blake2b("\0".join(ids).encode(), digest_size=16).hexdigest()
 
 
-def of_edits(sender_id: str, message_id: str, revision: int) -> str:
-    """Returns the key of the `edited` events of a message."""
-    return internal("edit", sender_id, message_id, str(revision))
+def of_edits(event: message_pb2.Message) -> str:
+    """Returns the key of the `edited` events of the message that an event edits or deletes."""
+    target = event.event.edited if event.event.HasField("edited") else event.event.deleted
+    return internal(
+        "edit", event.sender_id, event.user_id, event.group_id, target.message_id, str(target.revision)
+    )
 
 
 def replaced(space: UserSpace, queue_key: bytes, entry: EntryRow) -> list[tuple[int, bytes]]:

@@ -98,9 +98,7 @@ def redrive(
             entry.expire_ms, entry.collapse_key = 0, ""
         else:
             message = queues.message_of(space.state, entry)
-            target = message.event.edited
-            key = collapse_keys.of_edits(message.sender_id, target.message_id, target.revision)
-            entry.collapse_key = key if message.event.HasField("edited") else ""
+            entry.collapse_key = collapse_keys.of_edits(message) if message.event.HasField("edited") else ""
         set_expiry(entry, space.clock_ms)
         queue.append(entry, entry.encode())
         redriven += 1

@@ -107,13 +107,14 @@ class Search:
         target = event.event.edited if event.event.HasField("edited") else event.event.deleted
         self._space = space
         self._name = event.sender_id, target.message_id
+        self._destination = event.user_id, event.group_id
         self._revision = target.revision
         self._origin = locators.origin(event.sender_id, event.group_id)
         self._accept_ms = accept_ms
         self._rows_left = SCANNED_ROWS_MAX
         self._bodies: dict[tuple[str, int], bool] = {}
         """By shared body, whether it is an `edited` event of the message."""
-        self.edit_key = collapse_keys.of_edits(*self._name, self._revision)
+        self.edit_key = collapse_keys.of_edits(event)
         """The collapse key of the message's `edited` events."""
 
     def find(self, user_id: str, device_id: str) -> Generator[int, None, Versions]:
@@ -214,7 +215,14 @@ class Search:
         if entry.revision != self._revision:
             return False
         message = queues.message_of(self._space.state, entry)
-        return (message.sender_id, message.message_id) == self._name
+        return self._is_named(message, message.message_id)
+
+    def _is_named(self, message: message_pb2.Message, message_id: str) -> bool:
+        """A sender can use one ID for several destinations."""
+        return (message.sender_id, message_id) == self._name and (
+            (message.user_id, message.group_id) == self._destination
+            or self._space.level < features.MESSAGE_LIFETIME
+        )
 
     def _is_edit(self, entry: EntryRow) -> bool:
         if entry.collapse_key not in ("", self.edit_key):
@@ -228,7 +236,7 @@ class Search:
 
     def _names_message(self, event: message_pb2.Message) -> bool:
         target = event.event.edited
-        return target.revision == self._revision and (event.sender_id, target.message_id) == self._name
+        return target.revision == self._revision and self._is_named(event, target.message_id)
 
     def _scan_within_budget(self, queue: OpenQueue) -> Copy | None:
         row = queue.row
