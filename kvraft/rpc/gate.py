@@ -66,8 +66,10 @@ _UPLOAD = _OPERATIONS[media_pb2.UploadMediaRequest]
 """The only client stream. Its first request is admitted, and its handler reads the others."""
 _MULTIPLEX = _OPERATIONS[gateway_pb2.MultiplexRequest].name
 """Has no credentials of its own. Its handler authenticates each device that it carries."""
-_UNCHARGED = frozenset({_UPLOAD.name, "OpenSession", "RegisterDevice"})
-"""Have limits of their own. A user who is over their write quota can still connect and receive."""
+_UNCHARGED = frozenset(
+    {_UPLOAD.name, "OpenSession", "RegisterDevice", "SetPushToken", "BlockUser", "DeleteMessage"}
+)
+"""Have limits of their own. A user who is over their write quota can still receive, block and delete."""
 _SEND_FAILURES = (Reason.SLOW_READER, Reason.OVERLOADED)
 _GRPC_OPERATION = Operation(
     name="gRPC",
@@ -93,6 +95,7 @@ def admit(operation: Operation, request: Message, call: Call, count: int = 1) ->
         and operation.owners
         and isinstance(call.judgement, EndUser)
         and operation.name not in _UNCHARGED
+        and not getattr(request, "ephemeral", False)
     ):
         call.judgement.charge(request)
     if operation.access == operation_pb2.ACCESS_NODE:

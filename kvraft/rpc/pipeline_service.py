@@ -19,7 +19,7 @@ from kvraft.machine.records import HEADER
 from kvraft.machine.results import ListResult
 from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.node.serving import Serving
-from kvraft.rpc import batch_call, pipeline_requests
+from kvraft.rpc import batch_call, pipeline_requests, write_quota
 from kvraft.rpc.calls import CALL
 from kvraft.rpc.context import Context
 from kvraft.rpc.continuation import BatchWriter
@@ -135,9 +135,10 @@ class PipelineServicer:
         async with validating:  # later batches of the stream stay behind one that takes several steps
             _verify_batch()
             builder = pipeline_requests.ListBuilder(batch)
-            while not builder.step(self._node.state):
-                await asyncio.sleep(0)
-                _verify_batch()
+            with write_quota.batch():
+                while not builder.step(self._node.state):
+                    await asyncio.sleep(0)
+                    _verify_batch()
             write, freeing = builder.result()
         try:
             answer = await self._batches.write(

@@ -7,7 +7,9 @@ while the bucket is not empty, and paid for afterwards.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 
 from google.protobuf.message import Message
 
@@ -20,6 +22,19 @@ REQUEST_OVERHEAD_BYTES = 512
 """Added to the size of each request, for its keys, indexes and deduplication record."""
 _DAY_S = 86_400
 _USERS_MIN = 1_000
+_ADMITTED = ContextVar[set[bytes] | None]("admitted", default=None)
+"""The users who have been charged in the running `batch`."""
+
+
+@contextmanager
+def batch() -> Iterator[None]:
+    """Admits the requests of a batch together. If a later one could fail the batch, every retry would spend
+    the refill on the earlier ones."""
+    token = _ADMITTED.set(set())
+    try:
+        yield
+    finally:
+        _ADMITTED.reset(token)
 
 
 class WriteQuota:
@@ -42,8 +57,11 @@ class WriteQuota:
             return
         now_s = self._clock_s()
         full_s = max(now_s, self._full_s.get(user, now_s))
-        if full_s - now_s >= _DAY_S:
+        admitted = _ADMITTED.get()
+        if full_s - now_s >= _DAY_S and user not in (admitted or ()):
             raise RequestError(Reason.RATE_LIMITED, "the user has used up their daily write quota")
+        if admitted is not None:
+            admitted.add(user)
         self._full_s[user] = full_s + (request.ByteSize() + REQUEST_OVERHEAD_BYTES) * _DAY_S / daily_bytes
         if len(self._full_s) > self._prune_at:
             self._full_s = {each: at_s for each, at_s in self._full_s.items() if at_s > now_s}

@@ -20,6 +20,7 @@ from grpc_status import rpc_status
 from kvraft.testing import LocalCluster
 from kvraft.v1 import (
     admin_pb2,
+    contact_pb2,
     group_pb2,
     history_pb2,
     message_pb2,
@@ -194,6 +195,8 @@ def test_the_daily_quota_covers_all_recipients(cluster: LocalCluster, gateway: F
             reasons.append(eve.tries(request).reason)
         assert (set(reasons[:17]), reasons[-1]) == ({"OK"}, "RATE_LIMITED")
         others[0].does(text_to(eve.id))
+        eve.does(message_pb2.DeleteMessageRequest(message_id="0", user_id=others[0].id))
+        eve.does(contact_pb2.BlockUserRequest(user_id=eve.id, blocked_id=others[1].id))
         assert eve.does(history_pb2.ListConversationsRequest(user_id=eve.id)).header.revision
     finally:
         set_quota(256 << 20)

@@ -9,6 +9,7 @@ import pytest
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.core import keys
+from kvraft.rpc import write_quota
 from kvraft.rpc.write_quota import WriteQuota
 from kvraft.v1.admin_pb2 import Quotas
 from kvraft.v1.message_pb2 import SendMessageRequest
@@ -43,6 +44,17 @@ def test_a_day_holds_one_quota_and_unused_days_do_not_add_up() -> None:
     assert site.accepted(b"ann") == 25
     site.now_s += 10 * DAY_S
     assert site.accepted(b"ann") == 100
+
+
+def test_a_batch_is_admitted_as_a_whole_and_paid_for() -> None:
+    site = Site(MIB)
+    site.accepted(b"ann")
+    site.now_s += DAY_S / 100
+    for accepted in (8, 0):
+        with write_quota.batch():
+            assert site.accepted(b"ann", 8) == accepted
+    site.now_s += DAY_S / 4
+    assert site.accepted(b"ann") == 18
 
 
 def test_empty_requests_count() -> None:
