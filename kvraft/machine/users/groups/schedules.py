@@ -8,7 +8,6 @@ The row is deleted with the membership. It spares other departures the search of
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import product
 
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
@@ -63,7 +62,7 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
         return message.group_id == group_id and message.sender_id in sender_ids
 
     origins = [locators.origin(each, group_id) for each in effect.body.sender_ids]
-    for user_id, origin in product(user_ids, origins):
-        yield from purges.cancel_scheduled(space, user_id, is_cancelled, origin)
+    for user_id in user_ids:
+        yield from purges.cancel_scheduled(space, user_id, is_cancelled, origins)
         space.looked_at += 1
         yield 0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from kvraft.api.reasons import Reason
 from kvraft.machine import work
@@ -50,17 +50,20 @@ def cancellation_work(state: StateReader, user_id: str) -> int:
 
 
 def cancel_scheduled(
-    space: UserSpace, user_id: str, is_cancelled: Callable[[message_pb2.Message], bool], origin: int = 0
+    space: UserSpace,
+    user_id: str,
+    is_cancelled: Callable[[message_pb2.Message], bool],
+    origins: Sequence[int] = (),
 ) -> Iterator[int]:
-    """Removes the scheduled messages that match from all queues of a user, in steps. If all of them have one
-    `origin` (`locators`), the others are not read."""
+    """Removes the scheduled messages that match from all queues of a user, in steps. If their `origins`
+    (`locators`) are known and few, the others are not read."""
     for device in devices_of(space.state, user_id):
         queue = OpenQueue(space, *device)
         if not (count := queue.row.scheduled):
             continue
         rows = (
-            locators.scheduled(space.state, queue.key, origin)
-            if origin and queue.row.indexed == count
+            (row for origin in origins for row in locators.scheduled(space.state, queue.key, origin))
+            if 0 < len(origins) <= count == queue.row.indexed
             else queues.rows_in_steps(space.state, *keys.scheduled_range(queue.key))
         )
         for row_key, row in rows:

@@ -7,6 +7,7 @@ import pytest
 from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.users.queues import queued_copies
+from kvraft.v1 import group_pb2
 from tests.unit.machine.users.message_store import DAY_MS
 from tests.unit.machine.users.test_edits import delete, edit, queued
 from tests.unit.machine.users.test_lifetimes import GROUP, holds, in_days, reject_all
@@ -56,6 +57,21 @@ def test_a_departure_reads_only_what_that_member_has_scheduled(store) -> None:
         return spent
 
     assert work(2) + 30 > work(60)
+
+
+def test_a_removal_does_not_visit_each_member_once_per_sender(store) -> None:
+    def work(count: int) -> int:
+        user_ids = [f"user-{number}" for number in range(2 * count)]
+        for user_id in user_ids:
+            store.register(user_id, "phone")
+        store.do("add_group_members", group_pb2.AddGroupMembersRequest(user_ids=user_ids, **GROUP))
+        for user_id in user_ids[:count]:
+            store.send(deliver_time=in_days(store, 1), sender_id=user_id, **GROUP)
+        store.settle(DAY_MS)
+        request = group_pb2.RemoveGroupMembersRequest(user_ids=user_ids[:count], **GROUP)
+        return work_of(store, lambda: store.do("remove_group_members", request))
+
+    assert work(5) * 4 > work(20)
 
 
 @pytest.mark.parametrize("fate", ["queued", "scheduled", "due", "due later", "redriven later"])
