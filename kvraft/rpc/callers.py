@@ -68,6 +68,10 @@ class Member(Protocol):
         """Raises RequestError unless this cell serves the group and the user is a member."""
         ...
 
+    def charge(self, operation: Operation, request: Message) -> None:
+        """Counts a request against the user's write quota. Raises RequestError."""
+        ...
+
 
 class Refused:
     """The judgement on a caller who is nobody."""

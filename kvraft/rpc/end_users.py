@@ -20,7 +20,7 @@ from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import group_rows
 from kvraft.node.serving import Serving
 from kvraft.rpc.request_fields import Field, Kind, fields_of
-from kvraft.rpc.write_quota import WriteQuota
+from kvraft.rpc.write_quota import WriteQuota, is_charged
 from kvraft.v1 import cluster_pb2, group_pb2, message_pb2, operation_pb2, session_pb2
 from kvraft.wire.pace import Pace
 
@@ -121,9 +121,9 @@ class EndUser:
         if self.device_id:
             self._check_device(request)
 
-    def charge(self, request: Message) -> None:
-        """Counts a request that can store data against the user's quota. Raises RequestError."""
-        if self._quota is not None:
+    def charge(self, operation: Operation, request: Message) -> None:
+        """Counts a request against the user's write quota. Raises RequestError."""
+        if self._quota is not None and is_charged(operation, request):
             self._quota.charge(self.digest, request)
 
     def _check_deletion(self, request: message_pb2.DeleteMessageRequest) -> None:

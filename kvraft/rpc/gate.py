@@ -31,11 +31,10 @@ from kvraft.api.operations import Operation, of_rpc, operations
 from kvraft.api.reasons import UNREAD, Reason
 from kvraft.node import levels
 from kvraft.rpc import old_clients
-from kvraft.rpc.callers import Refused
+from kvraft.rpc.callers import Member, Refused
 from kvraft.rpc.calls import CALL, SMALL_ANSWER_BYTES, Call, Calls
 from kvraft.rpc.carried import CarriedCall
 from kvraft.rpc.context import CallerContext, Context, UnaryContext
-from kvraft.rpc.end_users import EndUser
 from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED
 from kvraft.rpc.redaction import redact, visible_error
@@ -66,10 +65,6 @@ _UPLOAD = _OPERATIONS[media_pb2.UploadMediaRequest]
 """The only client stream. Its first request is admitted, and its handler reads the others."""
 _MULTIPLEX = _OPERATIONS[gateway_pb2.MultiplexRequest].name
 """Has no credentials of its own. Its handler authenticates each device that it carries."""
-_UNCHARGED = frozenset(
-    {_UPLOAD.name, "OpenSession", "RegisterDevice", "SetPushToken", "BlockUser", "DeleteMessage"}
-)
-"""Have limits of their own. A user who is over their write quota can still receive, block and delete."""
 _SEND_FAILURES = (Reason.SLOW_READER, Reason.OVERLOADED)
 _GRPC_OPERATION = Operation(
     name="gRPC",
@@ -90,14 +85,8 @@ def admit(operation: Operation, request: Message, call: Call, count: int = 1) ->
     _authorize(operation, request, call)
     if call.judgement is not None and call.judgement.pace is not None and operation.is_limited:
         call.judgement.pace.take(count)
-    if (
-        operation.grows
-        and operation.owners
-        and isinstance(call.judgement, EndUser)
-        and operation.name not in _UNCHARGED
-        and not getattr(request, "ephemeral", False)
-    ):
-        call.judgement.charge(request)
+    if call.is_end_user and operation.grows:
+        cast(Member, call.judgement).charge(operation, request)
     if operation.access == operation_pb2.ACCESS_NODE:
         raise RequestError(
             Reason.INVALID_ARGUMENT, "is an internal command that clients cannot send", field=""

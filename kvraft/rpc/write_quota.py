@@ -14,16 +14,30 @@ from contextvars import ContextVar
 from google.protobuf.message import Message
 
 from kvraft.api.errors import RequestError
+from kvraft.api.operations import Operation
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.core import quotas
 from kvraft.node.serving import Serving
 
 REQUEST_OVERHEAD_BYTES = 512
 """Added to the size of each request, for its keys, indexes and deduplication record."""
+_UNCHARGED = frozenset(
+    {"UploadMedia", "OpenSession", "RegisterDevice", "SetPushToken", "BlockUser", "DeleteMessage"}
+)
+"""Have limits of their own. A user who is over the quota can still receive, block and delete."""
 _DAY_S = 86_400
 _USERS_MIN = 1_000
 _ADMITTED = ContextVar[set[bytes] | None]("admitted", default=None)
 """The users who have been charged in the running `batch`."""
+
+
+def is_charged(operation: Operation, request: Message) -> bool:
+    """Returns whether a request that can grow the state counts against the quota."""
+    return (
+        bool(operation.owners)
+        and operation.name not in _UNCHARGED
+        and not getattr(request, "ephemeral", False)
+    )
 
 
 @contextmanager
