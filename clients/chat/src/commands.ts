@@ -76,8 +76,8 @@ export class Commands {
   }
 
   edit(key: string, messageId: string, text: string): Promise<void> {
+    const { revision } = this.#find(key, messageId, this.#engine.model.userId);
     return this.#online(async ({ socket, model, userId, deviceId }) => {
-      const { revision } = this.#find(key, messageId, userId);
       const payload = utf8(text);
       const message = { messageId, senderId: userId, destination: destinationOf(key), revision: BigInt(revision) };
       const { editTime } = await socket.call("EditMessage", { ...message, deviceId, payload });
@@ -87,8 +87,8 @@ export class Commands {
 
   async delete(key: string, messageId: string, senderId: string): Promise<void> {
     if (this.#engine.model.store.get(OUTBOX, messageId)) return this.discard(messageId);
+    const { revision } = this.#find(key, messageId, senderId);
     await this.#online(async ({ socket, model, userId, deviceId }) => {
-      const { revision } = this.#find(key, messageId, senderId);
       const message = { messageId, senderId, destination: destinationOf(key), revision: BigInt(revision) };
       await socket.call("DeleteMessage", {
         ...message,
@@ -201,6 +201,7 @@ export class Commands {
     }
   }
 
+  /** Call it before waiting for a connection, whose synchronization may drop the entry from the device. */
   #find(key: string, id: string, senderId: string): MessageRow {
     const rows = this.#engine.model.messages(key).filter((row) => row.id === id && row.senderId === senderId);
     const [row] = rows.sort((a, b) => b.revision - a.revision);

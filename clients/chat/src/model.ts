@@ -104,7 +104,10 @@ export class Model {
     if (change.resetTimeline) {
       const first = change.entries[0]?.revision ?? 0;
       this.#remove(key, (row) => row.revision >= first || !this.#isRecentlySent(row));
-      this.update(key, conversation ? { from: undefined, loaded: false } : { from: 0, unread: 0 });
+      this.update(key, {
+        markers: [],
+        ...(conversation ? { from: undefined, loaded: false } : { from: 0, unread: 0 }),
+      });
     }
     this.removeThrough(key, Number(change.removedThroughRevision));
     this.addNewest(key, change.entries);

@@ -124,7 +124,7 @@ export class Snapshots {
     const isDelivered = own && body && conversation.deliveredThrough >= revision;
     const status = readBy.length ? "read" : isDelivered ? "delivered" : "sent";
     const unread = Boolean(body) && revision > seenThrough;
-    return this.#cached(row, `${status} ${unread} ${readBy.length}`, () => ({
+    return this.#cached(row, `${status} ${unread} ${readBy.join("\n")}`, () => ({
       // Only the SDK's own IDs are certain not to be reused.
       key: own && RANDOM_ID.test(id) ? id : String(revision),
       ...{ id, senderId, own, revision, time, editTime, disappearTime, status, readBy, unread },

@@ -97,6 +97,36 @@ test("Synchronize brings what the queue has missed, and an older delivery does n
   assert.equal(bob.state.get().mutedUntil, undefined);
 });
 
+test("an edit and a deletion that are waiting for the connection outlast a reload", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.history = [entry(1, "a", { senderId: "ann" }), entry(2, "b", { senderId: "ann" }), entry(3, "c")];
+  const { chat, bob } = await gateway.openBob();
+  gateway.network = "down";
+  await gateway.disconnect();
+  const writes = Promise.all([bob.edit("m1", "new"), bob.delete("m2")]);
+  Object.assign(gateway, { history: numbered(60, 120), mustReload: true });
+  for (const name of ["EditMessage", "DeleteMessage"]) {
+    gateway.handlers[name] = () => (gateway.requests(name).length > 1 ? {} : Promise.reject(refusal("OVERLOADED")));
+  }
+  await gateway.reconnect(chat);
+  await gateway.advance(1_000);
+  await writes;
+  assert.deepEqual(
+    [gateway.requests("EditMessage")[1].revision, gateway.requests("DeleteMessage")[1].revision],
+    [1n, 2n],
+  );
+});
+
+test("a reset replaces the read markers", async (t) => {
+  const gateway = new Gateway(t);
+  const { chat, bob } = await gateway.openBob();
+  await bob.send("a");
+  await gateway.deliver(event(102, "read", { throughRevision: 101n }));
+  gateway.changes = [{ target: BOB, resetTimeline: true, conversation: gateway.summary(), entries: gateway.history }];
+  await gateway.reconnect(chat);
+  assert.deepEqual(bob.timeline.get().messages[0].readBy, []);
+});
+
 test("a group's title, role and members follow its events, and its deletion removes it", async (t) => {
   const gateway = new Gateway(t);
   const chat = await gateway.open();
