@@ -116,16 +116,17 @@ def add(space: UserSpace, owner: bytes, name: bytes, kind: bytes) -> None:
     """Records a change. `owner` is the key of a user who exists."""
     if space.level < features.SYNCHRONIZATION:
         return
-    head_key, subject = owner + TAG, b"\0%b%b\0" % (kind, name)
+    head_key, subject = owner + TAG, b"".join((b"\0", kind, name, b"\0"))
     row = previous = space.get(head_key)
+    later = b""
     if row is None:
         row = _set_timer(space, head_key, Header(0))
     elif (start := row.find(subject, _HEADER_BYTES)) >= 0:
         end = row.find(b"\0", start + len(subject))
-        row = row[:start] if end < 0 else row[:start] + row[end:]
+        row, later = row[:start], b"" if end < 0 else row[end:]
     elif len(row) >= SEGMENT_BYTES:
         row = _HEADER.pack(*_seal(space, head_key, *decode_head(row)))
-    space.put(head_key, b"%b%b%x" % (row, subject, space.revision), previous)
+    space.put(head_key, b"".join((row, later, subject, b"%x" % space.revision)), previous)
 
 
 def add_entry(space: UserSpace, owner: bytes, name: bytes, entry_revision: int) -> None:
@@ -149,6 +150,7 @@ def add_for_members(space: UserSpace, group_id: str) -> Iterable[int]:
 @effects.handler("group_changed")
 def _group_changed(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
     name = b"g" + effect.body.encode()
+    space.looked_at += 2 * len(user_ids)
     for user_id in user_ids:
         if space.get(keys.user_group_key(user_id, effect.body)) is not None:
             add(space, keys.user_key(user_id), name, SUMMARY)

@@ -2,7 +2,7 @@ cimport cython
 
 from kvraft.machine.plain cimport Outgoing, outgoing
 from kvraft.machine.users.accounts cimport blocks
-from kvraft.machine.users.core cimport effects
+from kvraft.machine.users.core cimport effects, journal
 from kvraft.machine.users.core.effects cimport Effect, Route
 from kvraft.machine.users.core.space cimport UserSpace
 from kvraft.machine.users.history cimport conversations, history_rows, unread
