@@ -70,7 +70,17 @@ async function view(conversation) {
   }
 }
 
+/** A user can change only a message that the device has loaded. */
+const ifLoaded =
+  (method) =>
+  (conversation, id, ...values) =>
+    conversation.timeline.get().messages.some((each) => each.id === id)
+      ? conversation[method](id, ...values)
+      : Promise.reject({ reason: "NOT_LOADED", message: id });
+
 const commands = {
+  edit: ifLoaded("edit"),
+  delete: ifLoaded("delete"),
   token: (_, token) => logins.shift()(token),
   open: (conversation) => void open(conversation),
   view,

@@ -14,7 +14,7 @@ from tests.clients.chat.device import Device, Rejected, Target
 
 DELETED = "(deleted)"
 """Stands for the text of a deleted message."""
-_EXCUSES = {"KILLED", "OFFLINE", "TRANSIENT", "NOT_MEMBER"}
+_EXCUSES = {"KILLED", "OFFLINE", "TRANSIENT", "NOT_MEMBER", "NOT_LOADED"}
 """The reasons for which the faults may make an edit, a deletion or a mute fail."""
 
 
