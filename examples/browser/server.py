@@ -3,7 +3,7 @@
     python examples/browser/server.py
 
 `GET /token?user=ann&device=laptop` signs a JWT for any name, without a password. In production this is the
-job of your login service. Everything else in the page goes directly to the gateway.
+job of your login service. The page loads the chat SDK from the gateway, and everything else goes there too.
 """
 
 from __future__ import annotations
@@ -48,8 +48,9 @@ class Site:
     def content_security_policy(self) -> str:
         """Allows only this site's files and the gateway, and forbids turning strings into HTML."""
         sources = f"'self' {self.gateway}"
+        sdk = self.gateway and f"{self.gateway}/v1/chat.js"
         return (
-            f"default-src 'none'; script-src 'self'; style-src 'self'; img-src {sources} blob:; "
+            f"default-src 'none'; script-src 'self' {sdk}; style-src 'self'; img-src {sources} blob:; "
             f"media-src {sources} blob:; connect-src {sources} {self.gateway.replace('http', 'ws', 1)}; "
             "form-action 'self'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
         )
@@ -128,11 +129,16 @@ def dev_cluster(data_dir: Path, base_port: int, origin: str, server: Server) -> 
                 if cluster.poll() is not None:
                     raise click.ClickException("the cluster did not start")
                 time.sleep(0.1)
-            threading.Thread(target=lambda: (cluster.wait(), server.shutdown()), daemon=True).start()
+            threading.Thread(target=_stop_with, args=(cluster, server), daemon=True).start()
             yield f"http://localhost:{port}"
         finally:
             cluster.terminate()
             cluster.wait()  # after Ctrl-C, Popen itself does not wait
+
+
+def _stop_with(cluster: subprocess.Popen[bytes], server: Server) -> None:
+    cluster.wait()
+    server.shutdown()
 
 
 def _is_listening(port: int) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
@@ -16,7 +17,9 @@ import pytest
 from bench.processes import running
 from kvraft.local.ports import free_ports
 from tests.cluster.harness import PATIENCE_S, Cluster, tls_flags
+from tests.compat.releases import COMMITS
 from tests.docs.blocks import ROOT
+from tests.docs.network import Network
 
 playwright = pytest.importorskip("playwright.async_api", reason="Playwright is not installed: make tools")
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
@@ -27,6 +30,12 @@ NEEDS_CHROMIUM = [
 ]
 
 SERVER = ROOT / "examples" / "browser" / "server.py"
+RELEASE = "0.3.0"
+"""Its example uses REST, tickets, server-sent events and `/v1/socket`, which today's no longer does."""
+BOTH_EXAMPLES = pytest.mark.parametrize("release", [None, RELEASE], ids=["current", RELEASE])
+PHOTO = ROOT / "docs" / "operating" / "console.png"
+CONTRASTS = (ROOT / "tests" / "cluster" / "contrasts.js").read_text()
+PHONE = {"width": 360, "height": 680}
 LOCATION = {"latitude": 46.55803, "longitude": 7.83521}
 SUBMIT = """(texts) => texts.forEach((text) => {
     document.querySelector("#text").value = text;
@@ -40,6 +49,16 @@ expect.set_options(timeout=PATIENCE_S * 1_000)
 def secured_cluster(directory: Path) -> Cluster:
     """Returns a cluster like that of `kvraft dev --auth`."""
     return Cluster(directory, auth=True, flags=[f"--media-store={directory / 'media'}"])
+
+
+def released_server(release: str, directory: Path) -> Path:
+    """Extracts the example of a release, and returns its `server.py`."""
+    command = ["git", "archive", COMMITS[release], "examples/browser"]
+    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode != 0:
+        pytest.skip(f"release {release} is not in the git history: run `git fetch --unshallow`")
+    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+    return directory / SERVER.relative_to(ROOT)
 
 
 class Browser:
@@ -151,7 +170,11 @@ class Device:
         await self.page.evaluate(SUBMIT, texts)
 
     async def has_sent_all(self) -> None:
-        await expect(self.page.locator(".receipt.sending, .receipt.failed")).to_have_count(0)
+        await expect(self.page.locator(".receipt:is([title=Sending], .failed)")).to_have_count(0)
+
+    async def load_earlier(self) -> bool:
+        """Asks for an earlier page, and returns whether there was none."""
+        return await self.page.locator("#earlier").evaluate("(button) => button.hidden || button.click()")
 
     async def attach(self, name: str, mime_type: str, content: bytes) -> None:
         async with self.page.expect_file_chooser() as chooser:
@@ -167,10 +190,15 @@ class Device:
 class Site:
     """The processes in front of a cluster, and a browser."""
 
-    def __init__(self, cluster: Cluster, directory: Path, stack: AsyncExitStack) -> None:
-        self.cluster, self.directory, self._stack = cluster, directory, stack
-        self.proxy_port, self.page_port, *self.gateway_ports = free_ports(4)
+    def __init__(
+        self, cluster: Cluster, directory: Path, stack: AsyncExitStack, release: str | None = None
+    ) -> None:
+        """With `release`, the pages are that release's example. The servers are always today's."""
+        self.cluster, self.directory, self._stack, self.release = cluster, directory, stack, release
+        self._server = released_server(release, directory) if release else SERVER
+        self.proxy_port, self.page_port, self._second_page_port, *self.gateway_ports = free_ports(5)
         self.url = f"https://localhost:{self.proxy_port}/"
+        self.url_behind_network = f"http://localhost:{self._second_page_port}/"
         self.browser: Any = None
         self.profile: Any = None
         """If set, all pages share these cookies."""
@@ -189,10 +217,11 @@ class Site:
         ]
         return self.start(f"gateway{index}", command, port)
 
-    def start_pages(self, gateway: str = "", lifetime_s: int = 300) -> None:
+    def start_pages(self, gateway: str = "", lifetime_s: int = 300, port: int = 0) -> None:
+        port = port or self.page_port
         arguments = [f"--data-dir={self.cluster.directory}", f"--gateway={gateway}"]
-        arguments += [f"--port={self.page_port}", f"--lifetime-s={lifetime_s}"]
-        self.start("pages", [sys.executable, str(SERVER), *arguments], self.page_port)
+        arguments += [f"--port={port}", f"--lifetime-s={lifetime_s}"]
+        self.start(f"pages{port}", [sys.executable, str(self._server), *arguments], port)
 
     def start_on_two_origins(self, gateway_host: str = "localhost", allowed: str = "") -> None:
         """Starts a gateway and the pages without a proxy, as the example does."""
@@ -200,6 +229,16 @@ class Site:
         self.url = f"{origin}/"
         self.start_gateway(0, f"--allow-origin={allowed or origin}")
         self.start_pages(f"http://{gateway_host}:{self.gateway_ports[0]}")
+
+    async def start_with_a_network(self) -> Network:
+        """Also serves pages at `url_behind_network`, which reach the gateway through the returned proxy."""
+        ports = {self.page_port: self.gateway_ports[0], self._second_page_port: self.proxy_port}
+        self.url = f"http://localhost:{self.page_port}/"
+        self.start_gateway(0, *(f"--allow-origin=http://localhost:{port}" for port in ports))
+        for port, gateway_port in ports.items():
+            self.start_pages(f"http://localhost:{gateway_port}", port=port)
+        network = Network(self.gateway_ports[0])
+        return await self._stack.enter_async_context(network.listening(self.proxy_port))
 
     def start_nginx(self) -> None:
         """Changes only addresses and paths in the shipped configuration."""
@@ -227,15 +266,16 @@ class Site:
         self.browser = await Browser.launch(self._stack, **options)
 
     async def open(
-        self, user: str, transport: str = "socket", device: str = "browser", token: str = ""
+        self, user: str, transport: str = "socket", device: str = "browser", token: str = "", url: str = ""
     ) -> Device:
-        """Opens the page. With `token`, its login always returns that one."""
+        """Opens the page. With `token`, its login always returns that one. Only a release has transports."""
         page = await (self.profile or self.browser).new_page()
         if token:
             await page.route(
                 "**/token?*", lambda route: route.fulfill(json={"token": token, "expiresIn": 3_600})
             )
-        await page.goto(f"{self.url}?{urlencode({'user': user, 'device': device, 'transport': transport})}")
+        query = {"user": user, "device": device} | ({"transport": transport} if self.release else {})
+        await page.goto(f"{url or self.url}?{urlencode(query)}")
         opened = Device(page)
         await opened.has_status("Connected")
         return opened

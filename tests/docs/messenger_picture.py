@@ -1,4 +1,4 @@
-"""python -m tests.docs.messenger_picture    takes the screenshot for README.md"""
+"""python -m tests.docs.messenger_picture    takes the screenshots for README.md"""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.docs.blocks import ROOT
-from tests.docs.messenger import Device, Site, expect, secured_cluster
+from tests.docs.messenger import PHONE, Device, Site, expect, secured_cluster
+from tests.docs.network import Network
 
 PICTURE = ROOT / "docs" / "clients" / "messenger.png"
+PHONE_PICTURE = PICTURE.with_name("messenger-phone.png")
 GROUP = "Weekend hike"
 LANDSCAPE = """<svg xmlns="http://www.w3.org/2000/svg" width="280" height="130">
   <path fill="#bfe0f7" d="M0 0h280v130H0z"/><circle fill="#ffe08a" cx="232" cy="30" r="15"/>
@@ -27,16 +29,23 @@ async def draw_photo(site: Site) -> bytes:
 
 async def converse(site: Site) -> Device:
     """Returns Ann's page, with the group open."""
-    ann, bob, cid, dora = [await site.open(user, device="laptop") for user in ("Ann", "Bob", "Cid", "Dora")]
+    ann = await site.open("Ann", device="laptop", url=site.url_behind_network)
+    bob, cid, dora = [await site.open(user, device="laptop") for user in ("Bob", "Cid", "Dora")]
+    await ann.start_chat("Cid")
+    await ann.say("Shall we go hiking on Saturday?")
+    await cid.select("Ann")
+    await ann.has_receipt("Shall we go hiking on Saturday?", "Read")
+    await ann.start_chat("Bob")
     for device, texts in (
         (dora, ["Thanks for the book!"]),
-        (cid, ["Are you driving?", "I can bring snacks"]),
+        (cid, ["Yes! This is the route: https://example.com/trails/42", "Are you driving?"]),
     ):
         await device.start_chat("Ann")
         await device.queue(texts)
         await device.has_sent_all()
     await dora.page.goto("about:blank")
     await ann.select("Dora")
+    await ann.choose("Details", "Mute notifications")
     await ann.start_chat("Bob")
     await ann.say("See you on Saturday")
     await ann.create_group(GROUP, "Bob, Cid")
@@ -44,26 +53,42 @@ async def converse(site: Site) -> Device:
     await bob.attach("view.png", "image/png", await draw_photo(site))
     await expect(ann.page.get_by_alt_text("Photo from Bob")).to_have_js_property("complete", value=True)
     await ann.say("What a view! Where do we meet?")
-    await ann.has_sent_all()
+    await ann.has_receipt("What a view! Where do we meet?", "Read by Bob and Cid")
+    await ann.select("Bob")
     await cid.press("Share your location")
     await cid.record("Record a voice note")
+    await ann.has_unread(GROUP, 2)
+    await ann.select(GROUP)
+    await ann.has_unread(GROUP, 0)
+    await expect(ann.page.get_by_alt_text("Photo from Bob")).to_have_js_property("naturalWidth", 280)
     await expect(ann.page.get_by_label("Voice note from Cid")).to_have_js_property("readyState", 4)
-    await ann.say("Perfect, 8:00 at the station")
-    await ann.has_receipt("Perfect, 8:00 at the station", "Read by Bob and Cid")
     await bob.page.get_by_label("Message", exact=True).fill("Great")
     await expect(ann.subtitle).to_have_text("Bob is typing…")
     return ann
+
+
+async def go_offline(ann: Device, network: Network) -> None:
+    """Ann answers Cid's messages without a connection."""
+    await ann.select("Cid")
+    await ann.has_unread("Cid", 0)
+    await ann.page.set_viewport_size(PHONE)
+    await network.disconnect()
+    await ann.has_status("Offline")
+    await ann.say("Yes, I can pick you up")
+    await ann.has_receipt("Yes, I can pick you up", "Sending")
 
 
 async def main() -> None:
     with TemporaryDirectory() as name:
         async with secured_cluster(Path(name, "cluster")) as cluster, AsyncExitStack() as stack:
             site = Site(cluster, Path(name), stack)
-            site.start_on_two_origins()
+            network = await site.start_with_a_network()
             await site.start_browser(viewport={"width": 960, "height": 680}, locale="en-GB")
             ann = await converse(site)
             await ann.page.mouse.move(0, 0)
             await ann.page.screenshot(path=PICTURE)
+            await go_offline(ann, network)
+            await ann.page.screenshot(path=PHONE_PICTURE)
 
 
 if __name__ == "__main__":

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.fronts import secured_front
-from tests.cluster.harness import PATIENCE_S, Cluster, restore, run, tls_flags
+from tests.cluster.harness import PATIENCE_S, Cluster, eventually, restore, run, tls_flags
 from tests.docs.blocks import ROOT, blocks_of
-from tests.docs.messenger import NEEDS_CHROMIUM, NGINX, Browser, Device, Site, expect
+from tests.docs.messenger import BOTH_EXAMPLES, NEEDS_CHROMIUM, NGINX, Browser, Device, Site, expect
 
 pytestmark = NEEDS_CHROMIUM
 LIFETIME_S = 10
@@ -50,6 +50,17 @@ class Chat:
             await expect(device.received).to_have_text(self.texts)
             await device.has_sent_all()
 
+    async def resend(self, lost: list[str]) -> None:
+        """After a restore, today's example shows what the backup lacks as failed, and the users retry it."""
+        for device in self._devices:
+            await expect(device.page.locator(".message:has(.failed) .text")).to_have_text(lost)
+        for device in self._devices:
+            for text in lost:
+                await device.press("Retry", device.message(text))
+            await device.has_sent_all()
+            await eventually(device.load_earlier, "the whole history is shown")
+        self.texts = [text for text in self.texts if text not in lost] + lost
+
     async def see_each_other_online(self) -> None:
         for device in self._devices:
             await expect(device.subtitle).to_have_text("online")
@@ -57,10 +68,11 @@ class Chat:
 
 @pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
 @pytest.mark.nightly
-def test_secured_chat_survives_failover_refresh_and_restore(tmp_path: Path) -> None:
+@BOTH_EXAMPLES
+def test_secured_chat_survives_failover_refresh_and_restore(tmp_path: Path, release: str | None) -> None:
     async def story() -> None:
         async with Cluster(tmp_path / "old", auth=True) as cluster, AsyncExitStack() as stack:
-            site = Site(cluster, tmp_path, stack)
+            site = Site(cluster, tmp_path, stack, release)
             first_gateway = site.start_gateway(0)
             site.start_pages(lifetime_s=LIFETIME_S)
             site.start_nginx()
@@ -98,22 +110,28 @@ def test_secured_chat_survives_failover_refresh_and_restore(tmp_path: Path) -> N
             flags = [f"--endpoints={cluster.endpoints}", *tls_flags(cluster.auth.admin_tls)]
             await run("kvctl", *flags, "backup", "create", backup)
             await chat.check()  # both cursors are now ahead of the backup
+            lost = chat.texts[-4:]
             await cluster.kill(*(each for each in cluster.node_ids if each != leader))
             await chat.send()
             restored, _ = await restore(backup, cluster, tmp_path / "new", "--accept-resurrection")
             async with restored:
+                if not release:
+                    await chat.resend(lost)
                 await chat.check()
                 await chat.see_each_other_online()
                 for page in stolen.values():
                     await page.has_status("Logged out")
-                    assert await page.received.all_text_contents() == before_revocation
+                    if release:
+                        assert await page.received.all_text_contents() == before_revocation
+                    else:  # the device has deleted what it stored
+                        await expect(page.titles).to_have_count(0)
                     await page.page.reload()
                     await page.has_status("Logged out")
                     await expect(page.titles).to_have_count(0)
             assert site.browser.faults == []
 
     asyncio.run(story())
-    assert "&ticket=" in (tmp_path / "nginx" / "access.log").read_text()
+    assert ("&ticket=" if release else "/v1/device") in (tmp_path / "nginx" / "access.log").read_text()
     assert [log for log in tmp_path.glob("*/*.log") if b"eyJhbGci" in log.read_bytes()] == [], (
         "a JWT was logged"
     )
@@ -122,10 +140,11 @@ def test_secured_chat_survives_failover_refresh_and_restore(tmp_path: Path) -> N
 
 @pytest.mark.nightly
 @pytest.mark.parametrize(("auth", "host"), [(False, "localhost"), (True, "localhost"), (True, "127.0.0.1")])
-def test_chat_from_another_origin(tmp_path: Path, auth: bool, host: str) -> None:
+@BOTH_EXAMPLES
+def test_chat_from_another_origin(tmp_path: Path, auth: bool, host: str, release: str | None) -> None:
     async def story() -> None:
         async with Cluster(tmp_path / "cluster", nodes=1, auth=auth) as cluster, AsyncExitStack() as stack:
-            site = Site(cluster, tmp_path, stack)
+            site = Site(cluster, tmp_path, stack, release)
             site.start_on_two_origins(host)
             await site.start_browser()
             await (await Chat.between(site, ("..", "sse"), ("é/1;2", "sse"))).check()
@@ -136,12 +155,13 @@ def test_chat_from_another_origin(tmp_path: Path, auth: bool, host: str) -> None
 
 
 @pytest.mark.nightly
-def test_chat_without_auth_survives_a_restore(tmp_path: Path) -> None:
+@BOTH_EXAMPLES
+def test_chat_without_auth_survives_a_restore(tmp_path: Path, release: str | None) -> None:
     """Callers without a token share a pipeline, whose registration the restored cluster does not know."""
 
     async def story() -> None:
         async with Cluster(tmp_path / "old") as cluster, AsyncExitStack() as stack:
-            site, backup = Site(cluster, tmp_path, stack), tmp_path / "backup.kvraft"
+            site, backup = Site(cluster, tmp_path, stack, release), tmp_path / "backup.kvraft"
             site.start_on_two_origins(allowed="*")
             await site.start_browser()
             chat = await Chat.between(site, ("ann", "sse"), ("bob", "socket"))
@@ -150,6 +170,8 @@ def test_chat_without_auth_survives_a_restore(tmp_path: Path) -> None:
             await cluster.kill(*cluster.node_ids)
             restored, _ = await restore(backup, cluster, tmp_path / "new", "--accept-resurrection")
             async with restored:
+                if not release:
+                    await chat.resend(chat.texts)
                 await chat.check()
                 await chat.see_each_other_online()
 

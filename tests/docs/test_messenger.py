@@ -17,15 +17,23 @@ from kvraft.local.ports import free_ports
 from tests.cluster.cells import Cells
 from tests.cluster.fronts import bearer
 from tests.cluster.harness import Cluster, eventually
-from tests.docs.blocks import ROOT
-from tests.docs.messenger import NEEDS_CHROMIUM, SERVER, Browser, Device, Site, expect, secured_cluster
+from tests.docs.messenger import (
+    BOTH_EXAMPLES,
+    CONTRASTS,
+    NEEDS_CHROMIUM,
+    PHOTO,
+    SERVER,
+    Browser,
+    Device,
+    Site,
+    expect,
+    secured_cluster,
+)
 
 pytestmark = [*NEEDS_CHROMIUM, pytest.mark.nightly]
 
 GROUP = "Hike <i>&amp;"
 MARKUP = "<img src=x onerror=alert(1)>"
-PHOTO = ROOT / "docs" / "operating" / "console.png"
-CONTRASTS = (ROOT / "tests" / "cluster" / "contrasts.js").read_text()
 PLAY = """async (player) => {
     player.muted = true;
     await player.play();
@@ -36,7 +44,7 @@ PLAY = """async (player) => {
 
 
 class Story:
-    """Ann has a laptop and a phone, which reads over SSE. Bob and Cid have one device each."""
+    """Ann has a laptop and a phone, which in the released example uses SSE. The others have one device."""
 
     ann: Device
     phone: Device
@@ -166,7 +174,8 @@ class Story:
         await self.cid.record("Record a video")
         await self.phone.press("Share your location")
         await self.has_media(self.ann)
-        assert (await self.cid.page.get_by_label("Video from cid").evaluate(PLAY)).startswith("blob:")
+        source = await self.cid.page.get_by_label("Video from cid").evaluate(PLAY)
+        assert source.startswith("blob:") or not self.site.release
         await expect(self.bob.page.get_by_alt_text("Photo from ann")).to_have_js_property(
             "naturalWidth", 1_100
         )
@@ -180,20 +189,21 @@ class Story:
         ann = self.ann
         await ann.page.reload()
         await expect(ann.titles).to_have_text([GROUP, "bob"])
-        await expect(ann.page.locator("#earlier")).to_be_visible()
-        await expect(ann.page.locator(".message")).to_have_count(30)
-        await ann.press("Load earlier messages")
+        if self.site.release:  # today's example has stored them
+            await expect(ann.page.locator(".message")).to_have_count(30)
+            await ann.press("Load earlier messages")
         await expect(ann.texts).to_have_text(self.history)
         await expect(ann.page.locator("#earlier")).to_be_hidden()
         await expect(ann.page.get_by_alt_text("Photo from ann")).to_have_js_property("naturalWidth", 1_100)
         await ann.has_receipt("ann 9", "Read by bob and cid")
         await self.has_media(ann)
         await ann.select("bob")
-        await expect(ann.texts).to_have_text(["corrected", "hi"])
+        stored = [] if self.site.release else ["for laptop"]  # it is not in the history
+        await expect(ann.texts).to_have_text(["corrected", "hi", *stored])
         await expect(ann.message("This message was deleted")).to_have_count(1)
 
     async def stay_usable(self) -> None:
-        """Checks contrast in both colour schemes, and the layout at the width of a phone."""
+        """Checks contrast in both color schemes, and the layout at the width of a phone."""
         page = self.phone.page
         for scheme in ("dark", "light"):
             await page.emulate_media(color_scheme=scheme)
@@ -243,16 +253,22 @@ class Story:
 
         async def is_only_the_phone_online() -> bool:
             found = await self.api(cluster.service_token, "GET", "/v1/sessions?userId=ann")
-            return [each["gatewayAddress"] for each in found["sessions"]] == ["kvraft:sse"]
+            sessions = [
+                (each["deviceId"], each["gatewayAddress"] == "kvraft:sse") for each in found["sessions"]
+            ]
+            return sessions == [("phone", bool(self.site.release))]
 
         await eventually(is_only_the_phone_online, "the laptop's session has ended")
+        await self.phone.press("Back")  # a message that she has read causes no alert
         await bob.say("wake up")
-        await bob.has_receipt("wake up", "Read")
+        await bob.has_receipt("wake up", "Delivered")
         await expect(bob.subtitle).to_have_text("online")
         feed = await self.api(cluster.admin_token, "POST", "/v1/pushEntries:lease", {})
         assert [(each["token"]["token"], each["alert"]["senderId"]) for each in feed["entries"]] == [
             ("ann/laptop", "bob")
         ]
+        await self.phone.select("bob")
+        await bob.has_receipt("wake up", "Read")
         await self.phone.page.close()
         await expect(bob.subtitle).to_have_text("last seen recently")
         await ann.page.goto(address)
@@ -278,10 +294,13 @@ async def four_cells(directory: Path) -> AsyncIterator[Cluster]:
 
 
 @pytest.mark.parametrize("start", [secured_cluster, four_cells])
-def test_three_users_use_everything_through_a_leader_kill(tmp_path: Path, start: Any) -> None:
+@BOTH_EXAMPLES
+def test_three_users_use_everything_through_a_leader_kill(
+    tmp_path: Path, start: Any, release: str | None
+) -> None:
     async def main() -> None:
         async with start(tmp_path / "cluster") as cluster, AsyncExitStack() as stack:
-            site = Site(cluster, tmp_path, stack)
+            site = Site(cluster, tmp_path, stack, release)
             site.start_on_two_origins()
             await site.start_browser()
             story = Story(site)
@@ -326,7 +345,10 @@ def test_one_command_starts_everything(tmp_path: Path) -> None:
             await duplicate.page.goto(f"http://localhost:{port}/?user=a%00b")
             await expect(duplicate.page.locator("#login .error")).to_contain_text("printable")
             await duplicate.page.goto(other.page.url)
-            await other.has_status("Opened in another tab")
+            await other.has_status("Opened in another browser")
+            await other.press("Use here")
+            await duplicate.has_status("Opened in another browser")
+            await other.has_status("Connected")
             anonymous = await other.page.request.get(
                 f"http://127.0.0.1:{base_port + 6}/v1/users/ann/conversations"
             )

@@ -1,67 +1,64 @@
-// Connects the client, the model and the UI. The query names the user, the device and optionally
-// `transport=sse`; the fragment names the open conversation, so reloads and the back button work.
+// Logs in, connects the chat SDK and starts the views. The query names the user and the device; the fragment
+// names the open conversation, so reloads and the back button work.
 
-import { Gateway } from "./client/gateway.js";
-import { SocketTransport } from "./client/socket.js";
-import { SseTransport } from "./client/sse.js";
-import { Messenger } from "./model/messenger.js";
-import { Chat } from "./ui/chat.js";
-import { Dialogs } from "./ui/dialogs.js";
-import { $, setText } from "./ui/dom.js";
-import { Sidebar } from "./ui/sidebar.js";
-import { errorText } from "./ui/text.js";
+import { showConnection } from "./ui/connection.js";
+import { showConversation } from "./ui/conversation.js";
+import { setUpDialogs } from "./ui/dialogs.js";
+import { $, setText, toast } from "./ui/dom.js";
+import { showSidebar } from "./ui/sidebar.js";
 
-const TOAST_MS = 6_000;
-
-// Replace this with a call to your login service.
-async function login(user, device) {
+// Replace this with a call to your login service. Without auth, there is no token.
+async function logIn(user, device) {
   const response = await fetch(`token?${new URLSearchParams({ user, device })}`);
-  const result = await response.json();
-  if (!response.ok) throw new Error(result.error);
-  return result;
+  const { token, error } = await response.json();
+  if (!response.ok) throw new Error(error);
+  return token;
 }
 
-function navigate(conversation) {
-  const { userId: peerId, groupId } = conversation?.destination ?? {};
-  location.hash = conversation ? new URLSearchParams(groupId ? { groupId } : { peerId }) : "";
+async function start(userId, deviceId) {
+  const getToken = () => logIn(userId, deviceId);
+  const hasAuth = Boolean(await getToken());
+  const { gateway } = await (await fetch("config.json")).json();
+  const { connect } = await import(`${gateway}/v1/chat.js`).catch((cause) => {
+    throw new Error("The gateway did not respond. Reload the page to try again.", { cause });
+  });
+  const chat = await connect({ url: gateway || location.origin, userId, deviceId, getToken: hasAuth ? getToken : undefined });
+  // A real application passes the token from APNs, FCM or Web Push.
+  chat.setPushToken({ provider: "example", token: `${userId}/${deviceId}` }).catch(toast);
+
+  $("#app").hidden = false;
+  showConnection(chat);
+  setUpDialogs(chat, navigate);
+  const select = showSidebar(chat, deviceId, navigate);
+  let view;
+  const followFragment = () => {
+    const { peerId, groupId } = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
+    const conversation = groupId || peerId ? chat.conversation(groupId ? { groupId } : { peerId }) : undefined;
+    view?.abort();
+    view = new AbortController();
+    $("#chat").hidden = !conversation;
+    $("#welcome").hidden = Boolean(conversation);
+    select(conversation, view.signal);
+    if (conversation) showConversation(chat, conversation, view.signal);
+  };
+  $("#back").onclick = () => navigate({});
+  chat.status.subscribe(({ state }) => state === "closed" && navigate({}));
+  addEventListener("hashchange", followFragment);
+  followFragment();
 }
 
-function followFragment(app) {
-  const { peerId, groupId } = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
-  app.open(groupId ? app.conversation({ groupId }) : peerId ? app.conversation({ peerId }) : undefined);
-}
-
-let toastTimer;
-function toast({ error }) {
-  setText($("#toast"), errorText(error));
-  clearTimeout(toastTimer);
-  toastTimer = setTimeout(() => setText($("#toast"), ""), TOAST_MS);
+function navigate({ peerId, groupId }) {
+  location.hash = new URLSearchParams(groupId ? { groupId } : peerId ? { peerId } : {});
 }
 
 function showLogin(error) {
   setText($("#login .error"), error?.message ?? "");
+  $("#app").hidden = true;
   $("#login").hidden = false;
   $("#login input").focus();
 }
 
-async function start(userId, deviceId, Transport) {
-  const config = await (await fetch("config.json")).json();
-  const gateway = new Gateway(config.gateway, () => login(userId, deviceId));
-  const app = new Messenger({ gateway, userId, deviceId, Transport });
-  const views = [new Sidebar(app, navigate), new Chat(app), new Dialogs(app, navigate)];
-  app.addEventListener("change", () => views.forEach((view) => view.render()));
-  app.addEventListener("error", toast);
-  $("#back").onclick = () => navigate(undefined);
-  $("#app").hidden = false;
-  app.changed();
-  app.connect();
-  await app.registered;
-  addEventListener("hashchange", () => followFragment(app));
-  followFragment(app);
-}
-
 const query = new URLSearchParams(location.search);
 const [user, device] = [query.get("user")?.trim(), query.get("device")?.trim() || "browser"];
-const Transport = query.get("transport") === "sse" ? SseTransport : SocketTransport;
-if (user) login(user, device).then(() => start(user, device, Transport), showLogin);
+if (user) start(user, device).catch(showLogin);
 else showLogin();

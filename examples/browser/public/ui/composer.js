@@ -1,20 +1,18 @@
 // The input row: text, editing, attachments, recordings and location.
 
-import { decodeText } from "../client/encoding.js";
-import { $ } from "./dom.js";
+import { $, toast } from "./dom.js";
 import { record } from "./recorder.js";
 
-const FILE_TYPES = { image: "IMAGE", video: "VIDEO", audio: "VOICE" };
+const drafts = new WeakMap(); // conversation -> text
 
 export class Composer {
-  #app;
-  #onSend;
   #conversation;
+  #onSend;
   #editing;
   #text = $("#text");
 
-  constructor(app, onSend) {
-    this.#app = app;
+  constructor(conversation, onSend) {
+    this.#conversation = conversation;
     this.#onSend = onSend;
     $("#composer").onsubmit = (event) => {
       event.preventDefault();
@@ -28,64 +26,62 @@ export class Composer {
     };
     this.#text.oninput = () => {
       if (this.#editing) return;
-      this.#conversation.draft = this.#text.value;
-      if (this.#text.value) app.outbox.typing(this.#conversation);
+      drafts.set(conversation, this.#text.value);
+      if (this.#text.value) conversation.typing();
     };
     $("#cancel-edit").onclick = () => this.edit(undefined);
     $("#attach").onclick = () => $("#file").click();
     $("#file").onchange = ({ target }) => {
-      for (const file of target.files) app.run(this.#sendFile(this.#conversation, file));
+      for (const file of target.files) this.#sendFile(file).catch(toast);
       target.value = "";
     };
-    $("#record-voice").onclick = () => app.run(this.#sendRecording(this.#conversation, "VOICE"));
-    $("#record-video").onclick = () => app.run(this.#sendRecording(this.#conversation, "VIDEO"));
-    $("#share-location").onclick = () => app.run(this.#sendLocation(this.#conversation));
-  }
-
-  render(conversation) {
-    if (conversation === this.#conversation) return;
-    this.#conversation = conversation;
+    $("#record-voice").onclick = () => this.#sendRecording({ video: false }).catch(toast);
+    $("#record-video").onclick = () => this.#sendRecording({ video: true }).catch(toast);
+    $("#share-location").onclick = () => this.#sendLocation().catch(toast);
     this.edit(undefined);
   }
 
-  // Starts editing a message or, without one, returns to the draft.
-  edit(entry) {
-    this.#editing = entry;
-    $("#editing").hidden = !entry;
-    this.#text.value = entry ? decodeText(entry.message.payload) : this.#conversation.draft;
+  focus() {
     this.#text.focus();
+  }
+
+  // Starts editing a message or, without one, returns to the draft.
+  edit(message) {
+    this.#editing = message;
+    $("#editing").hidden = !message;
+    this.#text.value = message?.text ?? drafts.get(this.#conversation) ?? "";
+    this.focus();
   }
 
   #submit() {
     const text = this.#text.value.trim();
     if (!text) return;
     if (this.#editing) {
-      this.#app.run(this.#app.outbox.edit(this.#conversation, this.#editing, text));
+      this.#conversation.edit(this.#editing.id, text).catch(toast);
     } else {
-      this.#conversation.draft = "";
-      this.#send(this.#conversation, "TEXT", text);
+      drafts.delete(this.#conversation);
+      this.#send({ text }).catch(toast);
     }
     this.edit(undefined);
   }
 
-  async #sendFile(conversation, file) {
-    const type = FILE_TYPES[file.type.split("/")[0]];
-    if (!type || file.type.includes("svg")) throw new Error("Choose a photo, a video or an audio file.");
-    this.#send(conversation, type, "", file);
+  async #sendFile(file) {
+    if (!/^(image|video|audio)\/(?!svg)/.test(file.type)) throw new Error("Choose a photo, a video or an audio file.");
+    await this.#send({ file });
   }
 
-  async #sendRecording(conversation, type) {
-    const blob = await record({ video: type === "VIDEO" });
-    if (blob) this.#send(conversation, type, "", blob);
+  async #sendRecording(options) {
+    const file = await record(options);
+    if (file) await this.#send({ file });
   }
 
-  async #sendLocation(conversation) {
+  async #sendLocation() {
     const { coords } = await new Promise((resolve, reject) => navigator.geolocation.getCurrentPosition(resolve, reject));
-    this.#send(conversation, "LOCATION", JSON.stringify({ latitude: coords.latitude, longitude: coords.longitude }));
+    await this.#send({ location: { latitude: coords.latitude, longitude: coords.longitude } });
   }
 
-  #send(conversation, type, text, blob) {
-    this.#app.outbox.send(conversation, type, text, blob);
+  #send(content) {
     this.#onSend();
+    return this.#conversation.send(content);
   }
 }

@@ -1,10 +1,102 @@
 // The dialogs: new chat, new group, conversation details, settings and confirmation.
 
-import { Group } from "../model/group.js";
-import { $, avatar, fill, h, iconButton, setText } from "./dom.js";
-import { errorText, presenceText } from "./text.js";
+import { $, avatar, fill, h, iconButton, keyedList, observe, setText } from "./dom.js";
+import { durationText, errorText, presenceText } from "./text.js";
+
+const LIFETIMES_MS = [0, 30_000, 300_000, 3_600_000, 86_400_000, 604_800_000];
 
 const namesIn = (input) => [...new Set(input.value.split(",").map((name) => name.trim()))].filter(Boolean);
+const isBusy = (dialog) => dialog.ariaBusy === "true";
+
+export function setUpDialogs(chat, navigate) {
+  for (const button of document.querySelectorAll("[data-opens]")) {
+    button.onclick = () => {
+      const dialog = $(button.dataset.opens);
+      dialog.querySelector("form")?.reset();
+      setText(dialog.querySelector(".error"), "");
+      dialog.showModal();
+      chat.refreshAccount().catch(console.warn); // another device may have changed it
+    };
+  }
+  for (const button of document.querySelectorAll("[data-closes]")) {
+    button.onclick = () => button.closest("dialog").close();
+  }
+  onSubmit("#new-chat", async ({ peer }) => {
+    const peerId = peer.value.trim();
+    // This validates the name. Offline, an invalid one makes the first message fail instead.
+    if (chat.status.get().state === "online") await chat.call("GetPresence", { viewerId: chat.userId, userIds: [peerId] });
+    $("#new-chat").close();
+    navigate({ peerId });
+  });
+  onSubmit("#new-group", async ({ title, members }) => {
+    const memberIds = namesIn(members).filter((userId) => userId !== chat.userId);
+    const { id } = await chat.createGroup({ title: title.value.trim(), memberIds });
+    $("#new-group").close();
+    navigate(id);
+  });
+  $("#visibility").onchange = ({ target }) => attempt($("#settings"), () => chat.setPresenceVisibility(target.value));
+  $("#log-out").onclick = () => attempt($("#settings"), () => chat.logout().then(() => location.assign(location.pathname)));
+  const render = () => {
+    if (isBusy($("#settings"))) return;
+    for (const radio of $("#visibility").elements) radio.checked = radio.value === chat.account.get().presenceVisibility;
+  };
+  chat.account.subscribe(render);
+  $("#settings").addEventListener("settled", render);
+}
+
+// Binds the details dialog to a conversation, until `signal` is aborted.
+export function showDetails(chat, conversation, signal) {
+  const dialog = $("#details");
+  const { peerId, groupId } = conversation.id;
+  const onChange = (selector, action) => ($(selector).onchange = ({ target }) => attempt(dialog, () => action(target)));
+  onChange("#is-muted", ({ checked }) => (checked ? conversation.mute() : conversation.unmute()));
+  onChange("#disappear-after", ({ value }) => conversation.setDisappearAfter(Number(value) || undefined));
+  onChange("#is-contact", ({ checked }) => (checked ? chat.setContact(peerId) : chat.removeContact(peerId)));
+  onChange("#is-blocked", ({ checked }) => chat.setBlocked(peerId, checked));
+  onSubmit("#details", ({ members }) => conversation.addMembers(namesIn(members)));
+  $("#leave").onclick = () => attempt(dialog, () => conversation.leave().then(() => dialog.close()));
+
+  const remove = (userId) => attempt(dialog, () => conversation.removeMembers([userId]));
+  const renderMembers = keyedList($("#members"), signal, (member, signal) => memberRow(chat, member, signal, remove));
+  const render = () => {
+    const { title, role, mutedUntil, disappearAfter = 0 } = conversation.state.get();
+    const isAdmin = role === "admin" || role === "owner";
+    setText($("#details h2"), title);
+    $("#peer-details").hidden = !peerId;
+    $("#add-members").hidden = !isAdmin;
+    $("#leave").hidden = !role;
+    $("#is-muted").disabled = Boolean(groupId) && !role;
+    $("#disappear-after").disabled = Boolean(groupId) && !isAdmin;
+    renderMembers(
+      (groupId ? conversation.members.get() : []).map((member) => {
+        const canRemove = isAdmin && member.userId !== chat.userId;
+        return { ...member, canRemove, key: JSON.stringify([member, canRemove]) };
+      }),
+    );
+    if (isBusy(dialog)) return; // the controls show the user's choice
+    const { contacts, blocked } = chat.account.get();
+    $("#is-muted").checked = Boolean(mutedUntil);
+    $("#is-contact").checked = contacts.some(({ userId }) => userId === peerId);
+    $("#is-blocked").checked = blocked.includes(peerId);
+    const lifetimes = [...new Set([...LIFETIMES_MS, disappearAfter])].sort((a, b) => a - b);
+    const option = (value) => h("option", { value }, value ? durationText(value) : "Off");
+    fill($("#disappear-after"), lifetimes, () => lifetimes.map(option));
+    $("#disappear-after").value = disappearAfter;
+  };
+  observe([conversation.state, chat.account, ...(groupId ? [conversation.members] : [])], signal, render);
+  dialog.addEventListener("settled", render, { signal });
+  signal.addEventListener("abort", () => dialog.close());
+}
+
+function memberRow(chat, { userId, role, canRemove }, signal, remove) {
+  const [picture, details] = [h("span"), h("small")];
+  observe([chat.presence(userId)], signal, (presence) => {
+    picture.replaceChildren(avatar(userId, { isOnline: Boolean(presence.online) }));
+    setText(details, [role !== "member" && role, presenceText(presence)].filter(Boolean).join(" · "));
+  });
+  const button = canRemove && iconButton("close", `Remove ${userId}`, () => remove(userId));
+  return { node: h("li", {}, picture, h("span", {}, h("bdi", {}, userId), details), button) };
+}
 
 export function confirmDeletion() {
   const dialog = $("#confirm");
@@ -13,96 +105,25 @@ export function confirmDeletion() {
   return new Promise((resolve) => (dialog.onclose = () => resolve(dialog.returnValue === "delete")));
 }
 
-export class Dialogs {
-  #app;
-  #pending = 0;
+function onSubmit(selector, action) {
+  const dialog = $(selector);
+  dialog.onsubmit = (event) => {
+    event.preventDefault();
+    const form = event.target;
+    if (!isBusy(dialog)) attempt(dialog, () => action(form.elements).then(() => form.reset()));
+  };
+}
 
-  constructor(app, navigate) {
-    this.#app = app;
-    for (const button of document.querySelectorAll("[data-opens]")) {
-      button.onclick = () => this.#show($(button.dataset.opens));
-    }
-    for (const button of document.querySelectorAll("[data-closes]")) {
-      button.onclick = () => button.closest("dialog").close();
-    }
-    this.#onSubmit("#new-chat", async ({ peer }) => {
-      const peerId = peer.value.trim();
-      await app.gateway.call("GET /v1/presence", { viewerId: app.userId, userIds: peerId }); // validates the ID
-      $("#new-chat").close();
-      navigate(app.conversation({ peerId }));
-    });
-    this.#onSubmit("#new-group", async ({ title, members }) => {
-      const groupId = await Group.create(app, title.value.trim(), namesIn(members).filter((id) => id !== app.userId));
-      $("#new-group").close();
-      navigate(app.conversation({ groupId }));
-    });
-    this.#onSubmit("#details", ({ members }) => app.current.group.add(namesIn(members)));
-    this.#on("#leave", "click", () => app.current.group.leave().then(() => $("#details").close()));
-    this.#on("#is-contact", "change", ({ checked }) => app.people.setContact(app.current.peerId, checked));
-    this.#on("#is-blocked", "change", ({ checked }) => app.people.setBlocked(app.current.peerId, checked));
-    this.#on("#visibility", "change", ({ value }) => app.people.setVisibility(value));
-    this.#on("#log-out", "click", async () => {
-      if (!app.isStopped) await app.logOut();
-      location.assign(location.pathname);
-    });
-  }
-
-  render() {
-    const { current, people } = this.#app;
-    if (!this.#pending) {
-      for (const radio of $("#visibility").elements) radio.checked = radio.value === people.visibility;
-      $("#is-contact").checked = people.contacts.has(current?.peerId);
-      $("#is-blocked").checked = people.blocked.has(current?.peerId);
-    }
-    if (!current) return;
-    const { group } = current;
-    setText($("#details h2"), current.title);
-    $("#peer-details").hidden = Boolean(group);
-    $("#add-members").hidden = !group?.canManage;
-    $("#leave").hidden = !group?.isMember;
-    const members = (group?.members ?? []).map((each) => ({ ...each, ...people.presence.get(each.userId) }));
-    fill($("#members"), members, () => members.map((member) => this.#member(group, member)));
-  }
-
-  #member(group, member) {
-    const { userId, role, online } = member;
-    const rank = role === "GROUP_ROLE_MEMBER" ? "" : role.replace("GROUP_ROLE_", "").toLowerCase();
-    const remove = () => this.#attempt($("#details"), () => this.#app.current.group.remove(userId));
-    return h(
-      "li",
-      {},
-      avatar(userId, { isOnline: online }),
-      h("span", {}, h("bdi", {}, userId), h("small", {}, [rank, presenceText(member)].filter(Boolean).join(" · "))),
-      group.canManage && userId !== this.#app.userId && iconButton("close", `Remove ${userId}`, remove),
-    );
-  }
-
-  #show(dialog) {
-    dialog.querySelector("form")?.reset();
-    setText(dialog.querySelector(".error"), "");
-    dialog.showModal();
-    this.#app.run(this.#app.people.refresh());
-  }
-
-  #onSubmit(selector, action) {
-    $(selector).onsubmit = (event) => {
-      event.preventDefault();
-      const form = event.target;
-      if (!this.#pending) this.#attempt($(selector), () => action(form.elements).then(() => form.reset()));
-    };
-  }
-
-  #on(selector, type, action) {
-    $(selector).addEventListener(type, ({ target }) => this.#attempt(target.closest("dialog"), () => action(target)));
-  }
-
-  // Runs an action and shows its failure in the dialog.
-  async #attempt(dialog, action) {
-    this.#pending++;
-    dialog.ariaBusy = "true";
-    setText(dialog.querySelector(".error"), "");
-    await action().catch((error) => setText(dialog.querySelector(".error"), errorText(error)));
-    dialog.ariaBusy = String(--this.#pending > 0);
-    this.#app.changed();
-  }
+// Runs an action and shows its failure in the dialog, which then dispatches "settled".
+const pending = new Map(); // dialog -> the number of running actions
+async function attempt(dialog, action) {
+  const count = (change) => {
+    pending.set(dialog, (pending.get(dialog) ?? 0) + change);
+    dialog.ariaBusy = String(pending.get(dialog) > 0);
+  };
+  count(1);
+  setText(dialog.querySelector(".error"), "");
+  await action().catch((error) => setText(dialog.querySelector(".error"), errorText(error)));
+  count(-1);
+  dialog.dispatchEvent(new Event("settled"));
 }

@@ -1,5 +1,9 @@
 // DOM helpers. Strings always become text nodes, so nothing that a user wrote is parsed as HTML.
 
+import { errorText } from "./text.js";
+
+const TOAST_MS = 6_000;
+
 export const $ = (selector) => document.querySelector(selector);
 
 // h("p.note", { hidden: true }, "text", child) creates an element. Falsy children are skipped.
@@ -19,6 +23,10 @@ export function icon(name) {
   svg.append(use);
   return svg;
 }
+
+// An icon that screen readers and tooltips name.
+export const marker = (name, label, description = "span.marker") =>
+  h(description, { role: "img", ariaLabel: label, title: label }, icon(name));
 
 export const iconButton = (name, label, onclick) =>
   h("button.icon", { type: "button", ariaLabel: label, title: label, onclick }, icon(name));
@@ -43,8 +51,46 @@ export function fill(element, inputs, build) {
 
 export const setText = (element, text) => fill(element, text, () => [text]);
 
+let toastTimer;
+export function toast(error) {
+  setText($("#toast"), errorText(error));
+  clearTimeout(toastTimer);
+  toastTimer = setTimeout(() => setText($("#toast"), ""), TOAST_MS);
+}
+
+// Calls `render` with the values of some of the SDK's observables, now and after each change, until `signal` is aborted.
+export function observe(observables, signal, render) {
+  for (const observable of observables) {
+    const unsubscribe = observable.subscribe(() => render(...observables.map((each) => each.get())));
+    signal.addEventListener("abort", unsubscribe);
+  }
+}
+
+// Returns a function that shows items as the children of `parent`. Each new `item.key` calls `create(item, signal)`,
+// which returns { node, update(item) }. That signal is aborted when the row is removed.
+export function keyedList(parent, signal, create) {
+  let rows = new Map();
+  const render = (items) => {
+    const previous = rows;
+    rows = new Map();
+    for (const item of items) {
+      let row = previous.get(item.key);
+      if (!row) {
+        const lifetime = new AbortController();
+        row = { lifetime, ...create(item, lifetime.signal) };
+      }
+      row.update?.(item);
+      rows.set(item.key, row);
+    }
+    for (const [key, { lifetime }] of previous) if (!rows.has(key)) lifetime.abort();
+    arrange(parent, Array.from(rows.values(), ({ node }) => node));
+  };
+  signal?.addEventListener("abort", () => render([]));
+  return render;
+}
+
 // Like `replaceChildren`, but leaves in place the nodes that are already in order.
-export function arrange(parent, nodes) {
+function arrange(parent, nodes) {
   const focused = document.activeElement;
   const wanted = new Set(nodes);
   for (const child of [...parent.children]) if (!wanted.has(child)) child.remove();

@@ -1,60 +1,69 @@
 // The conversation list, with unread counts and presence.
 
-import { $, arrange, avatar, fill, h, setText } from "./dom.js";
+import { $, avatar, fill, h, keyedList, marker, observe, setText } from "./dom.js";
 import { clockTime, dayName, previewText, typingText } from "./text.js";
 
-export class Sidebar {
-  #app;
-  #rows = new WeakMap();
+// Returns `select(conversation, signal)`, which highlights the open conversation, or none.
+export function showSidebar(chat, deviceId, navigate) {
+  $("#me-avatar").replaceChildren(avatar(chat.userId));
+  setText($("#me-name"), chat.userId);
+  setText($("#me-device"), deviceId);
+  $("#conversations").onkeydown = (event) => {
+    const row = event.target.closest("li");
+    const next = { ArrowDown: row?.nextElementSibling, ArrowUp: row?.previousElementSibling }[event.key];
+    if (!next) return;
+    event.preventDefault();
+    next.firstElementChild.focus();
+  };
+  const renderRows = keyedList($("#conversations"), undefined, (state, signal) => row(chat, state, signal, navigate));
 
-  constructor(app, navigate) {
-    this.#app = app;
-    this.navigate = navigate;
-    $("#me-avatar").replaceChildren(avatar(app.userId));
-    setText($("#me-name"), app.userId);
-    setText($("#me-device"), app.deviceId);
-    $("#conversations").onkeydown = (event) => {
-      const row = event.target.closest("li");
-      const next = { ArrowDown: row?.nextElementSibling, ArrowUp: row?.previousElementSibling }[event.key];
-      if (!next) return;
-      event.preventDefault();
-      next.firstElementChild.focus();
-    };
-  }
+  return (conversation, signal) => {
+    // The focus would be lost with the pane that closes.
+    if (!conversation) $(".conversation[aria-current=true]")?.focus();
+    observe([chat.conversations, ...(conversation ? [conversation.state] : [])], signal, (states, open) => {
+      const isNew = open && !states.some(({ key }) => key === open.key);
+      const shown = isNew ? [open, ...states] : states;
+      renderRows(shown.map((state) => ({ ...state, isOpen: state.key === open?.key })));
+      $("#no-conversations").hidden = shown.length > 0;
+      const unread = states.reduce((sum, each) => sum + (each.mutedUntil ? 0 : each.unreadCount), 0);
+      document.title = `${unread ? `(${unread}) ` : ""}${chat.userId} · kvraft messenger`;
+    });
+  };
+}
 
-  render() {
-    const { conversations, status, isStopped, userId } = this.#app;
-    setText($("#status"), status);
-    $("#status").dataset.state = isStopped ? "stopped" : status === "Connected" ? "connected" : "connecting";
-    arrange($("#conversations"), conversations.map((each) => this.#row(each)));
-    $("#no-conversations").hidden = conversations.length > 0;
-    const unread = conversations.reduce((sum, each) => sum + each.unreadCount, 0);
-    document.title = `${unread ? `(${unread}) ` : ""}${userId} · kvraft messenger`;
-  }
+function row(chat, state, signal, navigate) {
+  const button = h("button.conversation", { onclick: () => navigate(state) });
+  const presence = state.peerId ? chat.presence(state.peerId) : undefined;
 
-  #row(conversation) {
-    if (!this.#rows.has(conversation)) {
-      const button = h("button.conversation", { onclick: () => this.navigate(conversation) });
-      this.#rows.set(conversation, h("li", {}, button));
-    }
-    const row = this.#rows.get(conversation);
-    const { title, peerId, unreadCount, timeline } = conversation;
-    const last = timeline.entries.at(-1);
-    const isGroup = Boolean(conversation.group);
-    const isOnline = Boolean(this.#app.people.presence.get(peerId)?.online);
-    const typing = typingText(conversation);
-    const preview = typing || (last ? previewText(last, this.#app.userId, isGroup) : "No messages yet");
-    const day = last && dayName(last.acceptTime);
-    const time = day === "Today" ? clockTime(last.acceptTime) : day;
-    row.firstElementChild.ariaCurrent = String(conversation === this.#app.current);
-    fill(row.firstElementChild, [title, preview, time, unreadCount, isOnline], () => [
-      avatar(title, { isGroup, isOnline }),
+  function render() {
+    const { title, groupId, lastMessage, unreadCount, mutedUntil, isOpen } = state;
+    const isOnline = Boolean(presence?.get().online);
+    const typing = typingText(state);
+    const preview = typing || previewText(state, chat.userId);
+    const day = lastMessage && dayName(lastMessage.time);
+    const time = day === "Today" ? clockTime(lastMessage.time) : day;
+    button.ariaCurrent = String(isOpen);
+    fill(button, [title, preview, time, unreadCount, mutedUntil, isOnline], () => [
+      avatar(title, { isGroup: Boolean(groupId), isOnline }),
       h("bdi.name", {}, title),
       isOnline && h("span.visually-hidden", {}, "online"),
       h("span.time", {}, time),
       h(typing ? "span.preview.typing" : "span.preview", { dir: "auto" }, preview),
-      unreadCount && h("span.unread", {}, String(unreadCount), h("span.visually-hidden", {}, " unread")),
+      h(
+        "span.badges",
+        {},
+        mutedUntil && marker("muted", "Muted"),
+        unreadCount && h("span.unread", {}, String(unreadCount), h("span.visually-hidden", {}, " unread")),
+      ),
     ]);
-    return row;
   }
+
+  if (presence) observe([presence], signal, render);
+  return {
+    node: h("li", {}, button),
+    update(changed) {
+      state = changed;
+      render();
+    },
+  };
 }

@@ -1,19 +1,37 @@
-// The wording of times, presence, events and errors.
+// The wording of times, presence, events, errors and the connection status.
 
-import { decodeText } from "../client/encoding.js";
-
-const KINDS = { IMAGE: "Photo", VOICE: "Voice note", VIDEO: "Video", LOCATION: "Location" };
+const KINDS = {
+  image: "Photo",
+  voice: "Voice note",
+  video: "Video",
+  location: "Location",
+  file: "Attachment",
+  data: "Attachment",
+  deleted: "Message deleted",
+};
+const STATES = {
+  connecting: "Connecting…",
+  synchronizing: "Updating…",
+  online: "Connected",
+  offline: "Offline",
+  closed: "Logged out",
+};
+const UNITS_MS = { week: 604_800_000, day: 86_400_000, hour: 3_600_000, minute: 60_000, second: 1_000 };
 const ERRORS = {
   USER_NOT_FOUND: "No such user. They need to log in once first.",
   NOT_MEMBER: "You are not a member of this group.",
   QUEUE_FULL: "The recipient has too many undelivered messages.",
   MEDIA_TOO_LARGE: "The file is too large.",
   MEDIA_QUOTA_EXCEEDED: "Your media storage is full.",
+  OFFLINE: "You are offline. Try again when you are connected.",
+  SESSION_REVOKED: "Logged out",
+  SESSION_SUPERSEDED: "Opened in another browser",
+  TOO_MANY_DEVICES: "This user already has 6 devices",
 };
 
 export const listOf = (names) => new Intl.ListFormat("en").format(names);
-export const typeOf = (message) => String(message.contentType).replace("CONTENT_TYPE_", "");
 export const errorText = (error) => ERRORS[error.reason] ?? error.message;
+export const statusText = ({ state, error }) => STATES[state] ?? errorText(error);
 export const clockTime = (time) => new Date(time).toLocaleTimeString([], { hour: "numeric", minute: "2-digit" });
 
 export function dayName(time) {
@@ -23,38 +41,43 @@ export function dayName(time) {
   return new Date(time).toLocaleDateString([], { dateStyle: "medium" });
 }
 
+export function durationText(milliseconds) {
+  const [unit, size] = Object.entries(UNITS_MS).find(([, each]) => milliseconds % each === 0) ?? ["second", 1_000];
+  return new Intl.NumberFormat("en", { style: "unit", unit, unitDisplay: "long" }).format(milliseconds / size);
+}
+
 // The cluster records only the UTC day on which a user was last online.
-export function presenceText({ online, lastSeenDay, unavailable } = {}) {
-  if (unavailable) return "";
+export function presenceText({ online, lastSeenDay }) {
   if (online) return "online";
   if (!lastSeenDay) return "";
-  if (Date.now() - Date.parse(lastSeenDay) < 86_400_000) return "last seen recently";
+  if (Date.now() - lastSeenDay < 86_400_000) return "last seen recently";
   return `last seen ${new Date(lastSeenDay).toLocaleDateString([], { dateStyle: "medium", timeZone: "UTC" })}`;
 }
 
-export function typingText({ typing, group }) {
-  if (!typing.size) return "";
-  return group ? `${listOf(typing.keys())} ${typing.size > 1 ? "are" : "is"} typing…` : "typing…";
+export function typingText({ typing, groupId }) {
+  if (!typing.length) return "";
+  return groupId ? `${listOf(typing)} ${typing.length > 1 ? "are" : "is"} typing…` : "typing…";
 }
 
-export function membershipText({ senderId, event: { membership } }, me) {
+export function membershipText({ senderId, membership: { change, userIds, role } }, me) {
   const actor = senderId === me ? "You" : senderId || "An administrator";
-  const users = listOf(membership.userIds.map((userId) => (userId === me ? "you" : userId)));
-  const role = membership.role.replace("GROUP_ROLE_", "").toLowerCase();
+  const users = listOf(userIds.map((userId) => (userId === me ? "you" : userId)));
   const texts = {
-    MEMBERSHIP_CHANGE_CREATED: `${actor} created the group`,
-    MEMBERSHIP_CHANGE_ADDED: `${actor} added ${users}`,
-    MEMBERSHIP_CHANGE_REMOVED: `${actor} removed ${users}`,
-    MEMBERSHIP_CHANGE_LEFT: `${users === "you" ? "You" : users} left`,
-    MEMBERSHIP_CHANGE_ROLE_CHANGED: `${actor} made ${users} ${role}`,
-    MEMBERSHIP_CHANGE_DELETED: `${actor} deleted the group`,
+    created: `${actor} created the group`,
+    added: `${actor} added ${users}`,
+    removed: `${actor} removed ${users}`,
+    left: `${users === "you" ? "You" : users} left`,
+    roleChanged: `${actor} made ${users} ${role}`,
+    deleted: `${actor} deleted the group`,
   };
-  return texts[membership.change] ?? "The group changed";
+  return texts[change] ?? "The group changed";
 }
 
-// One line about an entry, for the conversation list.
-export function previewText({ message, deleted }, me, isGroup) {
-  if (message.event?.membership) return membershipText(message, me);
-  const sender = message.senderId === me ? "You: " : isGroup ? `${message.senderId}: ` : "";
-  return sender + (deleted ? "Message deleted" : (KINDS[typeOf(message)] ?? decodeText(message.payload)));
+// One line about a conversation's last message, for the list.
+export function previewText({ lastMessage: message, groupId }, me) {
+  if (!message) return "No messages yet";
+  if (message.membership) return membershipText(message, me);
+  const own = message.status === "failed" ? "Not sent: " : "You: ";
+  const sender = message.own ? own : groupId ? `${message.senderId}: ` : "";
+  return sender + (KINDS[message.type] ?? message.text);
 }

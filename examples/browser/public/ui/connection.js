@@ -1,0 +1,26 @@
+// The connection status: a word in the sidebar and, while there is a problem, a banner above both panes.
+
+import { $, setText, toast } from "./dom.js";
+import { statusText } from "./text.js";
+
+const LOGGED_OUT = ["SESSION_REVOKED", "DEVICE_NOT_FOUND"];
+
+export function showConnection(chat) {
+  chat.status.subscribe((status) => {
+    const { state, error } = status;
+    // A device that was logged out remotely may be lost or stolen, so it deletes its messages.
+    if (state === "stopped" && LOGGED_OUT.includes(error.reason)) chat.logout().catch(toast);
+
+    const text = statusText(status);
+    setText($("#status"), text);
+    $("#status").dataset.state = $("#connection").dataset.state = state;
+    setText($("#connection p"), state === "offline" ? `${text}. Messages are sent when you reconnect.` : text);
+
+    const [label, onclick] = {
+      offline: ["Reconnect", () => chat.reconnect()],
+      stopped: [error?.reason === "SESSION_SUPERSEDED" ? "Use here" : "Reconnect", () => chat.reconnect()],
+      closed: ["Log in again", () => location.assign(location.pathname)],
+    }[state] ?? [""];
+    setText(Object.assign($("#connection button"), { hidden: !label, onclick }), label);
+  });
+}

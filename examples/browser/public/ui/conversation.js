@@ -1,0 +1,57 @@
+// The right pane: the header, timeline and composer of the open conversation.
+
+import { Composer } from "./composer.js";
+import { confirmDeletion, showDetails } from "./dialogs.js";
+import { $, avatar, fill, marker, observe, setText, toast } from "./dom.js";
+import { durationText, presenceText, statusText, typingText } from "./text.js";
+import { Timeline } from "./timeline.js";
+
+// Shows a conversation until `signal` is aborted.
+export function showConversation(chat, conversation, signal) {
+  const { peerId } = conversation.id;
+  const others = peerId ? chat.presence(peerId) : conversation.members;
+  observe([conversation.state, others], signal, (state, value) => {
+    if (peerId) renderHeader(state, presenceText(value), value.online);
+    else renderHeader(state, value.map(({ userId }) => userId).join(", "));
+  });
+  observe([conversation.state, chat.status, chat.account], signal, (...values) => {
+    const obstacle = obstacleText(...values);
+    setText($("#obstacle"), obstacle);
+    $("#obstacle").hidden = !obstacle;
+    $("#composer").hidden = Boolean(obstacle);
+  });
+
+  const composer = new Composer(conversation, () => timeline.showNewest());
+  // The button that was pressed goes away, so the focus moves on.
+  const act = (promise) => {
+    composer.focus();
+    promise.catch(toast);
+  };
+  const timeline = new Timeline(chat, conversation, signal, {
+    edit: (message) => composer.edit(message),
+    retry: ({ id }) => act(conversation.retry(id)),
+    discard: ({ id }) => act(conversation.discard(id)),
+    delete: async ({ id }) => (await confirmDeletion()) && act(conversation.delete(id)),
+  });
+  showDetails(chat, conversation, signal);
+}
+
+function renderHeader(state, subtitle, isOnline = false) {
+  const { title, groupId, mutedUntil, disappearAfter } = state;
+  const look = { isGroup: Boolean(groupId), isOnline };
+  fill($("#chat-avatar"), [title, look], () => [avatar(title, look)]);
+  setText($("#chat-title"), title);
+  setText($("#chat-subtitle"), typingText(state) || subtitle);
+  fill($("#chat-muted"), Boolean(mutedUntil), () => [mutedUntil && marker("muted", "Muted")]);
+  setText($("#disappearing span"), disappearAfter ? `New messages disappear after ${durationText(disappearAfter)}` : "");
+  $("#disappearing").hidden = !disappearAfter;
+}
+
+// Returns why the user cannot write here, or "".
+function obstacleText({ peerId, groupId, role, adminsOnly }, status, { blocked }) {
+  if (status.state === "stopped" || status.state === "closed") return `${statusText(status)}.`;
+  const isCurrent = status.state === "online" || status.state === "offline";
+  if (groupId && !role && isCurrent) return "You are no longer a member of this group.";
+  if (adminsOnly && role === "member") return "Only admins can send messages to this group.";
+  return blocked.includes(peerId) ? `You have blocked ${peerId}.` : "";
+}

@@ -1,0 +1,323 @@
+"""`examples/browser` on a bad network, in several tabs, and with untrusted text."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.cluster.fronts import bearer
+from tests.cluster.harness import Cluster, eventually
+from tests.docs.messenger import CONTRASTS, NEEDS_CHROMIUM, PHONE, PHOTO, Device, Site, expect
+from tests.docs.network import Network
+
+pytestmark = [*NEEDS_CHROMIUM, pytest.mark.toolchain]
+
+MARKUP = "<img src=x onerror=alert(1)>"
+OFFLINE = "Offline. Messages are sent when you reconnect."
+
+
+@dataclass
+class Scene:
+    """Ann and Bob have each other's conversation open. Only Ann is behind `network`."""
+
+    site: Site
+    network: Network
+    ann: Device
+    bob: Device
+
+    async def api(self, method: str, path: str, body: Any = None) -> Any:
+        url = f"http://127.0.0.1:{self.site.gateway_ports[0]}{path}"
+        headers = bearer(self.site.cluster.service_token)
+        response = await self.bob.page.request.fetch(url, method=method, headers=headers, data=body)
+        assert response.ok, await response.text()
+        return await response.json()
+
+    async def has_only(self, texts: list[str], *devices: Device) -> None:
+        """Checks the pages, and that the cluster has stored each message once."""
+        for device in (*devices, self.bob):
+            await expect(device.texts).to_have_text(texts)
+            await device.has_sent_all()
+        assert len((await self.api("GET", "/v1/users/bob/history?peerId=ann"))["entries"]) == len(texts)
+
+
+def play(directory: Path, *stories: Callable[[Scene], Awaitable[None]]) -> None:
+    async def main() -> None:
+        flags = [f"--media-store={directory / 'media'}"]
+        async with (
+            Cluster(directory / "cluster", nodes=1, auth=True, flags=flags) as cluster,
+            AsyncExitStack() as stack,
+        ):
+            site = Site(cluster, directory, stack)
+            network = await site.start_with_a_network()
+            await site.start_browser()
+            ann, bob = await asyncio.gather(site.open("ann", url=site.url_behind_network), site.open("bob"))
+            await ann.start_chat("bob")
+            await bob.start_chat("ann")
+            for story in stories:
+                await story(Scene(site, network, ann, bob))
+            assert site.browser.faults == []
+
+    asyncio.run(main())
+
+
+def test_a_message_typed_offline_survives_a_reload_and_arrives_once(tmp_path: Path) -> None:
+    async def story(scene: Scene) -> None:
+        ann, bob = scene.ann, scene.bob
+        await ann.say("before")
+        await ann.has_receipt("before", "Read")
+        await scene.network.disconnect()
+        await ann.has_status("Offline")
+        await bob.say("meanwhile")
+        await bob.has_sent_all()
+        await ann.say("typed offline")
+        await ann.has_receipt("typed offline", "Sending")
+
+        await ann.page.reload()
+        await ann.has_status("Offline")
+        await expect(ann.texts).to_have_text(["before", "typed offline"])
+        await ann.say("after the reload")
+        await ann.has_receipt("after the reload", "Sending")
+        scene.network.restore()
+        await ann.has_status("Connected")
+        texts = ["before", "meanwhile", "typed offline", "after the reload"]
+        await scene.has_only(texts, ann)
+
+        await ann.page.reload()
+        await ann.say("last")
+        await scene.has_only([*texts, "last"], ann)
+
+    play(tmp_path, story)
+
+
+def test_a_phone_shows_a_silent_network_loss_within_10_seconds(tmp_path: Path) -> None:
+    async def story(scene: Scene) -> None:
+        ann = scene.ann
+        await ann.page.set_viewport_size(PHONE)
+        await expect(ann.subtitle).to_have_text("online")
+        scene.network.drop_packets()
+        lost_at = time.monotonic()
+        await ann.say("into the void")
+        await expect(ann.page.get_by_role("status")).to_have_text(OFFLINE)
+        assert time.monotonic() - lost_at < 10
+        await expect(ann.page.get_by_text(OFFLINE)).to_be_in_viewport(ratio=1)
+        await expect(ann.subtitle).to_be_empty()
+        await ann.has_receipt("into the void", "Sending")
+        assert await ann.page.evaluate(CONTRASTS) == []
+
+        scene.network.restore()  # the first attempt now arrives too
+        await expect(ann.page.get_by_role("status")).to_have_text("Connected")
+        await ann.say("back")
+        await scene.has_only(["into the void", "back"], ann)
+
+    play(tmp_path, story)
+
+
+def test_tabs_share_a_device_and_outlive_the_connected_one(tmp_path: Path) -> None:
+    async def story(scene: Scene) -> None:
+        first, bob = scene.ann, scene.bob
+        second = Device(await first.page.context.new_page())
+        await second.page.goto(first.page.url)
+        await second.has_status("Connected")
+        await expect(second.subtitle).to_have_text("online")
+        texts = ["first tab", "second tab", "to both"]
+        for device, text in zip((first, second, bob), texts, strict=True):
+            await device.say(text)
+            await device.has_receipt(text, "Read")
+        await second.attach("photo.png", "image/png", PHOTO.read_bytes())
+        for device in (first, second, bob):
+            await expect(device.texts).to_have_text(texts)
+            await expect(device.page.get_by_alt_text("Photo from ann")).to_have_js_property(
+                "naturalWidth", 1_100
+            )
+
+        await scene.network.disconnect()
+        await second.has_status("Offline")
+        await first.say("left behind")
+        await second.has_receipt("left behind", "Sending")
+        await first.page.close()
+        scene.network.restore()
+        await second.has_status("Connected")
+        await second.has_receipt("left behind", "Read")
+
+        third = Device(await second.page.context.new_page())
+        await third.page.goto(second.page.url)
+        await third.has_status("Connected")
+        await second.page.close()  # this time with an open connection
+        await third.say("still here")
+        await third.has_receipt("still here", "Read")
+        await bob.say("good")
+        for device in (third, bob):
+            await expect(device.texts).to_have_text([*texts, "left behind", "still here", "good"])
+
+    play(tmp_path, story)
+
+
+async def markup_stays_text(scene: Scene) -> None:
+    bob, title = scene.bob, "<b>Hike</b> &amp;"
+    eve = await scene.site.open(MARKUP)
+    await eve.create_group(title, "bob")
+    await eve.say(f"<script>alert(1)</script>{MARKUP}")
+    await expect(bob.row(title).locator(".preview")).to_have_text(
+        f"{MARKUP}: <script>alert(1)</script>{MARKUP}"
+    )
+    await bob.select(title)
+    await expect(bob.events).to_have_text([f"{MARKUP} created the group"])
+    await expect(bob.page.locator(".sender")).to_have_text([MARKUP])
+    await expect(bob.texts).to_have_text([f"<script>alert(1)</script>{MARKUP}"])
+    await expect(bob.subtitle).to_have_text(f"{MARKUP}, bob")
+    await bob.press("Details")
+    await expect(bob.page.locator("#members bdi")).to_have_text([MARKUP, "bob"])
+    await bob.press("Done")
+    await expect(eve.page.locator("#me-name")).to_have_text(MARKUP)
+    for device in (eve, bob):
+        await expect(device.page.locator("body :is(script, b, img[src=x])")).to_have_count(0)
+    await bob.start_chat("ann")
+
+
+async def only_web_addresses_are_links(scene: Scene) -> None:
+    links = {
+        "see https://example.com/a?b=1&c=2#d.": ["https://example.com/a?b=1&c=2#d"],
+        "(http://example.com/x), HTTPS://example.com/A_(b)!": [
+            "http://example.com/x",
+            "HTTPS://example.com/A_(b)",
+        ],
+        '<a href="https://example.com/"onclick="alert(1)">': ["https://example.com/"],
+        "https://example.com/\u202egpj.exe": ["https://example.com/"],
+        "javascript:alert(1) data:text/html,x ftp://example.com //example.com https://... http://[": [],
+    }
+    await scene.ann.queue(list(links))
+    await expect(scene.bob.texts).to_have_text(list(links))
+    read = "(text) => [...text.children].map((link) => [link.text, link.getAttribute('href'), link.rel])"
+    for text, expected in zip(await scene.bob.texts.all(), links.values(), strict=True):
+        assert await text.evaluate(read) == [[url, url, "noreferrer"] for url in expected]
+
+
+def test_users_text_stays_text(tmp_path: Path) -> None:
+    play(tmp_path, markup_stays_text, only_web_addresses_are_links)
+
+
+async def the_divider_precedes_the_first_unread_message(scene: Scene) -> None:
+    ann, bob = scene.ann, scene.bob
+    divider = ann.page.locator(".divider")
+    await bob.say("seen")
+    await bob.has_receipt("seen", "Read")
+    await expect(divider).to_have_count(0)
+    await ann.page.go_back()
+    await expect(ann.page.locator("#welcome")).to_be_visible()
+    await bob.queue([f"unread {number}" for number in range(55)])  # more than a page
+    await ann.has_unread("bob", 55)
+    await ann.page.reload()
+    await ann.select("bob")
+    await expect(ann.page.locator(".divider + .message .text")).to_have_text("unread 0")
+    await expect(divider).to_be_in_viewport()
+    await ann.has_unread("bob", 55)
+    await ann.page.get_by_role("log").press("End")
+    await ann.has_unread("bob", 0)
+    await expect(divider).to_have_count(1)
+    await ann.say("caught up")
+    await expect(divider).to_have_count(0)
+
+
+async def a_new_device_pages_back(scene: Scene) -> None:
+    phone = await scene.site.open("ann", device="phone")
+    await phone.select("bob")
+    await expect(phone.message("unread 53")).to_have_count(1)
+    await expect(phone.message("seen")).to_have_count(0)
+    await phone.press("Load earlier messages")
+    await expect(phone.texts).to_have_text(await scene.bob.texts.all_text_contents())
+    await expect(phone.page.locator("#earlier")).to_be_hidden()
+    await phone.page.close()
+
+
+async def a_mute_is_stored_and_leaves_the_title_quiet(scene: Scene) -> None:
+    ann, path = scene.ann, "/v1/users/ann/conversation?peerId=bob"
+    await ann.choose("Details", "Mute notifications")
+    assert "muteUntil" in (await scene.api("GET", path))["conversation"]["settings"]
+    await ann.page.goto(ann.page.url.partition("#")[0])
+    await scene.bob.say("psst")
+    await ann.has_unread("bob", 1)
+    await expect(ann.row("bob").get_by_role("img", name="Muted")).to_be_visible()
+    await expect(ann.page).to_have_title("ann · kvraft messenger")
+    await ann.select("bob")
+    await ann.choose("Details", "Mute notifications", checked=False)
+    await expect(ann.page.get_by_role("img", name="Muted")).to_have_count(0)
+    assert "muteUntil" not in (await scene.api("GET", path))["conversation"].get("settings", {})
+
+
+async def messages_disappear_for_both(scene: Scene) -> None:
+    ann, bob = scene.ann, scene.bob
+    await ann.press("Details")
+    await ann.dialog.get_by_label("Disappearing messages").select_option(label="1 day")
+    await ann.close_dialog()
+    await expect(bob.page.locator("#disappearing")).to_have_text("New messages disappear after 1 day")
+    await ann.say("until tomorrow")
+    await expect(bob.message("until tomorrow").get_by_role("img", name="Disappears")).to_be_visible()
+
+    settings = {"peerId": "ann", "settings": {"disappearAfter": "3s"}}
+    await scene.api("PATCH", "/v1/users/bob/conversationSettings", settings)
+    await expect(ann.page.locator("#disappearing")).to_have_text("New messages disappear after 3 seconds")
+    await ann.say("secret")
+    await expect(bob.texts.last).to_have_text("secret")
+    for device, title in ((ann, "bob"), (bob, "ann")):
+        await expect(device.texts.last).to_have_text("until tomorrow")
+        await expect(device.row(title)).to_contain_text("until tomorrow")
+
+
+def test_the_unread_divider_paging_mute_and_disappearing_messages(tmp_path: Path) -> None:
+    play(
+        tmp_path,
+        the_divider_precedes_the_first_unread_message,
+        a_new_device_pages_back,
+        a_mute_is_stored_and_leaves_the_title_quiet,
+        messages_disappear_for_both,
+    )
+
+
+async def an_upload_shows_progress_and_can_be_canceled(scene: Scene) -> None:
+    ann = scene.ann
+    scene.network.stall_uploads()
+    await ann.attach("large.png", "image/png", PHOTO.read_bytes() + random.Random(1).randbytes(12_000_000))
+    await ann.say("after the photo")
+
+    async def is_partly_uploaded() -> bool:
+        return 0 < await ann.page.get_by_role("progressbar", name="Upload").evaluate("(bar) => bar.value") < 1
+
+    await eventually(is_partly_uploaded, "the progress bar has moved")
+    await ann.page.get_by_role("button", name="Cancel upload").press("Enter")
+    await expect(ann.page.get_by_label("Message", exact=True)).to_be_focused()
+    await ann.has_receipt("after the photo", "Read")
+    scene.network.restore()
+    await expect(ann.page.locator(".message")).to_have_count(1)
+    await scene.has_only(["after the photo"], ann)
+
+
+async def a_failed_message_survives_a_reload_and_can_be_retried(scene: Scene) -> None:
+    ann = scene.ann
+    await ann.start_chat("cid")
+    await ann.queue(["hello", "never mind"])
+    await ann.has_receipt("never mind", "Not sent")
+    await ann.page.reload()
+    await expect(ann.message("hello")).to_contain_text("No such user")
+    await ann.press("Discard", ann.message("never mind"))
+    cid = await scene.site.open("cid")
+    await ann.press("Retry")
+    await cid.select("ann")
+    await ann.has_receipt("hello", "Read")
+    for device in (ann, cid):
+        await expect(device.texts).to_have_text(["hello"])
+
+
+def test_sends_can_be_canceled_and_retried(tmp_path: Path) -> None:
+    play(
+        tmp_path,
+        an_upload_shows_progress_and_can_be_canceled,
+        a_failed_message_survives_a_reload_and_can_be_retried,
+    )
