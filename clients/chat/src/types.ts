@@ -71,8 +71,9 @@ export interface Chat {
   /** Sets this device's push token, or deletes it with `undefined`. It is stored, and sent once connected. */
   setPushToken(token: { provider: string; token: string } | undefined): Promise<void>;
   /**
-   * Returns a URL of a file for `<img>`, `<audio>` or `<video>`. A cookie authenticates it, so on another origin than the
-   * gateway's, set `crossorigin="use-credentials"`. Outside browsers, use `download`.
+   * Returns a URL of a file for `<img>`, `<audio>` or `<video>`. If auth is enabled, the URL has a `ticket` and a cookie
+   * authenticates it: on another origin than the gateway's, set `crossorigin="use-credentials"`. Outside browsers, use
+   * `download`.
    */
   fileUrl(file: Attachment): Promise<string>;
   /** Downloads a file. */
@@ -98,7 +99,8 @@ export interface Status {
    * - `online`: connected and up to date.
    * - `offline`: not connected. The SDK retries with backoff.
    * - `stopped`: the SDK does not retry until `reconnect` is called. `error.reason` is, for example, `SESSION_REVOKED`
-   *   (logged out), `SESSION_SUPERSEDED` (the device has connected elsewhere) or `TOO_MANY_DEVICES`.
+   *   (logged out), `SESSION_SUPERSEDED` (the device has connected elsewhere) or `TOO_MANY_DEVICES`. The stored
+   *   messages remain until `logout` is called.
    * - `closed`: `close` or `logout` was called.
    */
   readonly state: "connecting" | "synchronizing" | "online" | "offline" | "stopped" | "closed";
