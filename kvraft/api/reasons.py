@@ -188,7 +188,7 @@ class Reason(ReasonRow):
 
     ANSWER_ERASED = _row(
         "FAILED_PRECONDITION",
-        "the request was already processed, but its stored response was removed by a user erasure",
+        "the request was already processed, but an erasure or a shard move removed its stored response",
         "read the data to determine the outcome",
         applied="unknown",
         number=68,

@@ -18,9 +18,10 @@ from kvraft.api.operations import Operation
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.core import quotas
 from kvraft.node.serving import Serving
+from kvraft.v1.group_pb2 import AddGroupMembersRequest, CreateGroupRequest
 
 REQUEST_OVERHEAD_BYTES = 512
-"""Added to the size of each request, for its keys, indexes and deduplication record."""
+"""Added to the size of each request, and for each group member that it adds, for keys and indexes."""
 _UNCHARGED = frozenset(
     {"UploadMedia", "OpenSession", "RegisterDevice", "SetPushToken", "BlockUser", "DeleteMessage"}
 )
@@ -38,6 +39,12 @@ def is_charged(operation: Operation, request: Message) -> bool:
         and operation.name not in _UNCHARGED
         and not getattr(request, "ephemeral", False)
     )
+
+
+def _new_members(request: Message) -> int:
+    if isinstance(request, CreateGroupRequest):
+        return len(request.member_ids)
+    return len(request.user_ids) if isinstance(request, AddGroupMembersRequest) else 0
 
 
 @contextmanager
@@ -76,7 +83,12 @@ class WriteQuota:
             raise RequestError(Reason.RATE_LIMITED, "the user has used up their daily write quota")
         if admitted is not None:
             admitted.add(user)
-        self._full_s[user] = full_s + (request.ByteSize() + REQUEST_OVERHEAD_BYTES) * _DAY_S / daily_bytes
+        self._full_s[user] = (
+            full_s
+            + (request.ByteSize() + REQUEST_OVERHEAD_BYTES * (1 + _new_members(request)))
+            * _DAY_S
+            / daily_bytes
+        )
         if len(self._full_s) > self._prune_at:
             self._full_s = {each: at_s for each, at_s in self._full_s.items() if at_s > now_s}
             self._prune_at = max(_USERS_MIN, 2 * len(self._full_s))

@@ -112,7 +112,8 @@ async def converse(feed: Feed, first: str, second: str, *, keep_history: bool) -
             await chat.client.write(
                 message_pb2.EditMessageRequest(payload=f"new <{name}>".encode(), **target)
             )
-            assert (await chat.client.write(message_pb2.DeleteMessageRequest(**target))).deleted
+            deletion = await chat.client.write(message_pb2.DeleteMessageRequest(**target))
+            assert deletion == "ANSWER_ERASED" or deletion.deleted  # a move removes stored responses
             feed.forbidden.append(request.message.payload)
 
     names, writes = [f"{first[5:]} {second[5:]} {turn}" for turn in range(TURNS)], []

@@ -83,7 +83,7 @@ const IdempotencyKeyReused Reason = "IDEMPOTENCY_KEY_REUSED"
 // AnswerTooLarge: the write was applied, but its response is too large to send or store.
 const AnswerTooLarge Reason = "ANSWER_TOO_LARGE"
 
-// AnswerErased: the request was already processed, but its stored response was removed by a user erasure.
+// AnswerErased: the request was already processed, but an erasure or a shard move removed its stored response.
 const AnswerErased Reason = "ANSWER_ERASED"
 
 // RangeTooLarge: the transaction compares, deletes or reads too much data.

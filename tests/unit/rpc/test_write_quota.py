@@ -12,6 +12,7 @@ from kvraft.machine.users.core import keys
 from kvraft.rpc import write_quota
 from kvraft.rpc.write_quota import WriteQuota
 from kvraft.v1.admin_pb2 import Quotas
+from kvraft.v1.group_pb2 import CreateGroupRequest
 from kvraft.v1.message_pb2 import SendMessageRequest
 
 MIB, DAY_S = 1 << 20, 86_400
@@ -77,3 +78,11 @@ def test_many_other_users_neither_refill_a_quota_nor_stay_in_memory() -> None:
         site.accepted(b"%d" % number, 1, 100)
     assert site.accepted(b"ann", payload_bytes=MIB) <= 1
     assert len(site.quota._full_s) <= 1_000
+
+
+def test_each_new_group_member_counts() -> None:
+    quota, request = Site(MIB).quota, CreateGroupRequest(member_ids=map(str, range(700)))
+    for _ in range(3):
+        quota.charge(b"ann", request)
+    with pytest.raises(RequestError):
+        quota.charge(b"ann", request)

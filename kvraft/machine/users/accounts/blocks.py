@@ -18,7 +18,7 @@ from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import purges
+from kvraft.machine.users.queues import locators, purges
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, message_pb2
 
@@ -81,9 +81,12 @@ def block(space: UserSpace, request: contact_pb2.BlockUserRequest) -> Steps:
         blocked.scope = wanted
     space.put(row_key, blocked.SerializeToString(deterministic=True), previous)
     if cancels:
-        yield from purges.cancel_scheduled(
-            space, request.user_id, partial(rejects, space.state, request.user_id)
+        is_direct = wanted == contact_pb2.BLOCK_SCOPE_DIRECT
+        origin = (
+            locators.origin(request.blocked_id, "") if is_direct else locators.of_sender(request.blocked_id)
         )
+        is_rejected = partial(rejects, space.state, request.user_id)
+        yield from purges.cancel_scheduled(space, request.user_id, is_rejected, [origin])
     return contact_pb2.BlockUserResponse()
 
 

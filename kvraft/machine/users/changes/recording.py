@@ -14,6 +14,7 @@ from kvraft.api.limits import CHANGE_AGE_MS_MAX
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.users.accounts import blocks
+from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import change_rows, contents, partitions, subscriptions
 from kvraft.machine.users.changes.change_rows import BLOCKED, HAS_CONTENT, HAS_HISTORY, Entry, head_key
 from kvraft.machine.users.changes.partitions import Partition
@@ -67,8 +68,8 @@ def sent(space: UserSpace, message: Outgoing, is_blocked: bool, queue_expire_ms:
     _record(space, subscribed, entry, message.sender_id, message.user_id, message.group_id)
 
 
-def changed(space: UserSpace, event: Message, queue_expire_ms: int) -> None:
-    """Records an edit or a deletion, given the event that devices receive."""
+def changed(space: UserSpace, event: Message, queue_expire_ms: int, accept_ms: int) -> None:
+    """Records an edit or a deletion, given the event that devices receive and the time of its message."""
     if not (subscribed := subscriptions.of(space.state)):
         return
     sender_id, user_id, group_id = event.sender_id, event.user_id, event.group_id
@@ -86,6 +87,9 @@ def changed(space: UserSpace, event: Message, queue_expire_ms: int) -> None:
             entry.flags |= HAS_HISTORY
             expire_ms = stored.accept_ms + retention.max_age_ms(space.state, user_id, group_id)
         entry.expire_ms = _first_expiry(space, expire_ms, event.disappear_time.ToMilliseconds())
+    for each in filter(None, (sender_id, user_id)):
+        if revocations.is_erased_since(space.state, each, accept_ms, entry.message_revision):
+            entry = contents.without_user(entry, each)
     _record(space, subscribed, entry, sender_id, user_id, group_id)
 
 

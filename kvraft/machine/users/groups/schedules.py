@@ -61,7 +61,7 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
     def is_cancelled(message: Message) -> bool:
         return message.group_id == group_id and message.sender_id in sender_ids
 
-    origins = [locators.origin(each, group_id) for each in effect.body.sender_ids]
+    origins = sorted({locators.origin(each, group_id) for each in sender_ids})
     for user_id in user_ids:
         yield from purges.cancel_scheduled(space, user_id, is_cancelled, origins)
         space.looked_at += 1

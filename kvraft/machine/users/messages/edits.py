@@ -290,4 +290,4 @@ def _change(
     effect = Effect(space, "change", order, outgoing(event))
     effect.knows_owners = not event.group_id
     yield from route.send(effect)
-    recording.changed(space, event, order.expire_ms)
+    recording.changed(space, event, order.expire_ms, target.accept_ms)

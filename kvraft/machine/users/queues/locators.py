@@ -25,9 +25,18 @@ _U64 = struct.Struct(">Q")
 _PAIR = struct.Struct(">QQ")
 
 
-def origin(sender_id: str, group_id: str) -> int:
-    """Returns the locator of a scheduled message. It is never 0."""
-    return int.from_bytes(blake2b(f"{sender_id}\0{group_id}".encode(), digest_size=8).digest()) or 1
+def of_sender(sender_id: str) -> bytes:
+    """Returns the first half of the origins of a sender's messages."""
+    return _digest(sender_id)
+
+
+def origin(sender_id: str, group_id: str) -> bytes:
+    """Returns the origin of a scheduled message. As a number, it is the locator, and never 0."""
+    return _digest(sender_id) + _digest(group_id)
+
+
+def _digest(name: str) -> bytes:
+    return max(blake2b(name.encode(), digest_size=4).digest(), b"\0\0\0\1")
 
 
 def late_key(queue_key: bytes, revision: int, seq: int) -> bytes:
@@ -53,12 +62,11 @@ def late(state: StateReader, queue_key: bytes, revision: int) -> Iterator[tuple[
 
 
 def scheduled(
-    state: StateReader, queue_key: bytes, locator: int, revision: int = 0
+    state: StateReader, queue_key: bytes, prefix: bytes, revision: int = 0
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yields the rows of the scheduled entries with an origin, and with a revision unless that is 0. The
-    caller may remove each."""
-    prefix = _PAIR.pack(locator, revision) if revision else _U64.pack(locator)
-    return _entries(state, queue_key, SCHEDULED + prefix)
+    """Yields the rows of the scheduled entries whose origin begins with `prefix`, or is `prefix` if a
+    revision is given. The caller may remove each."""
+    return _entries(state, queue_key, SCHEDULED + prefix + (_U64.pack(revision) if revision else b""))
 
 
 def _entries(state: StateReader, queue_key: bytes, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -318,7 +318,9 @@ def new_entry(
     if not due_ms:
         set_expiry(entry, space.clock_ms)
     if space.level >= features.MESSAGE_LIFETIME:
-        entry.locator = locators.origin(message.sender_id, message.group_id) if due_ms else space.revision
+        entry.locator = (
+            int.from_bytes(locators.origin(message.sender_id, message.group_id)) if due_ms else space.revision
+        )
     if queue_count == 1:
         entry.message = message.encoded
     else:

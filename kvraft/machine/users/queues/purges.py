@@ -53,17 +53,17 @@ def cancel_scheduled(
     space: UserSpace,
     user_id: str,
     is_cancelled: Callable[[message_pb2.Message], bool],
-    origins: Sequence[int] = (),
+    origins: Sequence[bytes],
 ) -> Iterator[int]:
-    """Removes the scheduled messages that match from all queues of a user, in steps. If their `origins`
-    (`locators`) are known and few, the others are not read."""
+    """Removes the scheduled messages that match from all queues of a user, in steps. `origins` are distinct
+    prefixes that cover their origins (`locators`)."""
     for device in devices_of(space.state, user_id):
         queue = OpenQueue(space, *device)
         if not (count := queue.row.scheduled):
             continue
         rows = (
             (row for origin in origins for row in locators.scheduled(space.state, queue.key, origin))
-            if 0 < len(origins) <= count == queue.row.indexed
+            if len(origins) <= count == queue.row.indexed
             else queues.rows_in_steps(space.state, *keys.scheduled_range(queue.key))
         )
         for row_key, row in rows:

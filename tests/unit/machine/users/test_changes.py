@@ -489,3 +489,16 @@ def test_the_check_finds_the_loss_of_any_row() -> None:
         feed.state.delete(row_key, row)
         assert feed.findings(), row_key
         feed.state.put(row_key, row, None)
+
+
+@pytest.mark.parametrize("payload", [b"new", None])
+def test_a_later_change_does_not_name_an_erased_recipient(payload: bytes | None) -> None:
+    feed = Feed()
+    feed.send("m", keep_history=True)
+    feed.erase("bob")
+    feed.drain()
+    feed.now_ms += 5
+    feed.register("bob", "phone")
+    feed.change("m", payload)
+    assert feed.exported("bob") == []
+    assert [(each.message.user_id, each.redacted) for each in feed.drain()] == [("", True)]

@@ -123,3 +123,16 @@ def test_a_member_who_rejoins_can_edit_a_scheduled_message_unless_leaving_cancel
         assert queued(store, "bob", "phone") == [(None, b"new"), ("edited", b"new")]
     else:
         assert (result, store.ids()) == (Reason.MESSAGE_NOT_FOUND, [])
+
+
+@pytest.mark.parametrize("groups", [False, True])
+def test_a_block_reads_only_what_it_cancels(store, groups) -> None:
+    def work(backlog: int) -> int:
+        for _ in range(backlog):
+            store.send(deliver_time=in_days(store, 1), sender_id="cy")
+            store.send(deliver_time=in_days(store, 1), sender_id="cy" if groups else "ada", **GROUP)
+        spent = work_of(store, lambda: store.block("bob", "ada", groups=groups))
+        store.unblock("bob", "ada")
+        return spent
+
+    assert work(2) + 30 > work(30)
