@@ -47,20 +47,25 @@ def digest(user_id: str, device_id: str = "") -> bytes:
     return blake2b(f"{user_id}\0{device_id}".encode(), digest_size=_DIGEST_BYTES).digest()
 
 
+@lru_cache(maxsize=8192)  # every send and read receipt looks up a record
+def _key(user_id: str) -> bytes:
+    return keys.REVOCATION + digest(user_id)
+
+
 def find(state: StateReader, user_id: str) -> row_pb2.RevocationRow:
     """Returns a user's record, which is empty if there is none."""
-    return row_pb2.RevocationRow.FromString(state.get(keys.REVOCATION + digest(user_id)) or b"")
+    return row_pb2.RevocationRow.FromString(state.get(_key(user_id)) or b"")
 
 
 def revision_of(state: StateReader, user_id: str) -> int:
     """Returns the revision of a user's record, or 0. Most users have none, which saves decoding it."""
-    row = state.get(keys.REVOCATION + digest(user_id))
+    row = state.get(_key(user_id))
     return 0 if row is None else row_pb2.RevocationRow.FromString(row).revision
 
 
 def suspension_end_ms(state: StateReader, user_id: str, clock_ms: int) -> int:
     """Returns when a user's suspension ends, or 0 if they are not suspended."""
-    row = state.get(keys.REVOCATION + digest(user_id))
+    row = state.get(_key(user_id))
     end_ms = 0 if row is None else row_pb2.RevocationRow.FromString(row).suspension_end_ms
     return end_ms if end_ms > clock_ms else 0
 
@@ -93,7 +98,7 @@ def record_registration(space: UserSpace, user_id: str) -> None:
 def is_erased_since(state: StateReader, user_id: str, accept_ms: int, revision: int) -> bool:
     """Returns whether a user was erased after a message was accepted. Across cells, this is as exact as
     their clocks."""
-    row = state.get(keys.REVOCATION + digest(user_id))
+    row = state.get(_key(user_id))
     return row is not None and (accept_ms, revision) < _erasure(row_pb2.RevocationRow.FromString(row))
 
 

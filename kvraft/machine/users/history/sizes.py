@@ -78,13 +78,13 @@ def add(space: UserSpace, place: Place, log: Thread, change: int) -> None:
     before = log.blocks()
     log.size_bytes += change
     if place.name and log.blocks() != before:
-        _charge(space, place, log, before, is_known=False)
+        _charge(space, place, log, before, False)
 
 
 def make_known(space: UserSpace, place: Place, log: Thread) -> None:
     """Moves a stranger's conversation to the known ones. The caller writes `log`."""
     if log.size_bytes:
-        _charge(space, place, log, log.blocks(), is_known=True)
+        _charge(space, place, log, log.blocks(), True)
     log.is_known = True
 
 
@@ -93,7 +93,7 @@ def is_with_contact(state: StateReader, place: Place) -> bool:
     return state.get(keys.contact_key(keys.owner_of_row(place.owner), place.name[1:].decode())) is not None
 
 
-def _charge(space: UserSpace, place: Place, log: Thread, before: int, *, is_known: bool) -> None:
+def _charge(space: UserSpace, place: Place, log: Thread, before: int, is_known: bool) -> None:
     blocks, pools = log.blocks(), usage(space.state, place.owner)
     previous = _USAGE.pack(*pools) if any(pools) else None
     pools[log.is_known] -= before

@@ -6,6 +6,7 @@ from kvraft.machine.users.core cimport effects
 from kvraft.machine.users.core.effects cimport Effect, Route
 from kvraft.machine.users.core.space cimport UserSpace
 from kvraft.machine.users.history cimport history
+from kvraft.machine.users.messages cimport disappearing
 from kvraft.machine.users.messages.deduplication cimport SendRecord
 from kvraft.machine.users.messages.recipients cimport recipients
 from kvraft.machine.users.queues cimport queues
