@@ -7,11 +7,12 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import closing, suppress
+from functools import partial
 from typing import Any
 
 from kvraft.api.reasons import Reason
 from kvraft.client import Grant, InvalidArgument, NotFound, SyncClient
-from kvraft.v1 import group_pb2, history_pb2
+from kvraft.v1 import admin_pb2, group_pb2, history_pb2, message_pb2
 from tests.cluster.fronts import Front
 from tests.cluster.harness import PATIENCE_S, Cluster
 from tests.cluster.inboxes import INBOXES
@@ -19,6 +20,7 @@ from tests.cluster.routes import OK, Connection, Outcome
 
 ROLE, END_USER = "limited role", "end user"
 _TRANSIENT = {reason.name for reason in Reason if reason.action != "give up"} | {"DEADLINE_EXCEEDED"}
+_MUTE_END_S = 4_000_000_000
 _numbers = itertools.count()
 
 
@@ -156,6 +158,18 @@ class RequestRow(Row):
             lambda: self._send(history_pb2.SynchronizeRequest(user_id=user_id, cursor=self._cursor))
         )
 
+    def _controls(self, user_id: str) -> list[Any]:
+        """Returns the calls with which users control their own conversations."""
+        own = {"user_id": user_id, "group_id": self._group}
+        muted = {"mute_until": {"seconds": _MUTE_END_S}}
+        return [
+            message_pb2.UpdateConversationSettingsRequest(settings=muted, **own),
+            message_pb2.ClearConversationRequest(**own),
+            history_pb2.ListConversationSettingsRequest(user_id=user_id),
+            history_pb2.GetUnreadTotalRequest(user_id=user_id),
+            admin_pb2.GetUserStatusRequest(user_id=user_id),
+        ]
+
     def check_service(self) -> None:
         """The cursor of the previous check also returns the new group, whatever has happened since."""
         if self.route == "Pipeline":  # it carries only key-value reads
@@ -164,7 +178,11 @@ class RequestRow(Row):
         assert self._synchronize("stranger").verdict == ("FORBIDDEN", "no")
         self._cursor = self._cursor or self._synchronize(self.user).result.cursor
         super().check_service()
+        for user_id, verdict in (("stranger", ("FORBIDDEN", "no")), (self.user, OK)):
+            for request in self._controls(user_id):
+                assert settle(partial(self._send, request)).verdict == verdict, request
         response = self._synchronize(self.user).result
+        assert response.changes[-1].settings.mute_until.seconds == _MUTE_END_S
         assert (response.changes[-1].group_id, response.changes[-1].group.member_count) == (self._group, 1)
         self._cursor = response.cursor
 

@@ -43,6 +43,8 @@ class Deployment:
         self.cluster = await self.stack.enter_async_context(Cluster(directory, auth=True))
         admin = SyncClient(self.cluster.endpoints, tls=self.cluster.auth.admin_tls, timeout_s=PATIENCE_S)
         self.admin = self.stack.enter_context(admin)
+        # pytest parses each module that it imports, which is not thread-safe in Python 3.11.7.
+        _ = admin.auth, admin.cluster, admin.groups, admin.lease, admin.messages
         self._threads = self.stack.enter_context(ThreadPoolExecutor(len(CALLERS) * len(ROUTES)))
         self.stack.enter_context(self._gateways)
         await asyncio.to_thread(admin.sessions.register_device, "stranger", "phone")
