@@ -35,6 +35,10 @@ def built(source: Path, target: str, into: Path) -> Path:
 def test_a_wheel_of_the_checkout_is_that_of_its_source_distribution(tmp_path: Path) -> None:
     with tarfile.open(built(ROOT, "sdist", tmp_path / "sdist")) as source:
         source.extractall(tmp_path, filter="data")
+        names = "\n".join(name.partition("/")[2] for name in source.getnames())
+    command = ["git", "check-ignore", "--stdin"]
+    ignored = subprocess.run(command, cwd=ROOT, input=names, capture_output=True, text=True, check=False)
+    assert (ignored.returncode, ignored.stdout) == (1, ""), "build output is in the source archive"
     wheel = built(ROOT, "wheel", tmp_path / "direct")
     again = built(tmp_path / f"kvraft-{__version__}", "wheel", tmp_path / "indirect")
     assert hashlib.sha256(wheel.read_bytes()).digest() == hashlib.sha256(again.read_bytes()).digest()
