@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
@@ -100,6 +101,32 @@ async def test_an_edit_during_the_read_of_a_group_is_returned_by_the_next_call(c
         patch.setattr(Cells, "read_rows", read_and_edit)
         (change,) = (await device.step()).changes
     assert change.entries[-1].message.payload == b""
+    await device.catch_up()
+    assert device.state == await load(chat.client, BOB)
+
+
+@chatting
+async def test_a_group_can_be_read_although_a_message_arrives_during_every_call_to_its_cell(
+    chat: Chat,
+) -> None:
+    device, read_rows, numbers = await member(chat, BOB), Cells.read_rows, count()
+
+    async def send_and_read(*arguments):
+        await chat.send(ANN, "team", f"m{next(numbers)}")
+        await chat.drain()
+        return await read_rows(*arguments)
+
+    await chat.send(ANN, "team", "second")
+    await chat.drain()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Cells, "read_rows", send_and_read)
+        assert len((await device.step()).changes) == 1
+        for request in (
+            history_pb2.ListHistoryRequest(user_id=BOB, group_id="team"),
+            history_pb2.GetConversationRequest(user_id=BOB, group_id="team"),
+            history_pb2.ListConversationsRequest(user_id=BOB),
+        ):
+            assert await chat.client.read(request) != "OVERLOADED"
     await device.catch_up()
     assert device.state == await load(chat.client, BOB)
 

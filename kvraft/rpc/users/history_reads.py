@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Set
 
 from kvraft.api.shards import shard_of
 from kvraft.machine.users.accounts import blocks
+from kvraft.machine.users.core import keys, placement
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.history_pb2 import ReadMarker
 
@@ -36,6 +37,53 @@ class Metered:
         for row in self._state.scan(start, end, reverse=reverse):
             self._work += 1
             yield row
+
+
+class OwnRows:
+    """Keeps a user's rows as the first run of a read across cells saw them (`node.cells.remote_rows`).
+
+    They determine which rows it needs from other cells. In a busy group, every run would need new ones."""
+
+    _state: StateReader
+
+    def __init__(self, user_id: str) -> None:
+        self._user_id, self._prefix = user_id, keys.user_key(user_id)
+        self._rows: dict[bytes, bytes | None] = {}
+        self._scans: dict[tuple[bytes, bytes | None, bool], list[tuple[bytes, bytes] | None]] = {}
+        """The rows that each scan has yielded, followed by None if it has ended."""
+
+    def over(self, state: StateReader) -> StateReader:
+        """Returns the reader for one run."""
+        if placement.table(state) is None or not placement.is_served(state, self._user_id):
+            return state
+        self._state = state
+        return self
+
+    def get(self, key: bytes) -> bytes | None:
+        if not key.startswith(self._prefix):
+            return self._state.get(key)
+        if key not in self._rows:
+            self._rows[key] = self._state.get(key)
+        return self._rows[key]
+
+    def scan(
+        self, start: bytes, end: bytes | None, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        if not start.startswith(self._prefix):
+            yield from self._state.scan(start, end, reverse=reverse)
+            return
+        wanted = start, end, reverse
+        seen = list(self._scans.get(wanted, ()))
+        for row in seen:
+            if row is None:
+                return
+            yield row
+            start, end = (start, row[0]) if reverse else (row[0] + b"\0", end)
+        self._scans[wanted] = seen
+        for row in self._state.scan(start, end, reverse=reverse):
+            seen.append(row)
+            yield row
+        seen.append(None)
 
 
 def unblocked(

@@ -5,7 +5,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Set
+from collections.abc import Callable, Set
 from functools import partial
 from itertools import islice
 from typing import NamedTuple
@@ -34,6 +34,10 @@ _SETTLED_MS = 10_000
 """By then, a concurrent send has ended."""
 
 
+_Previewing = Callable[[StateReader], StateReader]
+"""Returns the state with a user's previews, for each run of one read."""
+
+
 class _Sum(NamedTuple):
     """An unread total after some of its steps."""
 
@@ -48,8 +52,9 @@ class _Sum(NamedTuple):
 class HistoryServicer(UserService):
     """Serves the history of one node."""
 
-    def _previewed(self, state: StateReader, user_id: str) -> StateReader:
-        return previews.including(state, user_id, self._node.time_ms())
+    def _previewing(self, user_id: str) -> _Previewing:
+        own = history_reads.OwnRows(user_id)
+        return lambda state: own.over(previews.including(state, user_id, self._node.time_ms()))
 
     async def ListConversations(
         self, request: history_pb2.ListConversationsRequest, _context: Context
@@ -60,17 +65,20 @@ class HistoryServicer(UserService):
             raise unknown_token()
         await self._await_few_previews(request.user_id)
         await self._fresh(request.consistency, request.min_revision, page.revision)
-        return await self._read_available(partial(self._conversations, request, page))
+        return await self._read_available(
+            partial(self._conversations, request, page, self._previewing(request.user_id))
+        )
 
     def _conversations(
         self,
         request: history_pb2.ListConversationsRequest,
         page: Page,
+        previewed: _Previewing,
         state: StateReader,
         unavailable: Set[int],
     ) -> history_pb2.ListConversationsResponse:
         user_of(state, request.user_id)
-        state = history_reads.Metered(self._previewed(state, request.user_id))
+        state = history_reads.Metered(previewed(state))
         response = history_pb2.ListConversationsResponse(header=self._header())
         size_bytes, last = 0, b""
         views = conversations.by_activity(state, request.user_id, page.after)
@@ -100,7 +108,9 @@ class HistoryServicer(UserService):
         page = Page(request, "GetConversation", *names, size_default=MEMBERS_MAX)
         await self._await_few_previews(request.user_id)
         await self._fresh(request.consistency, request.min_revision, page.revision)
-        response = await self._read(partial(self._conversation, request, page))
+        response = await self._read(
+            partial(self._conversation, request, page, self._previewing(request.user_id))
+        )
         if request.group_id and response.read_markers:
             markers, response.read_markers_incomplete = await self._read_available(
                 partial(history_reads.unblocked, request.user_id, list(response.read_markers))
@@ -110,11 +120,15 @@ class HistoryServicer(UserService):
         return response
 
     def _conversation(
-        self, request: history_pb2.GetConversationRequest, page: Page, state: StateReader
+        self,
+        request: history_pb2.GetConversationRequest,
+        page: Page,
+        previewed: _Previewing,
+        state: StateReader,
     ) -> history_pb2.GetConversationResponse:
         user_id, group_id = request.user_id, request.group_id
         user_of(state, user_id)
-        state = self._previewed(state, user_id)
+        state = previewed(state)
         conversation = conversations.find(state, history_rows.view_of(user_id, request.peer_id, group_id))
         if conversation is None:
             raise RequestError.of(Reason.CONVERSATION_NOT_FOUND)
@@ -139,11 +153,13 @@ class HistoryServicer(UserService):
         check_fields(request)
         await self._await_few_previews(request.user_id)
         await self._fresh(request.consistency, request.min_revision)
-        total = await self._read_available(partial(_add_unread, request.user_id, self._node.time_ms(), None))
+        total = await self._read_available(
+            partial(_add_unread, request.user_id, self._previewing(request.user_id), None)
+        )
         while total.next_name:
             await asyncio.sleep(0)
             total = await self._read_available(
-                partial(_add_unread, request.user_id, self._node.time_ms(), total)
+                partial(_add_unread, request.user_id, self._previewing(request.user_id), total)
             )
         return history_pb2.GetUnreadTotalResponse(
             header=self._header(), unread_count=total.unread_count, approximate=total.is_approximate
@@ -198,7 +214,8 @@ class HistoryServicer(UserService):
         newest = None
         if request.peer_id and (is_forward or not (page.after or request.from_revision)):
             newest = await self._settle(request)
-        return await self._read(partial(self._history, request, page, newest))
+        previewed = self._previewing(request.user_id)
+        return await self._read(partial(self._history, request, page, newest, previewed))
 
     async def _settle(self, request: history_pb2.ListHistoryRequest) -> int | None:
         """Makes sure that no entry will be inserted before the newest one, and returns its revision if it had
@@ -206,7 +223,7 @@ class HistoryServicer(UserService):
         cells, user_id, peer_id = self._node.cells, request.user_id, request.peer_id
         if cells.serves(peer_id) or request.consistency == common_pb2.CONSISTENCY_STALE:
             return None
-        state = self._previewed(self._node.state, user_id)
+        state = self._previewing(user_id)(self._node.state)
         conversation = conversations.find(state, history_rows.direct(user_id, peer_id))
         last = None if conversation is None else next(conversation.entries(reverse=True), None)
         if last is None or last.accept_ms < cells.time_ms() - _SETTLED_MS:
@@ -218,11 +235,16 @@ class HistoryServicer(UserService):
         return last.revision
 
     def _history(
-        self, request: history_pb2.ListHistoryRequest, page: Page, newest: int | None, state: StateReader
+        self,
+        request: history_pb2.ListHistoryRequest,
+        page: Page,
+        newest: int | None,
+        previewed: _Previewing,
+        state: StateReader,
     ) -> history_pb2.ListHistoryResponse:
         start = int.from_bytes(page.after) or request.from_revision
         user_of(state, request.user_id)
-        state = self._previewed(state, request.user_id)
+        state = previewed(state)
         header = self._header()
         place = history_rows.view_of(request.user_id, request.peer_id, request.group_id)
         conversation = conversations.find(state, place)
@@ -255,11 +277,11 @@ def _find(
 
 
 def _add_unread(
-    user_id: str, clock_ms: int, before: _Sum | None, state: StateReader, unavailable: Set[int]
+    user_id: str, previewed: _Previewing, before: _Sum | None, state: StateReader, unavailable: Set[int]
 ) -> _Sum:
     """Returns an unread total after its next step."""
     user_of(state, user_id)
-    state = history_reads.Metered(previews.including(state, user_id, clock_ms))
+    state = history_reads.Metered(previewed(state))
     if before is None:
         stored, uncounted = unread.find(state, keys.user_key(user_id))
         before = _Sum(stored, False, uncounted, history_rows.GROUP)

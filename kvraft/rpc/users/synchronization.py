@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from heapq import merge
 from itertools import chain
 
@@ -36,9 +36,9 @@ _Records = dict[bytes, list[journal.Record]]
 """By the name of their conversation."""
 
 
-@dataclass(frozen=True)
+@dataclass
 class Query:
-    """A validated request."""
+    """A validated request, and what the runs of its read share."""
 
     user_id: str
     cursor: Cursor | None
@@ -47,6 +47,12 @@ class Query:
     """Of the user's cell before any other cell was read. The rows of a group can be older than the user's
     own, so the cursor must not advance beyond it."""
     time_ms: int
+    stored_rows: history_reads.OwnRows = field(init=False)
+    previewed_rows: history_reads.OwnRows = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.stored_rows = history_reads.OwnRows(self.user_id)
+        self.previewed_rows = history_reads.OwnRows(self.user_id)
 
 
 def read_page(query: Query, stored: StateReader, unavailable: Set[int]) -> SynchronizeResponse:
@@ -58,14 +64,14 @@ def read_page(query: Query, stored: StateReader, unavailable: Set[int]) -> Synch
     created = min(device.create_revision for device in user_of(stored, user_id).devices)
     if cursor is None or not _is_usable(cursor, max(created, journal.floor_revision(stored, user_id)), now):
         return SynchronizeResponse(cursor=sync_cursor.encode(user_id, Cursor(now)), reload=True)
-    previewed = previews.including(stored, user_id, query.time_ms)
+    previewed = query.previewed_rows.over(previews.including(stored, user_id, query.time_ms))
     records: _Records = defaultdict(list)
     # A preview has the revision of its arrival, so its record can replace or hide a later one.
-    for each in (stored,) if previewed is stored else (stored, previewed):
+    for each in (stored,) if previewed is stored else (query.stored_rows.over(stored), previewed):
         for record in journal.after(each, user_id, cursor.oldest().revision):
             records[record.name].append(record)
     state, response, size_bytes = history_reads.Metered(previewed), SynchronizeResponse(), 0
-    for revision, name in _changed(state, user_id, cursor, records):
+    for revision, name in _changed(state, query, cursor, records):
         if len(response.changes) == query.page_size or state.is_exhausted():
             response.has_more = True
             break
@@ -97,12 +103,12 @@ def _is_usable(cursor: Cursor, floor_revision: int, now: Position) -> bool:
 
 
 def _changed(
-    state: StateReader, user_id: str, cursor: Cursor, records: _Records
+    state: StateReader, query: Query, cursor: Cursor, records: _Records
 ) -> Iterator[tuple[int, bytes]]:
     """Yields the latest revision and the name of each changed conversation after `cursor.after`, in order."""
     recorded = {name: max(found).revision for name, found in records.items()}
-    owner, first = keys.user_key(user_id), max(cursor.oldest().revision + 1, cursor.after[0])
-    active = conversations.active_from(state, user_id, first)
+    owner, first = keys.user_key(query.user_id), max(cursor.oldest().revision + 1, cursor.after[0])
+    active = conversations.active_from(state, query.user_id, first)
     for revision, name, is_record in merge(
         ((revision, name, False) for revision, name in active),
         sorted((revision, name, True) for name, revision in recorded.items()),
@@ -111,7 +117,8 @@ def _changed(
             continue
         if is_record:
             view = history_rows.decode_thread(state.get(Place(owner, name).thread()) or b"")
-            is_latest = revision > view.listed_revision()
+            # `active` may be from before the view moved beyond the start.
+            is_latest = not revision <= view.listed_revision() <= query.start.revision
         else:
             is_latest = revision >= recorded.get(name, 0)
         if is_latest:
