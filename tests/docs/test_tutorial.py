@@ -65,6 +65,13 @@ class Reader:
             await eventually(serves, f"{command} serves")
         return process
 
+    async def has_bobs_push_token(self) -> bool:
+        gateway = Front(self.ports["7007"], None)
+        gateway.token = (self._directory / "data" / "auth" / "service.token").read_text()
+        return (
+            b"token-of-bob" in (await asyncio.to_thread(gateway.ask, "GET", "/v1/users/bob/pushTokens")).body
+        )
+
     async def log_in(self, browser: Browser, user: str, password: str) -> Any:
         """Playwright's own `http_credentials` would disable the cache, which an offline reload needs."""
         page, host = await browser.new_page(), f"localhost:{self.ports['8000']}"
@@ -138,6 +145,7 @@ def test_the_tutorial_works(tmp_path: Path) -> None:
 
         reader.save("public/app.js", app + push_token)
         await reload(ann, bob)
+        await eventually(reader.has_bobs_push_token, "the page sets its push token")
         reader.save("worker.py", worker)
         ((command, shown),) = commands_of(run_worker)
         running = await reader.run(command)
