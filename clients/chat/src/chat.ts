@@ -3,9 +3,9 @@ import { notify, randomId } from "./async.js";
 import { createConversation } from "./conversation.js";
 import { Engine } from "./engine.js";
 import { ChatError } from "./errors.js";
-import { closedError, storageError } from "./failures.js";
+import { closedError, ignoring, storageError } from "./failures.js";
 import { Files } from "./files.js";
-import { DEVICE_ID, FILES, keyOf, LOCAL_FILE } from "./records.js";
+import { FILES, keyOf, LOCAL_FILE } from "./records.js";
 import { findWebSocket } from "./socket.js";
 import { indexedDbStorage, memoryStorage } from "./storage.js";
 import { Store } from "./store.js";
@@ -40,7 +40,7 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
   const name = `kvraft-chat ${JSON.stringify([url, userId, deviceId])}`;
   const database = await storage.open(name).catch((cause) => Promise.reject(storageError(cause)));
   const store = new Store(database);
-  const files = new Files(url, userId, tokens, () => {
+  const files = new Files(url, userId, tokens, store, () => {
     const { state, error } = views.status.get();
     return state === "closed" ? closedError() : state === "stopped" ? error : undefined;
   });
@@ -53,6 +53,8 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
     onLogout: () => close(true).catch(() => {}),
   });
   let closed: Promise<void> | undefined;
+  /** While it is set, any `close` completes the logout. */
+  let isLoggingOut = false;
 
   function conversation(key: string): Conversation {
     if (!conversations.has(key)) conversations.set(key, createConversation(key, userId!, store, views, tabs));
@@ -72,11 +74,16 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
   function close(isLogout: boolean): Promise<void> {
     if (closed) return closed;
     tabs.stop();
+    tokens.close();
     views.close();
     files.close(isLogout);
-    // A new ID at every login would use up the user's 6 devices.
-    closed = store.close(isLogout ? { keep: DEVICE_ID } : undefined).finally(() => tabs.release());
+    closed = store.close(isLogout).finally(() => tabs.release());
     return closed;
+  }
+
+  function closeOrLogOut(): Promise<void> {
+    if (isLoggingOut) tabs.announceLogout();
+    return close(isLoggingOut);
   }
 
   store.listen((table, _, row, previous) => {
@@ -117,11 +124,12 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
     download: async (file, { signal } = {}) => localFile(file) ?? files.download(file, signal),
     call: (method, request) => tabs.run("call", method, request) as Promise<never>,
     reconnect: () => void tabs.run("reconnect").catch(() => {}),
-    close: () => close(false),
+    close: closeOrLogOut,
     async logout() {
-      await tabs.run("revoke");
-      tabs.announceLogout();
-      await close(true);
+      if (closed && !isLoggingOut) throw closedError();
+      isLoggingOut = true;
+      await tabs.run("logout").catch(ignoring("CLOSED"));
+      await closeOrLogOut();
     },
   };
 }

@@ -192,10 +192,12 @@ export class Commands {
     return this.#writeAccount(({ socket, userId }) => socket.call("UpdateUserSettings", { userId, ...fields }));
   }
 
-  /** Ends the device's session on the server, as far as that is possible now. */
-  async revoke(): Promise<void> {
-    const { socket, userId = "", deviceId } = this.#engine.link ?? {};
+  /** Erases the database, and ends the device's session on the server as far as that is possible now. */
+  async logout(): Promise<void> {
+    // The user may close the page before the server responds. Closing the store erases it again, and reports a failure.
+    this.#engine.model.store.erase().catch(() => {});
     const deadline = Date.now() + TIMEOUT_MS;
+    const { socket, userId = "", deviceId } = (await this.#engine.attempted(deadline)) ?? {};
     for (const method of ["DeletePushToken", "RevokeSessions"] as const) {
       await socket?.retry(method, { userId, deviceId }, deadline).catch(() => {});
     }

@@ -74,6 +74,12 @@ export class Engine {
     return this.link;
   }
 
+  /** Returns the connection, after waiting for the first attempt if that is in progress. */
+  async attempted(deadline: number): Promise<Link | undefined> {
+    if (this.model.store.get(STATUS)?.state === "connecting") await this.#linkChanged.wait(deadline - Date.now());
+    return this.link;
+  }
+
   setInterests(interests: Interest[]): void {
     this.#interests = interests;
     this.link?.synchronizer.wake();

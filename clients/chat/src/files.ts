@@ -2,6 +2,8 @@
 import { sha256 } from "@noble/hashes/sha2";
 import { hex, startTimer, type Timer } from "./async.js";
 import { ChatError } from "./errors.js";
+import { TICKET } from "./records.js";
+import type { Store } from "./store.js";
 import type { Tokens } from "./tokens.js";
 import type { Attachment } from "./types.js";
 
@@ -17,17 +19,19 @@ export class Files {
   readonly #url: string;
   readonly #userId: string;
   readonly #tokens: Tokens;
+  readonly #store: Store;
   readonly #refusal: () => ChatError | undefined;
   readonly #blobUrls = new Map<Blob, string>();
   #renewalTimer: Timer | undefined;
   #ticket: { token: string; name: Promise<string> } | undefined;
 
   /** `refusal` returns why no token may be fetched, as after a logout. */
-  constructor(url: string, userId: string, tokens: Tokens, refusal: () => ChatError | undefined) {
+  constructor(url: string, userId: string, tokens: Tokens, store: Store, refusal: () => ChatError | undefined) {
     this.#refusal = refusal;
     this.#url = url;
     this.#userId = userId;
     this.#tokens = tokens;
+    this.#store = store;
   }
 
   /** Uploads a file once. `mediaId` deduplicates another attempt. */
@@ -74,7 +78,9 @@ export class Files {
     for (const blob of this.#blobUrls.keys()) this.releaseUrl(blob);
     if (!isLogout) return;
     const request = { method: "DELETE", credentials: "include", keepalive: true } as const;
-    this.#ticket?.name.then((name) => fetch(`${this.#url}/v1/tickets?ticket=${name}`, request)).catch(() => {});
+    Promise.resolve(this.#store.get(TICKET) ?? this.#ticket?.name)
+      .then((name) => (name ? fetch(`${this.#url}/v1/tickets?ticket=${name}`, request) : undefined))
+      .catch(() => {});
   }
 
   async #currentTicket(): Promise<string> {
@@ -86,9 +92,12 @@ export class Files {
       const name = this.#request(undefined, post).then(async (response) => (await response.json()).ticket);
       const ticket = { token, name };
       this.#ticket = ticket;
-      name.catch(() => {
-        ticket.token = "";
-      });
+      name.then(
+        (issued) => this.#store.set(TICKET, "", issued),
+        () => {
+          ticket.token = "";
+        },
+      );
       this.#renewTicketIn(this.#tokens.refreshTime - Date.now());
     }
     return this.#ticket.name;

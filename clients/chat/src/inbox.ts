@@ -44,7 +44,7 @@ export class Inbox {
       model.live(() => {
         isIncomplete = model.deliver(delivery);
       });
-      if (isIncomplete) this.#synchronizer.schedule();
+      if (isIncomplete) this.#synchronizer.schedulePaced();
       else this.#synchronizer.scheduleLater();
       if (isFromOther && !message.receipt && rowOf(delivery)?.body) {
         this.#setTyping(key, message.senderId, false);

@@ -147,6 +147,18 @@ export class Model {
     for (const entry of entries) this.#insert(key, rowOf(entry));
   }
 
+  /** Adds the page before `from`. With `isFirst`, the history has nothing older. */
+  addOlder(key: string, entries: Entry[], isFirst: boolean): void {
+    const { from = 0 } = this.conversation(key);
+    const revisions = entries.map(({ revision }) => Number(revision));
+    const start = isFirst ? 0 : Math.min(from, ...revisions);
+    // The own messages that were kept before `from` may have been removed since.
+    const isGone = (revision: number) => start <= revision && revision < from && !revisions.includes(revision);
+    this.#remove(key, ({ senderId, revision }) => senderId === this.userId && isGone(revision));
+    this.addNewest(key, entries);
+    if (isFirst) this.update(key, { from: 0 });
+  }
+
   addMarkers(key: string, markers: ReadMarker[]): void {
     if (!markers.length) return;
     const merged = new Map(this.conversation(key).markers);
@@ -193,8 +205,12 @@ export class Model {
   /** Removes the messages that have disappeared, and returns when the next one does. */
   expire(key: string, now: number): number {
     const removed = this.#remove(key, ({ disappearTime = Infinity }) => disappearTime <= now);
-    if (removed && this.conversation(key).from) this.store.set(STALE, key, "all");
-    return this.messages(key).reduce((next, { disappearTime = Infinity }) => Math.min(next, disappearTime), Infinity);
+    const { from = 0, readThrough, repliedThrough } = this.conversation(key);
+    const rows = this.messages(key);
+    // Only the server may know the unread count, or the last message.
+    const isKnown = Math.max(readThrough, repliedThrough) >= from && rows.some(({ revision }) => revision >= from);
+    if (removed && from && !isKnown) this.store.set(STALE, key, "all");
+    return rows.reduce((next, { disappearTime = Infinity }) => Math.min(next, disappearTime), Infinity);
   }
 
   /** Removes old entries from the device. They can be loaded again. */

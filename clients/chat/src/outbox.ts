@@ -12,6 +12,7 @@ import { contentOf, destinationOf, millisOf, targetOf } from "./wire.js";
 
 /** The server deduplicates a message ID for 24 hours. */
 const DEDUPLICATION_MS = 23 * 3_600_000;
+const THROTTLED = ["RATE_LIMITED", "OVERLOADED"];
 
 export class Outbox {
   readonly #session: Session;
@@ -21,6 +22,7 @@ export class Outbox {
   /** The lanes that are running. A lane has one call in flight, which keeps its order across retries. */
   readonly #lanes = new Set<string>();
   readonly #uploads = new Map<string, AbortController>();
+  #lastTurn: Promise<void> = Promise.resolve();
 
   constructor(session: Session, files: Files, synchronizer: Synchronizer) {
     this.#session = session;
@@ -56,17 +58,29 @@ export class Outbox {
     this.#lanes.add(lane);
     await undefined; // lets the change that started the lane finish
     const { socket } = this.#session;
-    for (let failures = 0; socket.isOpen; ) {
-      const step = next();
-      if (!step) break;
+    for (let failures = 0, isThrottled = false; ; ) {
+      const endTurn = isThrottled ? await this.#takeTurn() : undefined;
       try {
+        const step = socket.isOpen && next();
+        if (!step) break;
         await step;
-        failures = 0;
+        [failures, isThrottled] = [0, false];
       } catch (error) {
-        await socket.sleep(backoff(++failures, asChatError(error).retryAfterMs));
+        const { reason, retryAfterMs } = asChatError(error);
+        isThrottled = THROTTLED.includes(reason);
+        await socket.sleep(backoff(++failures, retryAfterMs));
+      } finally {
+        endTurn?.();
       }
     }
     this.#lanes.delete(lane);
+  }
+
+  /** Throttled lanes retry and back off one at a time, so their number does not multiply the load. */
+  #takeTurn(): Promise<() => void> {
+    return new Promise((begin) => {
+      this.#lastTurn = this.#lastTurn.then(() => new Promise((end) => begin(end)));
+    });
   }
 
   /** Returns an error that is final, and throws one that a retry or the next connection may overcome. */

@@ -12,8 +12,7 @@ export async function loadPage({ socket, model, userId }: Session, key: string, 
   if (from === 0) return;
   const request = { userId, conversation: targetOf(key), fromRevision: BigInt(from ?? 0), pageSize: HISTORY_PAGE_SIZE };
   for await (const { entries, nextPageToken } of pages(socket, "ListHistory", request)) {
-    model.addNewest(key, entries);
-    if (!nextPageToken) model.update(key, { from: 0 });
+    model.addOlder(key, entries, !nextPageToken);
     replay();
     if (entries.length) break;
   }
@@ -27,8 +26,9 @@ export async function open(session: Session, key: string, replay: () => void): P
     .call("GetConversation", { userId, conversation: targetOf(key) })
     .catch(ignoring("CONVERSATION_NOT_FOUND", "INVALID_ARGUMENT", ...NOT_A_MEMBER));
   if (found) await loadPage(session, key, replay);
+  else model.addOlder(key, [], true);
   model.addMarkers(key, found?.readMarkers ?? []);
-  model.update(key, found ? { loaded: true } : { loaded: true, from: 0 });
+  model.update(key, { loaded: true });
 }
 
 /** Reads what a `STALE` row asks for. */
@@ -52,7 +52,10 @@ export async function refresh(session: Session, key: string, replay: () => void)
       .call("GetConversation", { userId, conversation: targetOf(key), omitReadMarkers: true })
       .catch(ignoring("CONVERSATION_NOT_FOUND", ...NOT_A_MEMBER));
     if (found?.conversation) model.summarize(key, found.conversation);
-    else model.update(key, { from: 0, unread: 0 });
+    else {
+      model.addOlder(key, [], true);
+      model.update(key, { unread: 0 });
+    }
     replay();
     const { from = 0 } = model.conversation(key);
     if (!model.messages(key).some(({ revision }) => revision >= from)) await loadPage(session, key, replay);

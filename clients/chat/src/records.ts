@@ -86,9 +86,14 @@ export interface OutboxRow {
 export const LOCAL_FILE = "pending:";
 
 // Tables with one row, whose ID is empty.
+/** It outlasts a logout, because a new ID at every login would use up the user's 6 devices. */
 export const DEVICE_ID: Table<string> = "deviceId";
 export const QUEUE_CURSOR: Table<{ deviceRevision: number; seq: number }> = "queueCursor";
 export const SYNC_CURSOR: Table<{ deviceRevision: number; cursor: string }> = "syncCursor";
+/** Written by the first reload only. Without it, the database has been emptied under a running tab. */
+export const IS_LOADED: Table<true> = "isLoaded";
+/** The name of the cookie that authenticates file URLs. */
+export const TICKET: Table<string> = "ticket";
 export const CONTACTS_CURSOR: Table<number> = "contactsCursor";
 /** `sentTo` is the revision of the device's registration that has the token, or its deletion. */
 export const PUSH: Table<{ token?: { provider: string; token: string }; sentTo?: number }> = "push";

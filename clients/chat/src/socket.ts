@@ -13,6 +13,7 @@ import type { WebSocketClass } from "./types.js";
 
 const IDLE_MS = 3_000;
 const PONG_TIMEOUT_MS = 5_000;
+const CLOSING_MS = 1_000;
 /** The gateway stops reading frames, including pings, while 16 calls run. */
 const CALLS_MAX = 12;
 /** The gateway closes the connection after a frame of 1 MiB. */
@@ -117,8 +118,11 @@ export class Socket {
     clearTimeout(this.#timer);
     // On a dead network, the closing handshake of `ws` would keep a Node process alive for 30 s.
     const socket = this.#socket as WebSocket & { terminate?(): void };
-    if (error.reason === "OFFLINE" && socket.terminate) socket.terminate();
-    else socket.close();
+    if (socket.terminate && socket.readyState !== 3) {
+      const timer = startTimer(() => socket.terminate?.(), error.reason === "OFFLINE" ? 0 : CLOSING_MS);
+      socket.onclose = () => clearTimeout(timer);
+    }
+    socket.close();
     for (const { reject } of this.#calls.values()) reject(this.#lost());
     this.#calls.clear();
     this.#callEnded.ring();
@@ -143,7 +147,6 @@ export class Socket {
   noteActivity(): void {
     if (this.#error) return;
     // The timeout starts with the ping, so the delayed timers of a background tab do not end a healthy connection.
-
     clearTimeout(this.#timer);
     this.#timer = startTimer(() => {
       this.#timer = startTimer(() => {

@@ -1,5 +1,5 @@
 // The built-in storages.
-import { openDB } from "idb";
+import { type IDBPDatabase, openDB } from "idb";
 import type { ChatStorage } from "./types.js";
 
 const STORE = "records";
@@ -11,27 +11,32 @@ export function indexedDbStorage(): ChatStorage {
     async open(name) {
       const open = () => openDB(name, 1, { upgrade: (created) => created.createObjectStore(STORE) });
       let database = await open();
+      /** Browsers close the connections of a suspended page, so a failure is retried once on a new one. */
+      async function use<T>(operation: (connection: IDBPDatabase) => Promise<T>): Promise<T> {
+        try {
+          return await operation(database);
+        } catch {
+          database.close();
+          database = await open();
+          return operation(database);
+        }
+      }
       return {
-        async load() {
-          const { store } = database.transaction(STORE);
-          const [keys, values] = await Promise.all([store.getAllKeys(), store.getAll()]);
-          return keys.map((key, index) => [key as string, values[index]]);
-        },
-        async write(entries) {
-          try {
-            const { store, done } = database.transaction(STORE, "readwrite", { durability: "strict" });
+        load: () =>
+          use(async (connection) => {
+            const { store, done } = connection.transaction(STORE);
+            const [keys, values] = await Promise.all([store.getAllKeys(), store.getAll(), done]);
+            return keys.map((key, index) => [key as string, values[index]] as const);
+          }),
+        write: (entries) =>
+          use(async (connection) => {
+            const { store, done } = connection.transaction(STORE, "readwrite", { durability: "strict" });
             const requests = Array.from(entries, ([key, value]) =>
               value === undefined ? store.delete(key) : store.put(value, key),
             );
             await Promise.all([...requests, done]);
-          } catch (error) {
-            // Browsers close the connections of a suspended page. The retry needs a new one.
-            database.close();
-            database = await open();
-            throw error;
-          }
-        },
-        clear: () => database.clear(STORE),
+          }),
+        clear: () => use((connection) => connection.clear(STORE)),
         close: () => database.close(),
       };
     },

@@ -1,7 +1,7 @@
 // The tables in memory. Changes apply at once, and those of one synchronous step reach the database atomically.
 import { Alarm, backoff, startTimer, type Timer } from "./async.js";
 import { errorRow, storageError } from "./failures.js";
-import { FAULTS, FILES, type Table } from "./records.js";
+import { DEVICE_ID, FAULTS, FILES, type Table } from "./records.js";
 import type { ChatDatabase } from "./types.js";
 
 /** A row, or its deletion. */
@@ -18,16 +18,20 @@ export class Store {
   readonly #tables = new Map<string, Map<string, unknown>>();
   readonly #listeners = new Set<Listener>();
   readonly #attempted = new Alarm();
+  readonly #announced = new WeakSet<Change>();
   #dirty = new Map<string, Change>();
   /** The addresses that have changed during a `load`. */
   #newer: Set<string> | undefined;
   #lastWrite: Promise<boolean> = Promise.resolve(true);
   #isScheduled = false;
   #isClosed = false;
+  #isErased = false;
   #failures = 0;
   #retryTimer: Timer | undefined;
-  /** Called with this tab's changes after each attempt to write them. */
+  /** Called with this tab's changes once they are written, and also after the first attempt that fails. */
   onWritten: (changes: Change[]) => void = () => {};
+  /** Whether this tab may write a table now. Its other changes are dropped. */
+  mayWrite: (table: string) => boolean = () => true;
 
   constructor(database: ChatDatabase) {
     this.#database = database;
@@ -72,13 +76,13 @@ export class Store {
 
   /** Replaces the stored tables with the database's, except for rows that change meanwhile. */
   async load(): Promise<void> {
-    const newer = new Set(this.#dirty.keys());
+    const newer = new Set(this.#writable().keys());
     this.#newer = newer;
     try {
       await this.#lastWrite;
       const stored = new Map(await this.#database.load());
       this.#newer = undefined;
-      for (const address of this.#dirty.keys()) newer.add(address);
+      for (const address of this.#writable().keys()) newer.add(address);
       for (const [table, rows] of this.#tables) {
         if (!isStored(table) || table === FILES) continue;
         for (const id of rows.keys()) {
@@ -106,26 +110,33 @@ export class Store {
     let isDurable = await this.#lastWrite;
     while (!isDurable) {
       await this.#attempted.wait();
-      isDurable = !this.#failures;
+      isDurable = !this.#failures && !this.#isErased;
     }
   }
 
-  /** Writes the remaining changes. With `keep`, it then deletes all tables but that one. */
-  async close(wipe?: { keep: Table<unknown> }): Promise<void> {
+  /** Deletes everything but the device ID from the database. Later changes stay in memory, and are never durable. */
+  erase(): Promise<void> {
+    this.#isErased = true;
+    const erased = this.#lastWrite.then(async () => {
+      await this.#database.clear();
+      await this.#writeRows(Array.from(this.rows(DEVICE_ID), ([id, row]) => [DEVICE_ID, id, row]));
+    });
+    this.#lastWrite = erased.catch(() => {}).then(() => false);
+    return erased.catch((cause) => Promise.reject(storageError(cause)));
+  }
+
+  /** Writes the remaining changes. With `mustErase`, it then deletes everything but the device ID. */
+  async close(mustErase: boolean): Promise<void> {
     const flushed = this.flush();
     this.#isClosed = true;
     await flushed;
     clearTimeout(this.#retryTimer);
     try {
-      if (!wipe) return;
+      if (!mustErase) return;
       for (const [table, rows] of this.#tables) {
-        if (table !== wipe.keep) for (const id of rows.keys()) this.#put(table, id, undefined);
+        if (table !== DEVICE_ID) for (const id of rows.keys()) this.#put(table, id, undefined);
       }
-      await this.#database.clear();
-      const kept = Array.from(this.rows(wipe.keep), ([id, row]): Change => [wipe.keep, id, row]);
-      await this.#writeRows(kept);
-    } catch (cause) {
-      throw storageError(cause);
+      await this.erase();
     } finally {
       this.#database.close();
     }
@@ -149,17 +160,25 @@ export class Store {
     this.#lastWrite = this.#lastWrite.then(() => this.#write());
   }
 
+  /** Returns the unwritten changes, except for those that another tab has replaced or now owns. */
+  #writable(): Map<string, Change> {
+    return new Map(
+      [...this.#dirty].filter(([, [table, id, row]]) => this.mayWrite(table) && this.get(table, id) === row),
+    );
+  }
+
   async #write(): Promise<boolean> {
-    const batch = this.#dirty;
+    const batch = this.#writable();
     const changes = [...batch.values()];
+    const stored = this.#isErased ? [] : changes.filter(([table]) => isStored(table));
     this.#dirty = new Map();
     this.#isScheduled = false;
     clearTimeout(this.#retryTimer);
     const isFile = ([table, , row]: Change) => table === FILES && row !== undefined;
     // A file that exceeds the quota is still sent from memory, and must not hold up the other rows.
-    await this.#writeRows(changes.filter(isFile)).catch(() => {});
+    await this.#writeRows(stored.filter(isFile)).catch(() => {});
     try {
-      await this.#writeRows(changes.filter((change) => isStored(change[0]) && !isFile(change)));
+      await this.#writeRows(stored.filter((change) => !isFile(change)));
       this.#failures = 0;
       this.set(FAULTS, "storage", undefined);
     } catch (cause) {
@@ -168,9 +187,11 @@ export class Store {
       this.#retryTimer = startTimer(() => this.#schedule(), backoff(++this.#failures));
       if (this.#failures === 1) this.set(FAULTS, "storage", errorRow(storageError(cause)));
     }
-    this.onWritten(changes);
+    const isNews = (change: Change) => !this.#failures || !this.#announced.has(change);
+    this.onWritten(changes.filter((change) => this.mayWrite(change[0]) && isNews(change)));
+    for (const change of changes) this.#announced.add(change);
     this.#attempted.ring();
-    return !this.#failures;
+    return !this.#failures && !this.#isErased;
   }
 
   async #writeRows(changes: Change[]): Promise<void> {

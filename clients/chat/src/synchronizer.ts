@@ -2,7 +2,7 @@
 import { Alarm, backoff } from "./async.js";
 import { asChatError, errorRow } from "./failures.js";
 import { loadContacts, loadMembers, loadPage, loadPrivacy, open, refresh } from "./reads.js";
-import { conversationOf, FAULTS, MEMBERS, STALE, SYNC_CURSOR } from "./records.js";
+import { conversationOf, FAULTS, IS_LOADED, MEMBERS, STALE, SYNC_CURSOR } from "./records.js";
 import { reload } from "./reload.js";
 import type { Session } from "./session.js";
 import type { Interest } from "./views.js";
@@ -11,6 +11,9 @@ import type { Interest } from "./views.js";
 const AFTER_CHANGE_MS = 30_000;
 /** A group without membership events can change without a delivery. */
 const WHILE_IDLE_MS = 600_000;
+/** Other users choose how many deliveries need Synchronize. After a burst, they get one call per interval. */
+const PACE_MS = 1_000;
+const PACE_BURST = 10;
 const REFRESHES_PER_STEP = 8;
 
 type Read = (replay: () => void) => Promise<void>;
@@ -37,6 +40,7 @@ export class Synchronizer {
   /** The conversations whose entries have changed since they were last trimmed. */
   readonly #changed = new Set<string>();
   #dueTime = 0;
+  #pacedTime = 0;
   #incompleteResponses = 0;
   #isAwake = false;
 
@@ -84,6 +88,15 @@ export class Synchronizer {
   /** Calls Synchronize now. */
   schedule(): void {
     this.#scheduleIn(0);
+  }
+
+  /** Calls Synchronize now, or within `PACE_MS` during a flood of deliveries. */
+  schedulePaced(): void {
+    const now = Date.now();
+    const time = Math.min(Math.max(this.#pacedTime, now - PACE_BURST * PACE_MS), now) + PACE_MS;
+    if (this.#dueTime <= Math.max(now, time)) return;
+    this.#pacedTime = time;
+    this.#scheduleIn(time - now);
   }
 
   /** Calls Synchronize soon, to move the cursor past a change that the device already has. */
@@ -193,10 +206,12 @@ export class Synchronizer {
   async #synchronizePage(replay: () => void): Promise<boolean> {
     const { socket, model, userId, deviceRevision } = this.#session;
     const stored = model.store.get(SYNC_CURSOR);
-    const response = await socket.call("Synchronize", { userId, cursor: stored?.cursor });
+    const cursor = model.store.get(IS_LOADED) && stored?.cursor;
+    const response = await socket.call("Synchronize", { userId, cursor });
     if (response.reload) {
       const apply = await reload(this.#session, stored?.deviceRevision !== deviceRevision);
       apply();
+      model.store.set(IS_LOADED, "", true);
       this.#done.delete("contacts");
     }
     for (const change of response.changes) model.synchronize(change);

@@ -7,12 +7,15 @@ import { Commands } from "./commands.js";
 import type { Engine } from "./engine.js";
 import { ChatError } from "./errors.js";
 import { asChatError, closedError, errorRow } from "./failures.js";
-import type { ErrorRow } from "./records.js";
+import { type ErrorRow, FAULTS, FILES, OUTBOX, STATUS, TICKET } from "./records.js";
 import type { Change, Store } from "./store.js";
 import type { Interest } from "./views.js";
 
 /** A leader that does not respond to a visible tab within this time is suspended, and loses the lock. */
 const LEADER_TIMEOUT_MS = 5_000;
+/** A visible tab probes a leader that has been silent for this long. */
+const LEADER_IDLE_MS = 4_000;
+const FOLLOWER_TABLES: string[] = [OUTBOX, FILES, TICKET, FAULTS];
 const TAKEN_OVER = { reason: "OFFLINE", message: "The connection was lost.", retryAfterMs: 0 };
 
 type Note =
@@ -47,7 +50,10 @@ export class Tabs {
   #leader: { engine: Engine; commands: Commands } | undefined;
   /** Withdraws this tab's request for the lock, or releases the lock. */
   #claim = new AbortController();
+  /** A tab that holds the lock leads once it has loaded the tables. */
+  #lock: "none" | "requested" | "held" = "none";
   #probeTimer: Timer | undefined;
+  #retryTimer: Timer | undefined;
   #isClosed = false;
 
   constructor(name: string, isShared: boolean, store: Store, host: TabsHost) {
@@ -58,6 +64,7 @@ export class Tabs {
     this.#channel = new BroadcastChannel(name);
     this.#channel.onmessage = ({ data }) => this.#receive(data);
     store.onWritten = (changes) => this.#post({ type: "rows", changes, fromLeader: Boolean(this.#leader) });
+    store.mayWrite = (table) => Boolean(this.#leader) || FOLLOWER_TABLES.includes(table);
     globalThis.addEventListener?.("visibilitychange", this.#onVisible);
     globalThis.addEventListener?.("pagehide", this.#onPageHide);
   }
@@ -70,8 +77,7 @@ export class Tabs {
     }
     if (await this.#requestLock({ ifAvailable: true })) return;
     await this.#store.load();
-    this.#queueForLock({});
-    this.#probe();
+    this.#follow();
     // Opening a tab is the user's request to connect, for example after a new login.
     this.run("reconnect").catch(() => {});
   }
@@ -106,7 +112,7 @@ export class Tabs {
   stop(): void {
     this.#onPageHide();
     this.#isClosed = true;
-    clearTimeout(this.#probeTimer);
+    this.#clearTimers();
     globalThis.removeEventListener?.("visibilitychange", this.#onVisible);
     globalThis.removeEventListener?.("pagehide", this.#onPageHide);
     this.#leader?.engine.close();
@@ -130,7 +136,8 @@ export class Tabs {
     return new Promise((resolve, reject) => {
       const hold = async (lock: Lock | null) => {
         if (!lock || this.#isClosed) return resolve(false);
-        clearTimeout(this.#probeTimer);
+        this.#lock = "held";
+        this.#clearTimers();
         await this.#store.load();
         if (this.#isClosed || claim.signal.aborted) return resolve(false);
         this.#lead();
@@ -140,29 +147,56 @@ export class Tabs {
       navigator.locks.request(this.#name, { ...options, signal }, hold).catch((error) => {
         if (claim.signal.aborted || this.#isClosed) return resolve(false);
         if (error?.name !== "AbortError") return reject(error);
-        // Another tab has taken the lock.
-        this.#leader?.engine.close();
-        this.#leader = undefined;
-        this.#queueForLock({});
+        claim.abort();
+        this.#resign();
       });
     });
   }
 
+  /** Another tab has taken the lock. This one was suspended, and has missed that tab's rows. */
+  async #resign(): Promise<void> {
+    this.#leader?.engine.close();
+    this.#leader = undefined;
+    this.#lock = "none";
+    const { state, error } = this.#store.get(STATUS) ?? {};
+    const isStopped = state === "stopped" && error?.reason !== "SESSION_SUPERSEDED";
+    const outdated = this.#store.volatileRows().filter(([table]) => table !== STATUS || !isStopped);
+    this.#store.receive(outdated.map(([table, id]) => [table, id, undefined]));
+    await this.#store.load().catch(() => {}); // it is loaded again before this tab leads
+    this.#follow();
+  }
+
+  #follow(): void {
+    if (this.#isClosed || this.#lock === "held") return;
+    this.#queueForLock({});
+    this.#probe();
+  }
+
+  #clearTimers(): void {
+    clearTimeout(this.#probeTimer);
+    clearTimeout(this.#retryTimer);
+  }
+
   #queueForLock(options: LockOptions): void {
+    this.#lock = "requested";
     this.#requestLock(options).catch(() => {
       // The storage could not be read. Another tab may lead meanwhile.
-      this.#probeTimer = startTimer(() => this.#queueForLock({}), LEADER_TIMEOUT_MS);
+      this.#lock = "requested";
+      this.#retryTimer = startTimer(() => this.#follow(), LEADER_TIMEOUT_MS);
     });
   }
 
   /** Asks the leader for the rows that are not stored, and takes over if it does not respond. */
   #probe(): void {
-    if (this.#leader || this.#isClosed) return;
+    if (this.#lock !== "requested" || this.#isClosed) return;
     this.#post({ type: "join" });
     this.setInterests(this.#interests.get(this.#id) ?? []);
+    this.#unlessLeaderResponds(() => this.#queueForLock({ steal: true }), LEADER_TIMEOUT_MS);
+  }
+
+  #unlessLeaderResponds(action: () => void, delayMs: number): void {
     clearTimeout(this.#probeTimer);
-    if (globalThis.document?.hidden) return;
-    this.#probeTimer = startTimer(() => this.#queueForLock({ steal: true }), LEADER_TIMEOUT_MS);
+    if (this.#lock === "requested" && !globalThis.document?.hidden) this.#probeTimer = startTimer(action, delayMs);
   }
 
   #lead(): void {
@@ -184,6 +218,15 @@ export class Tabs {
   #dispatch({ note }: Pending): void {
     if (this.#leader) this.#execute(note).then((result) => this.#settle(result));
     else this.#post(note);
+  }
+
+  /** Runs another tab's command. */
+  async #serve(note: Pending["note"]): Promise<void> {
+    this.#post(await this.#execute(note));
+    if (note.name !== "logout") return;
+    // That tab may be gone by now.
+    this.announceLogout();
+    this.#host.onLogout();
   }
 
   async #execute({ id, name, args }: Pending["note"]): Promise<Note & { type: "result" }> {
@@ -214,11 +257,11 @@ export class Tabs {
     switch (note.type) {
       case "rows":
         if (note.fromLeader && this.#leader) break; // from the previous leader, and already loaded
-        if (note.fromLeader) clearTimeout(this.#probeTimer);
+        if (note.fromLeader) this.#unlessLeaderResponds(() => this.#probe(), LEADER_IDLE_MS);
         this.#store.receive(note.changes);
         break;
       case "join":
-        if (this.#leader) this.#post({ type: "rows", changes: this.#store.volatileRows(), fromLeader: true });
+        if (this.#lock === "held") this.#post({ type: "rows", changes: this.#store.volatileRows(), fromLeader: true });
         break;
       case "elected":
         this.setInterests(this.#interests.get(this.#id) ?? []);
@@ -230,7 +273,7 @@ export class Tabs {
         this.#leader?.engine.setInterests([...new Set([...this.#interests.values()].flat())]);
         break;
       case "command":
-        if (this.#leader) this.#execute(note).then((result) => this.#post(result));
+        if (this.#leader) this.#serve(note);
         break;
       case "result":
         this.#settle(note);

@@ -1,6 +1,6 @@
 // Caches the user's token, and decides when to replace it.
 import { base64Decode } from "@bufbuild/protobuf/wire";
-import { startTimer, type Timer } from "./async.js";
+import { Alarm } from "./async.js";
 import { ChatError } from "./errors.js";
 import type { ConnectOptions } from "./types.js";
 
@@ -29,6 +29,7 @@ export class Tokens {
   readonly #getToken: ConnectOptions["getToken"];
   #token: string | undefined;
   #expireTime = 0;
+  readonly #ended = new Alarm();
   #fetching: Promise<string> | undefined;
   /** When the token should be replaced. */
   refreshTime = Infinity;
@@ -61,12 +62,15 @@ export class Tokens {
     this.#token = undefined;
   }
 
+  /** Stops waiting for `getToken`. */
+  close(): void {
+    this.#ended.ring();
+  }
+
   async #fetch(): Promise<string> {
-    let timer: Timer | undefined;
     try {
-      const timeout = new Promise<never>((_, reject) => {
-        timer = startTimer(() => reject(new Error("timed out")), TIMEOUT_MS);
-      });
+      const timeout = this.#ended.wait(TIMEOUT_MS).then(() => Promise.reject(new Error("timed out")));
+      timeout.catch(() => {}); // in case `getToken` throws before the race
       const token = (await Promise.race([this.#getToken?.(), timeout])) ?? "";
       if (typeof token !== "string") throw new TypeError("it did not return a string");
       const remaining = remainingMs(token);
@@ -77,7 +81,7 @@ export class Tokens {
     } catch (cause) {
       throw new ChatError("TOKEN_UNAVAILABLE", `getToken failed: ${cause}`, { cause, retryAfterMs: 1 });
     } finally {
-      clearTimeout(timer);
+      this.#ended.ring();
     }
   }
 }

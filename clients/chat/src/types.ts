@@ -86,7 +86,7 @@ export interface Chat {
   close(): Promise<void>;
   /**
    * Closes the chat in every tab and deletes its stored data, including unsent messages, but not a generated device ID.
-   * If the device is connected, it first deletes the push token and revokes the device's session and tokens.
+   * If the device is connected or `connecting`, it also deletes the push token and revokes the device's session and tokens.
    */
   logout(): Promise<void>;
 }
@@ -131,7 +131,8 @@ export interface Conversation {
   readonly members: Observable<readonly Member[]>;
   /**
    * Adds a message to the timeline as `pending`, and sends it in order, also after a reload. Resolves with its ID once
-   * it is in the stored outbox. A failure to send appears as the message's `status`.
+   * it is in the stored outbox. A failure to send appears as the message's `status`. While the storage fails,
+   * the message is sent from memory, and would not survive a reload.
    */
   send(content: string | Content): Promise<string>;
   /** Sends a `failed` message again, after the pending ones. */

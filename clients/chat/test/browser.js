@@ -1,6 +1,6 @@
 // Web Locks and BroadcastChannel for tabs in one process, without real time.
 
-/** Installs both. The result's `suspend` makes the first tab stop receiving, as a mobile browser does. */
+/** Installs both. The result's `suspend` makes a tab stop receiving, as a mobile browser does. */
 export function installBrowser(test) {
   const channels = new Set();
   class BroadcastChannel {
@@ -18,16 +18,21 @@ export function installBrowser(test) {
       channels.delete(this);
     }
   }
-  for (const [name, value] of Object.entries({ BroadcastChannel, navigator: { locks: new Locks() } })) {
+  const locks = new Locks();
+  for (const [name, value] of Object.entries({ BroadcastChannel, navigator: { locks } })) {
     const original = Object.getOwnPropertyDescriptor(globalThis, name) ?? { value: undefined, configurable: true };
     Object.defineProperty(globalThis, name, { value, configurable: true });
     test.after(() => Object.defineProperty(globalThis, name, original));
   }
   return {
-    suspend() {
-      const [first] = channels;
-      channels.delete(first);
-      return () => channels.add(first);
+    suspend({ tab = 0, hearsOfTakeover = true } = {}) {
+      const channel = [...channels][tab];
+      channels.delete(channel);
+      if (!hearsOfTakeover) locks.delayedAborts = [];
+      return () => {
+        channels.add(channel);
+        for (const abort of locks.delayedAborts?.splice(0) ?? []) abort();
+      };
     },
   };
 }
@@ -35,6 +40,8 @@ export function installBrowser(test) {
 class Locks {
   /** By name: the holder, and then the waiting requests. */
   #queues = new Map();
+  /** If set, it collects the notifications of holders that have lost their lock. */
+  delayedAborts;
 
   request(name, { ifAvailable, steal, signal }, callback) {
     const queue = this.#queues.get(name) ?? [];
@@ -51,8 +58,9 @@ class Locks {
       signal?.addEventListener("abort", () => {
         if (queue.indexOf(request) > 0) queue.splice(queue.indexOf(request), 1)[0].abort();
       });
-      if (steal) queue.splice(0, 1, request)[0]?.abort();
-      else queue.push(request);
+      const [holder] = queue.splice(steal ? 0 : queue.length, 1, request);
+      if (holder && this.delayedAborts) this.delayedAborts.push(holder.abort);
+      else holder?.abort();
       if (queue[0] === request) request.grant();
     });
   }

@@ -195,3 +195,51 @@ test("presence is watched while it has a subscriber, and is unknown while offlin
   const watched = gateway.frames.flatMap(({ watchPresence }) => watchPresence?.userIds.join() ?? []);
   assert.deepEqual(watched, ["bob,cid", "bob,cid", "cid"]);
 });
+
+test("a logout deletes the stored data before it waits for the server", async (t) => {
+  const gateway = new Gateway(t);
+  const storage = observed(gateway.storage);
+  const { chat, bob } = await gateway.openBob({ storage });
+  await bob.send("secret");
+  const release = gateway.hold("DeletePushToken");
+  const loggedOut = chat.logout();
+  await settle();
+  await gateway.deliver(entry(200, "late"));
+  assert.deepEqual([JSON.parse(await storage.dump()).length, gateway.acknowledged], [1, 0]);
+  await release();
+  await loggedOut;
+});
+
+test("a logout completes although the app closes the chat when its session is revoked", async (t) => {
+  const gateway = new Gateway(t);
+  const storage = observed(gateway.storage);
+  const { chat, bob } = await gateway.openBob({ storage });
+  await bob.send("secret");
+  chat.status.subscribe(({ state }) => state === "stopped" && chat.close());
+  gateway.handlers.RevokeSessions = () => gateway.send({ close: refusal("SESSION_REVOKED") });
+  await chat.logout();
+  assert.deepEqual([JSON.parse(await storage.dump()).length, texts(bob)], [1, []]);
+});
+
+test("a logout during the first connection attempt revokes the session and the push token", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open({ getToken: () => new Promise((resolve) => setTimeout(resolve, 500, "t")) });
+  const loggedOut = chat.logout();
+  await gateway.advance(500);
+  await loggedOut;
+  assert.deepEqual([gateway.requests("DeletePushToken").length, gateway.requests("RevokeSessions").length], [1, 1]);
+});
+
+test("a logout deletes the file cookie of an earlier page load", async (t) => {
+  const gateway = new Gateway(t);
+  const { mock } = t.mock.method(globalThis, "fetch", async () => ({
+    status: 200,
+    json: async () => ({ ticket: "t1" }),
+  }));
+  const first = await gateway.open({ getToken: () => "token" });
+  await first.fileUrl({ uri: "kvraft://media/bob/f" });
+  await first.close();
+  await (await gateway.open({ getToken: () => "token" })).logout();
+  const [url, { method }] = mock.calls.at(-1).arguments;
+  assert.deepEqual([method, url], ["DELETE", "http://gateway.test/v1/tickets?ticket=t1"]);
+});

@@ -245,3 +245,17 @@ test("a file outside the media store is never fetched", async (t) => {
   }
   assert.deepEqual(route.requests, []);
 });
+
+test("a backlog in many conversations is retried in one of them while the server refuses it", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open();
+  gateway.handlers.SendMessage = () => Promise.reject(refusal("RATE_LIMITED", { retryAfterMs: 1_000n }));
+  await Promise.all(Array.from({ length: 200 }, (_, n) => chat.conversation({ peerId: `user${n}` }).send("hi")));
+  await gateway.advance(1_000);
+  gateway.calls = [];
+  await gateway.advance(30_000, 100);
+  assert.ok(gateway.attempts.length <= 30, `${gateway.attempts.length} attempts in 30 s`);
+  gateway.handlers.SendMessage = (request) => gateway.accept(request);
+  await gateway.advance(17_000, 100);
+  assert.equal(gateway.history.length, 200);
+});

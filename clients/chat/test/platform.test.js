@@ -1,7 +1,9 @@
 import "fake-indexeddb/auto";
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { test } from "node:test";
-import { indexedDbStorage, memoryStorage } from "../dist/index.js";
+import { WebSocket as NodeWebSocket, WebSocketServer } from "ws";
+import { connect, indexedDbStorage, memoryStorage } from "../dist/index.js";
 import { findWebSocket } from "../dist/socket.js";
 import { Gateway, settle, statuses } from "./gateway.js";
 
@@ -48,4 +50,53 @@ test("a runtime without crypto and a storage without blobs suffice", async (t) =
     [statuses(bob), bob.timeline.get().messages[1].error.reason],
     [["sent", "failed"], "FILE_UNAVAILABLE"],
   );
+});
+
+test("indexedDbStorage works after the browser has closed its connection", async (t) => {
+  const transactions = t.mock.method(IDBDatabase.prototype, "transaction");
+  const database = await indexedDbStorage().open("suspended");
+  await database.write(new Map([["key", "secret"]]));
+  const suspend = () => transactions.mock.calls.at(-1).this.close();
+  suspend();
+  assert.deepEqual(await database.load(), [["key", "secret"]]);
+  suspend();
+  await database.clear();
+  assert.deepEqual(await database.load(), []);
+});
+
+const timers = () => process.getActiveResourcesInfo().filter((name) => name === "Timeout").length;
+
+test("no timer outlasts close while getToken is pending", async (t) => {
+  const gateway = new Gateway(t);
+  t.mock.timers.reset();
+  const before = timers();
+  const chat = await gateway.open({ getToken: () => new Promise(() => {}) });
+  await chat.close();
+  await settle();
+  assert.equal(timers(), before);
+});
+
+test("close does not wait for the closing handshake of a gateway that is silent", { timeout: 20_000 }, async (t) => {
+  const server = new WebSocketServer({ host: "127.0.0.1", port: 0 });
+  await once(server, "listening");
+  let client;
+  class WebSocket extends NodeWebSocket {
+    constructor(...args) {
+      super(...args);
+      client = this;
+    }
+  }
+  const url = `http://127.0.0.1:${server.address().port}`;
+  const accepted = once(server, "connection");
+  const chat = await connect({ url, userId: "ann", storage: memoryStorage(), WebSocket });
+  const [peer] = await accepted;
+  t.after(() => {
+    peer.terminate();
+    server.close();
+  });
+  await once(peer, "message");
+  peer.pause();
+  await chat.close();
+  await once(client, "close");
+  assert.equal(client.readyState, WebSocket.CLOSED);
 });

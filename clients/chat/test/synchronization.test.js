@@ -228,12 +228,13 @@ test("a message that arrives after a restore does not hide the lost ones", async
 });
 
 test("a lost message shows as failed although its timeline was reset before the restore", async (t) => {
-  const { gateway, chat, bob } = await reloadAfter(t, () => []);
+  const { gateway, chat, bob } = await reloadAfter(t, (history) => [...history, ...numbered(200, 400)]);
   const { deviceRevision } = gateway;
-  gateway.history = numbered(360, 400);
-  gateway.changes = [{ target: BOB, resetTimeline: true, conversation: gateway.summary(), entries: gateway.history }];
+  const entries = numbered(360, 400);
+  gateway.changes = [{ target: BOB, resetTimeline: true, conversation: gateway.summary(), entries }];
   Object.assign(gateway, { mustReload: false, deviceRevision: 1n });
   await gateway.reconnect(chat);
+  assert.equal(texts(bob)[0], "310");
   Object.assign(gateway, { history: [], mustReload: true, deviceRevision });
   await gateway.reconnect(chat);
   assert.deepEqual(
@@ -375,4 +376,87 @@ test("catching up on 10 changes costs the same with 100 and 10,000 conversations
   }
   assert.ok(costs[1].lookups <= costs[0].lookups, JSON.stringify(costs));
   assert.deepEqual({ ...costs[1], lookups: 0 }, { ...costs[0], lookups: 0, calls: 2, newSnapshots: 10 });
+});
+
+for (const remaining of [[], numbered(200, 201)]) {
+  test(`own messages that are gone do not return with a page of ${remaining.length} entries`, async (t) => {
+    const gateway = new Gateway(t);
+    const storage = observed(gateway.storage);
+    const { chat, bob } = await gateway.openBob({ storage });
+    await bob.send("cleared!");
+    await settle();
+    // Another device has cleared the conversation, and a new message has started it again.
+    const entries = [entry(300, "300")];
+    gateway.history = [...remaining, ...entries];
+    gateway.changes = [{ target: BOB, resetTimeline: true, conversation: gateway.summary(), entries }];
+    await gateway.reconnect(chat);
+    assert.deepEqual(texts(bob), [...remaining.map(({ revision }) => String(revision)), "300"]);
+    assert.ok(!(await storage.dump()).includes(base64("cleared!")));
+  });
+}
+
+test("a device reloads if its storage was emptied while it ran", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.history = numbered(1, 3);
+  let database;
+  const storage = { open: async (name) => (database = await gateway.storage.open(name)) };
+  const chat = await gateway.open({ storage });
+  await database.clear();
+  await gateway.reconnect(chat);
+  await chat.close();
+  assert.equal((await gateway.open()).conversations.get().length, 1);
+});
+
+test("a flood of messages without history causes about one Synchronize per second", async (t) => {
+  const gateway = new Gateway(t);
+  await gateway.open();
+  gateway.calls = [];
+  for (const each of numbered(1, 200)) {
+    await gateway.deliver({ ...each, unread: undefined });
+    await gateway.advance(50);
+  }
+  const count = gateway.requests("Synchronize").length;
+  assert.ok(count <= 21, `${count} calls in 10 s`);
+  gateway.changes = [{ target: BOB, settings: { muteUntil: timestamp(START + 99_000) } }];
+  await gateway.deliver(event(201, "settings", {}));
+  await gateway.advance(1_000);
+  assert.deepEqual(gateway.changes, []);
+});
+
+test("a disappearing message causes a read only if the unread count or the last message is unknown", async (t) => {
+  const gateway = new Gateway(t);
+  const until = (revision) => entry(revision, "x", { disappearTime: timestamp(START + (revision - 60) * 1_000) });
+  gateway.history = [...numbered(1, 60), ...range(61, 70).map(until)];
+  const { bob } = await gateway.openBob();
+  const readsIn = async (ms) => {
+    gateway.calls = [];
+    await gateway.advance(ms);
+    return gateway.requests("GetConversation").length;
+  };
+  assert.equal(await readsIn(1_000), 1);
+  bob.markRead();
+  assert.equal(await readsIn(9_000), 0);
+});
+
+test("hostile IDs and contents are plain data", async (t) => {
+  const gateway = new Gateway(t);
+  const first = await gateway.open();
+  const names = ["__proto__", "constructor", "~status", 'a"] b', "messages/ubob"];
+  const contents = [
+    { payload: new Uint8Array([0xff, 0xc0, 0]) },
+    { contentType: 5, payload: bytes("null") },
+    { contentType: 5, payload: bytes("[".repeat(60_000)) },
+    { contentType: 4, media: { uri: "pending:__proto__", mimeType: "constructor", sizeBytes: 2n ** 64n - 1n } },
+    { contentType: 99 },
+  ];
+  await gateway.deliver(...names.map((id, at) => entry(at + 1, "", { senderId: id, messageId: id, ...contents[at] })));
+  await first.close();
+  const chat = await gateway.open();
+  const list = chat.conversations.get().toReversed();
+  assert.deepEqual([list.map(({ title }) => title), gateway.acknowledged], [names, 5]);
+  assert.deepEqual(
+    list.map(({ lastMessage }) => lastMessage.location ?? lastMessage.type),
+    ["text", "location", "location", "image", "data"],
+  );
+  await assert.rejects(chat.download(list[3].lastMessage.file), { reason: "MEDIA_NOT_FOUND" });
 });

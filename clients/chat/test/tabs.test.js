@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { installBrowser } from "./browser.js";
-import { entry, Gateway, refusal, settle, statuses, texts } from "./gateway.js";
+import { BOB, entry, Gateway, observed, refusal, settle, statuses, texts } from "./gateway.js";
 
 /** Opens tabs of one device. The first one leads. */
 async function openTabs(t, count) {
@@ -98,4 +98,92 @@ test("different users and devices have their own connections", async (t) => {
   await gateway.open({ userId: "cid" });
   await gateway.open({ deviceId: "tablet" });
   assert.equal(gateway.connected.length, 3);
+});
+
+test("a visible tab takes over within 10 s from a leader that is suspended later", async (t) => {
+  const { gateway, browser, tabs } = await openTabs(t, 2);
+  await gateway.advance(20_000, 500);
+  browser.suspend();
+  await tabs[1].bob.send("a");
+  await gateway.advance(10_000, 500);
+  assert.deepEqual([statuses(tabs[1].bob), gateway.connected.length], [["sent"], 1]);
+});
+
+test("a tab that resumes after a takeover shows what it has missed, and does not disturb the leader", async (t) => {
+  const { gateway, browser, tabs } = await openTabs(t, 1);
+  const resume = browser.suspend({ hearsOfTakeover: false });
+  const next = await gateway.openBob();
+  await gateway.advance(5_000);
+  gateway.connected[0].receive({ close: refusal("SESSION_SUPERSEDED") });
+  await settle();
+  await gateway.deliver(entry(1, "missed"));
+  resume();
+  await settle();
+  for (const { chat, bob } of [tabs[0], next]) {
+    assert.deepEqual([chat.status.get().state, texts(bob)], ["online", ["missed"]]);
+  }
+  await next.chat.close();
+  await settle();
+  assert.equal(gateway.connected.length, 1);
+});
+
+test("a leader that loses the lock does not write its old rows later", async (t) => {
+  const { gateway, browser } = await openTabs(t, 0);
+  const storage = Object.assign(observed(gateway.storage), { shared: true });
+  await gateway.openBob({ storage });
+  storage.isBroken = true;
+  await gateway.deliver(entry(1, "deleted"));
+  browser.suspend();
+  const next = await gateway.openBob();
+  gateway.changes = [{ target: BOB, entries: [{ ...entry(1, ""), deleted: true }] }];
+  await gateway.advance(5_000);
+  storage.isBroken = false;
+  await gateway.advance(20_000, 500);
+  assert.equal(next.bob.timeline.get().messages[0].type, "deleted");
+  assert.doesNotMatch(await storage.dump(), new RegExp(btoa("deleted")));
+});
+
+test("tabs do not take the lock from one that is still loading", async (t) => {
+  const { gateway } = await openTabs(t, 0);
+  let delayMs = 0;
+  const memory = gateway.storage;
+  const slow = (load) => () => (delayMs ? new Promise((done) => setTimeout(done, delayMs)).then(load) : load());
+  const open = (name) => memory.open(name).then((database) => ({ ...database, load: slow(database.load) }));
+  gateway.storage = { shared: true, open };
+  const first = await gateway.open();
+  await gateway.open();
+  delayMs = 12_000;
+  const opened = gateway.open();
+  await gateway.advance(11_000, 500);
+  await first.close();
+  await gateway.advance(13_000, 500);
+  await opened;
+  assert.equal(gateway.connected.length, 1);
+});
+
+test("a follower whose storage fails hands its message to the leader once", async (t) => {
+  const { gateway } = await openTabs(t, 1);
+  const storage = Object.assign(observed(gateway.storage), { shared: true });
+  const { bob } = await gateway.openBob({ storage });
+  storage.isBroken = true;
+  const release = gateway.hold("SendMessage");
+  const id = await bob.send("a");
+  await gateway.advance(3_000);
+  await bob.discard(id);
+  await release();
+  await gateway.advance(10_000, 500);
+  storage.isBroken = false;
+  await gateway.advance(20_000, 500);
+  assert.deepEqual([gateway.attempts, gateway.requests("DeleteMessage").length], [["a"], 1]);
+  assert.doesNotMatch(await storage.dump(), /outbox/);
+});
+
+test("the leader completes the logout of a tab that is gone", async (t) => {
+  const { gateway, browser, tabs } = await openTabs(t, 2);
+  const release = gateway.hold("RevokeSessions");
+  tabs[1].chat.logout();
+  await settle();
+  browser.suspend({ tab: 1 });
+  await release();
+  assert.equal(tabs[0].chat.status.get().state, "closed");
 });
