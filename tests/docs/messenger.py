@@ -77,12 +77,12 @@ class Browser:
         stack.push_async_callback(chromium.close)
         return cls(chromium, {"viewport": {"width": 720, "height": 480}, **options})
 
-    async def new_profile(self) -> Any:
+    async def new_profile(self, **options: Any) -> Any:
         profile = await self._chromium.new_context(
             ignore_https_errors=True,
             permissions=["camera", "microphone", "geolocation"],
             geolocation=LOCATION,
-            **self._options,
+            **self._options | options,
         )
         profile.set_default_timeout(PATIENCE_S * 1_000)
         profile.on("weberror", lambda failure: self.faults.append(str(failure.error)))

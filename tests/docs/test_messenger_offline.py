@@ -8,6 +8,7 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +23,7 @@ pytestmark = [*NEEDS_CHROMIUM, pytest.mark.toolchain]
 
 MARKUP = "<img src=x onerror=alert(1)>"
 OFFLINE = "Offline. Messages are sent when you reconnect."
+SUSPENDED = "Suspended. Messages are sent when the suspension ends."
 
 
 @dataclass
@@ -35,7 +37,7 @@ class Scene:
 
     async def api(self, method: str, path: str, body: Any = None) -> Any:
         url = f"http://127.0.0.1:{self.site.gateway_ports[0]}{path}"
-        headers = bearer(self.site.cluster.service_token)
+        headers = bearer(self.site.cluster.admin_token)
         response = await self.bob.page.request.fetch(url, method=method, headers=headers, data=body)
         assert response.ok, await response.text()
         return await response.json()
@@ -320,4 +322,43 @@ def test_sends_can_be_canceled_and_retried(tmp_path: Path) -> None:
         tmp_path,
         an_upload_shows_progress_and_can_be_canceled,
         a_failed_message_survives_a_reload_and_can_be_retried,
+    )
+
+
+async def a_suspension_is_named_and_a_failed_edit_keeps_its_text(scene: Scene) -> None:
+    ann = scene.ann
+    await ann.say("draft")
+    await ann.has_receipt("draft", "Read")
+    end_time = datetime.now(UTC) + timedelta(hours=1)
+    await scene.api("POST", "/v1/users/ann:suspend", {"endTime": end_time.isoformat()})
+    await ann.has_status("Suspended")
+    await expect(ann.page.get_by_role("status")).to_have_text(SUSPENDED)
+    await ann.press("Edit")
+    await ann.say("final")
+    await expect(ann.page.locator("#toast")).not_to_be_empty()
+    await expect(ann.page.get_by_label("Message", exact=True)).to_have_value("final")
+
+    await scene.api("POST", "/v1/users/ann:suspend", {})
+    await ann.has_status("Connected")
+    await ann.press("Send")
+    await scene.has_only(["final"], ann)
+
+
+async def a_touch_screen_opens_a_conversation_without_its_keyboard(scene: Scene) -> None:
+    page = await (await scene.site.browser.new_profile(has_touch=True, viewport=PHONE)).new_page()
+    await page.goto(f"{scene.site.url}?user=bob&device=phone")
+    phone = Device(page)
+    await phone.select("ann")
+    await expect(page.get_by_role("log")).to_be_focused()
+    await phone.press("Back")
+
+    await scene.api("DELETE", "/v1/users/bob/devices/phone")
+    await expect(page.get_by_role("button")).to_have_text(["Log in again"])
+
+
+def test_a_suspension_a_touch_screen_and_a_removed_device(tmp_path: Path) -> None:
+    play(
+        tmp_path,
+        a_suspension_is_named_and_a_failed_edit_keeps_its_text,
+        a_touch_screen_opens_a_conversation_without_its_keyboard,
     )

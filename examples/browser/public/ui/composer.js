@@ -7,12 +7,14 @@ const drafts = new WeakMap(); // conversation -> text
 
 export class Composer {
   #conversation;
+  #signal;
   #onSend;
   #editing;
   #text = $("#text");
 
-  constructor(conversation, onSend) {
+  constructor(conversation, signal, onSend) {
     this.#conversation = conversation;
+    this.#signal = signal;
     this.#onSend = onSend;
     $("#composer").onsubmit = (event) => {
       event.preventDefault();
@@ -38,31 +40,45 @@ export class Composer {
     $("#record-voice").onclick = () => this.#sendRecording({ video: false }).catch(toast);
     $("#record-video").onclick = () => this.#sendRecording({ video: true }).catch(toast);
     $("#share-location").onclick = () => this.#sendLocation().catch(toast);
-    this.edit(undefined);
+    this.#show(undefined);
+    this.focus();
   }
 
+  // On a touch screen, the text field would open a keyboard over the messages.
   focus() {
-    this.#text.focus();
+    (matchMedia("(pointer: coarse)").matches ? $("#scroller") : this.#text).focus();
   }
 
   // Starts editing a message or, without one, returns to the draft.
   edit(message) {
+    this.#show(message);
+    this.#text.focus();
+  }
+
+  #show(message) {
     this.#editing = message;
     $("#editing").hidden = !message;
     this.#text.value = message?.text ?? drafts.get(this.#conversation) ?? "";
-    this.focus();
   }
 
   #submit() {
     const text = this.#text.value.trim();
     if (!text) return;
     if (this.#editing) {
-      this.#conversation.edit(this.#editing.id, text).catch(toast);
+      this.#saveEdit({ ...this.#editing, text });
     } else {
       drafts.delete(this.#conversation);
       this.#send({ text }).catch(toast);
     }
     this.edit(undefined);
+  }
+
+  // A failed edit returns to the text field, unless the user has moved on.
+  #saveEdit(message) {
+    this.#conversation.edit(message.id, message.text).catch((error) => {
+      toast(error);
+      if (!this.#signal.aborted && !this.#editing && !this.#text.value) this.#show(message);
+    });
   }
 
   async #sendFile(file) {

@@ -1,7 +1,7 @@
 // The connection status: a word in the sidebar and, while there is a problem, a banner above both panes.
 
 import { $, setText, toast } from "./dom.js";
-import { statusText } from "./text.js";
+import { bannerText, statusText } from "./text.js";
 
 const LOGGED_OUT = ["SESSION_REVOKED", "DEVICE_NOT_FOUND"];
 
@@ -11,10 +11,9 @@ export function showConnection(chat) {
     // A device that was logged out remotely may be lost or stolen, so it deletes its messages.
     if (state === "stopped" && LOGGED_OUT.includes(error.reason)) chat.logout().catch(toast);
 
-    const text = statusText(status);
-    setText($("#status"), text);
+    setText($("#status"), statusText(status));
     $("#status").dataset.state = $("#connection").dataset.state = state;
-    setText($("#connection p"), state === "offline" ? `${text}. Messages are sent when you reconnect.` : text);
+    setText($("#connection p"), bannerText(status));
 
     const [label, onclick] = {
       offline: ["Reconnect", () => chat.reconnect()],

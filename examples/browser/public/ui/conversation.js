@@ -21,7 +21,7 @@ export function showConversation(chat, conversation, signal) {
     $("#composer").hidden = Boolean(obstacle);
   });
 
-  const composer = new Composer(conversation, () => timeline.showNewest());
+  const composer = new Composer(conversation, signal, () => timeline.showNewest());
   // The button that was pressed goes away, so the focus moves on.
   const act = (promise) => {
     composer.focus();

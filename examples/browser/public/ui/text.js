@@ -31,8 +31,15 @@ const ERRORS = {
 
 export const listOf = (names) => new Intl.ListFormat("en").format(names);
 export const errorText = (error) => ERRORS[error.reason] ?? error.message;
-export const statusText = ({ state, error }) => STATES[state] ?? errorText(error);
 export const clockTime = (time) => new Date(time).toLocaleTimeString([], { hour: "numeric", minute: "2-digit" });
+
+const isSuspended = ({ error }) => error?.reason === "USER_SUSPENDED";
+export const statusText = (status) => (isSuspended(status) ? "Suspended" : (STATES[status.state] ?? errorText(status.error)));
+
+export function bannerText(status) {
+  if (status.state !== "offline") return statusText(status);
+  return `${statusText(status)}. Messages are sent when ${isSuspended(status) ? "the suspension ends" : "you reconnect"}.`;
+}
 
 export function dayName(time) {
   const day = new Date(time).toDateString();
