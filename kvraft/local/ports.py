@@ -14,8 +14,8 @@ import sys
 import threading
 
 _BLOCK = 200
-_FIRSTS = range(10_000, 32_000, _BLOCK)
-"""Where the blocks begin. Linux hands out 32,768 and above."""
+_FIRSTS = range(10_200, 32_000, _BLOCK)
+"""Where the blocks begin. Browsers refuse port 10,080, and Linux hands out 32,768 and above."""
 
 
 def free_ports(count: int) -> range:
