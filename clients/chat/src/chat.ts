@@ -1,8 +1,8 @@
 // `connect`: opens the storage and assembles one tab's chat.
+import { check, isString, uriOf, userIdsOf } from "./arguments.js";
 import { notify, randomId } from "./async.js";
 import { createConversation } from "./conversation.js";
 import { Engine } from "./engine.js";
-import { ChatError } from "./errors.js";
 import { closedError, ignoring, storageError } from "./failures.js";
 import { Files } from "./files.js";
 import { FILES, keyOf, LOCAL_FILE } from "./records.js";
@@ -31,9 +31,10 @@ import { Views } from "./views.js";
 export async function connect(options: ConnectOptions = {}): Promise<Chat> {
   const url = baseUrl(options.url);
   const WebSocket = options.WebSocket ?? findWebSocket();
+  check(!options.getToken || typeof options.getToken === "function", "`getToken` must be a function.");
   const tokens = new Tokens(options.getToken);
   const userId = options.userId || claimsOf(await tokens.get()).sub;
-  if (!userId) throw new ChatError("INVALID_ARGUMENT", "Pass `userId`, or a `getToken` that returns a JWT.");
+  check(userId, "Pass `userId`, or a `getToken` that returns a JWT.");
   const deviceId = options.deviceId || undefined;
 
   const storage = options.storage ?? (globalThis.indexedDB ? indexedDbStorage() : memoryStorage());
@@ -67,7 +68,8 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
   }
 
   /** Returns the file of an unsent message. */
-  function localFile({ uri }: Attachment): Blob | undefined {
+  function localFile(file: Attachment): Blob | undefined {
+    const uri = uriOf(file);
     return uri.startsWith(LOCAL_FILE) ? store.get(FILES, uri.slice(LOCAL_FILE.length)) : undefined;
   }
 
@@ -102,7 +104,7 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
     conversations: views.conversations,
     account: views.account,
     conversation(id) {
-      if (!id?.peerId === !id?.groupId) throw new ChatError("INVALID_ARGUMENT", "Pass either `peerId` or `groupId`.");
+      check(!id?.peerId !== !id?.groupId, "Pass either `peerId` or `groupId`.");
       return conversation(keyOf(id));
     },
     presence: (peerId) => views.presence(peerId),
@@ -111,7 +113,7 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
       return () => listeners.delete(listener);
     },
     async createGroup({ title, memberIds = [], groupId = randomId() }) {
-      await tabs.run("createGroup", groupId, title, [...memberIds], randomId());
+      await tabs.run("createGroup", groupId, title, userIdsOf(memberIds), randomId());
       return conversation(keyOf({ groupId }));
     },
     setContact: (contactId, { name = "" } = {}) => tabs.run("setContact", contactId, name),
@@ -119,7 +121,10 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
     setBlocked: (blockedId, isBlocked) => tabs.run("setBlocked", blockedId, isBlocked),
     setPresenceVisibility: (visibility) => tabs.run("setPresenceVisibility", visibility),
     refreshAccount: () => tabs.run("refreshAccount"),
-    setPushToken: (push) => tabs.run("setPushToken", push && { provider: push.provider, token: push.token }),
+    async setPushToken(push) {
+      check(!push || (isString(push.provider) && isString(push.token)), "Pass `{ provider, token }`.");
+      await tabs.run("setPushToken", push && { provider: push.provider, token: push.token });
+    },
     fileUrl: async (file) => files.url(localFile(file) ?? file),
     download: async (file, { signal } = {}) => localFile(file) ?? files.download(file, signal),
     call: (method, request) => tabs.run("call", method, request) as Promise<never>,
@@ -137,8 +142,6 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
 /** Returns the gateway's absolute URL without a trailing slash. */
 function baseUrl(url = ""): string {
   const absolute = url === "" || /^\/(?!\/)/.test(url) ? `${globalThis.location?.origin}${url}` : url;
-  if (!/^(http|ws)s?:\/\/./.test(absolute)) {
-    throw new ChatError("INVALID_ARGUMENT", "`url` must be the gateway's URL, such as https://chat.example.com.");
-  }
+  check(/^(http|ws)s?:\/\/./.test(absolute), "`url` must be the gateway's URL, such as https://chat.example.com.");
   return absolute.replace(/^ws/, "http").replace(/\/+$/, "");
 }

@@ -1,6 +1,7 @@
 // What the application can ask of the leading tab. Arguments and results are structured-cloneable.
 //
 // Every command except `call` is safe to repeat, as happens after a reconnect or when another tab takes over.
+import { check } from "./arguments.js";
 import { backoff, randomId } from "./async.js";
 import type { Engine, Link } from "./engine.js";
 import { ChatError } from "./errors.js";
@@ -75,7 +76,8 @@ export class Commands {
     return this.#online(({ synchronizer }) => synchronizer.loadAccount());
   }
 
-  edit(key: string, messageId: string, text: string): Promise<void> {
+  async edit(key: string, messageId: string, text: string): Promise<void> {
+    await this.#engine.settled(messageId, Date.now() + TIMEOUT_MS);
     const { revision } = this.#find(key, messageId, this.#engine.model.userId);
     return this.#online(async ({ socket, model, userId, deviceId }) => {
       const payload = utf8(text);
@@ -122,7 +124,7 @@ export class Commands {
       const { group } = await socket.call("CreateGroup", {
         group: { groupId, title, membershipEvents: true },
         ownerId: userId,
-        memberIds: [...new Set(memberIds)].filter((id) => id !== userId),
+        memberIds: memberIds.filter((id) => id !== userId),
         requestId: { idempotencyKey: utf8(idempotencyKey) },
       });
       // The user's cell may learn of the group only after the response.
@@ -148,7 +150,7 @@ export class Commands {
 
   setRole(groupId: string, userId: string, role: Role): Promise<void> {
     const fields = { groupId, userId, role: ROLES.indexOf(role) + 1 };
-    if (!fields.role) throw new ChatError("INVALID_ARGUMENT", `${role} is not a role.`);
+    check(fields.role, `${role} is not a role.`);
     return this.#write((link) => link.socket.call("SetGroupMemberRole", { ...fields, actorId: link.userId }));
   }
 
@@ -187,7 +189,7 @@ export class Commands {
 
   setPresenceVisibility(visibility: PresenceVisibility): Promise<void> {
     const settings = { presenceVisibility: VISIBILITIES.indexOf(visibility) + 1 };
-    if (!settings.presenceVisibility) throw new ChatError("INVALID_ARGUMENT", `${visibility} is not a visibility.`);
+    check(settings.presenceVisibility, `${visibility} is not a visibility.`);
     const fields = { settings, updateMask: { paths: ["presence_visibility"] } };
     return this.#writeAccount(({ socket, userId }) => socket.call("UpdateUserSettings", { userId, ...fields }));
   }

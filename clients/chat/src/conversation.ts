@@ -1,6 +1,6 @@
 // The application's handle on one conversation.
+import { check, isString, userIdsOf } from "./arguments.js";
 import { randomId } from "./async.js";
-import { ChatError } from "./errors.js";
 import { closedError } from "./failures.js";
 import { FILES, idOf, OUTBOX } from "./records.js";
 import { nextOrder } from "./snapshots.js";
@@ -19,7 +19,7 @@ export function createConversation(key: string, userId: string, store: Store, vi
   let typingTime = -Infinity;
 
   function groupId(): string {
-    if (!id.groupId) throw new ChatError("INVALID_ARGUMENT", "This conversation is not a group.");
+    check(id.groupId, "This conversation is not a group.");
     return id.groupId;
   }
 
@@ -31,10 +31,10 @@ export function createConversation(key: string, userId: string, store: Store, vi
     async send(content) {
       if (views.status.get().state === "closed") throw closedError();
       const id = randomId();
-      const parts = typeof content === "string" ? { text: content } : content;
+      const parts = typeof content === "string" ? { text: content } : (content ?? {});
       const body = bodyOf(id, parts);
       typingTime = -Infinity;
-      store.set(FILES, id, parts.file);
+      store.set(FILES, id, parts.file || undefined);
       store.set(OUTBOX, id, { id, conversation: key, time: Date.now(), order: nextOrder(store), body });
       await store.flush();
       return id;
@@ -59,15 +59,21 @@ export function createConversation(key: string, userId: string, store: Store, vi
     },
     retry: (messageId) => tabs.run("retry", messageId),
     discard: (messageId) => tabs.run("discard", messageId),
-    edit: (messageId, text) => tabs.run("edit", key, messageId, text),
+    async edit(messageId, text) {
+      check(isString(text), "`text` must be a string.");
+      await tabs.run("edit", key, messageId, text);
+    },
     delete: (messageId, senderId = userId) => tabs.run("delete", key, messageId, senderId),
     loadOlder: () => tabs.run("loadOlder", key),
-    mute: (until = INDEFINITELY) => tabs.run("mute", key, Math.min(Number(until), INDEFINITELY)),
+    async mute(until = INDEFINITELY) {
+      check(Number(until) > Date.now(), "`until` must be a time in the future, not a duration.");
+      await tabs.run("mute", key, Math.min(Number(until), INDEFINITELY));
+    },
     unmute: () => tabs.run("mute", key, undefined),
     setDisappearAfter: (milliseconds) => tabs.run("setDisappearAfter", key, milliseconds || undefined),
     updateGroup: async ({ title, adminsOnly }) => tabs.run("updateGroup", groupId(), { title, adminsOnly }),
-    addMembers: async (userIds) => tabs.run("addMembers", groupId(), [...new Set(userIds)]),
-    removeMembers: async (userIds) => tabs.run("removeMembers", groupId(), [...new Set(userIds)]),
+    addMembers: async (userIds) => tabs.run("addMembers", groupId(), userIdsOf(userIds)),
+    removeMembers: async (userIds) => tabs.run("removeMembers", groupId(), userIdsOf(userIds)),
     setRole: async (memberId, role) => tabs.run("setRole", groupId(), memberId, role),
     leave: async () => tabs.run("leave", groupId()),
     deleteGroup: async () => tabs.run("deleteGroup", groupId()),

@@ -10,7 +10,7 @@ import { Inbox } from "./inbox.js";
 import { Model } from "./model.js";
 import { Outbox } from "./outbox.js";
 import { PresenceWatch } from "./presence.js";
-import { FAULTS, PRESENCE, PROGRESS, QUEUE_CURSOR, STATUS, TYPING } from "./records.js";
+import { FAULTS, OUTBOX, PRESENCE, PROGRESS, QUEUE_CURSOR, STATUS, TYPING } from "./records.js";
 import type { Session } from "./session.js";
 import type { Socket } from "./socket.js";
 import type { Store } from "./store.js";
@@ -35,7 +35,7 @@ export class Engine {
   readonly model: Model;
   readonly #options: EngineOptions;
   readonly #connection: Connection;
-  readonly #linkChanged = new Alarm();
+  readonly #changed = new Alarm();
   readonly #stopExpiry: () => void;
   readonly #onOnline = () => this.#connection.retryNow();
   #interests: Interest[] = [];
@@ -69,15 +69,31 @@ export class Engine {
       const { state, error } = this.model.store.get(STATUS) ?? {};
       if (state === "stopped" && error) throw new ChatError(error.reason, error.message);
       if (this.#isClosed || Date.now() >= deadline) throw new ChatError("OFFLINE", "There is no connection.");
-      await this.#linkChanged.wait(deadline - Date.now());
+      await this.#changed.wait(deadline - Date.now());
     }
     return this.link;
   }
 
   /** Returns the connection, after waiting for the first attempt if that is in progress. */
   async attempted(deadline: number): Promise<Link | undefined> {
-    if (this.model.store.get(STATUS)?.state === "connecting") await this.#linkChanged.wait(deadline - Date.now());
+    while (this.model.store.get(STATUS)?.state === "connecting" && !this.#isClosed && Date.now() < deadline) {
+      await this.#changed.wait(deadline - Date.now());
+    }
     return this.link;
+  }
+
+  /** Waits until a message is no longer pending. */
+  async settled(messageId: string, deadline: number): Promise<void> {
+    const { store } = this.model;
+    const unlisten = store.listen((table, id) => table === OUTBOX && id === messageId && this.#changed.ring());
+    try {
+      for (let row = store.get(OUTBOX, messageId); row && !row.error; row = store.get(OUTBOX, messageId)) {
+        if (this.#isClosed || Date.now() >= deadline) throw new ChatError("OFFLINE", "The message is not sent yet.");
+        await this.#changed.wait(deadline - Date.now());
+      }
+    } finally {
+      unlisten();
+    }
   }
 
   setInterests(interests: Interest[]): void {
@@ -97,7 +113,7 @@ export class Engine {
     globalThis.removeEventListener?.("online", this.#onOnline);
     this.#stopExpiry();
     this.#connection.close();
-    this.#linkChanged.ring();
+    this.#changed.ring();
   }
 
   #onFrame(socket: Socket, frame: ConnectDeviceResponse): void {
@@ -135,7 +151,7 @@ export class Engine {
     this.#setStatus("synchronizing");
     synchronizer.run();
     this.setInterests(this.#interests);
-    this.#linkChanged.ring();
+    this.#changed.ring();
   }
 
   #onDisconnect(state: Status["state"], error?: ChatError): void {
@@ -143,7 +159,7 @@ export class Engine {
     for (const table of [PRESENCE, TYPING, PROGRESS]) store.clear(table);
     for (const source of store.rows(FAULTS).keys()) if (source !== "storage") store.set(FAULTS, source, undefined);
     this.#setStatus(state, error);
-    this.#linkChanged.ring();
+    this.#changed.ring();
   }
 
   #setStatus(state: Status["state"], error?: ChatError): void {

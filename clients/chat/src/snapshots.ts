@@ -1,5 +1,6 @@
 // Derives the application's immutable values from the tables. There is no I/O here.
 import { base64Decode } from "@bufbuild/protobuf/wire";
+import { isCoordinates } from "./arguments.js";
 import { ChatError } from "./errors.js";
 import { ContentType } from "./gen/kvraft/v1/message_pb.js";
 import {
@@ -168,8 +169,7 @@ function contentOf({
 function coordinatesOf(payload: Uint8Array): Coordinates | undefined {
   try {
     const { latitude, longitude } = JSON.parse(textOf(payload));
-    const isWithin = (value: unknown, limit: number) => typeof value === "number" && Math.abs(value) <= limit;
-    return isWithin(latitude, 90) && isWithin(longitude, 180) ? { latitude, longitude } : undefined;
+    return isCoordinates({ latitude, longitude }) ? { latitude, longitude } : undefined;
   } catch {
     return undefined;
   }

@@ -45,11 +45,15 @@ export class Socket {
   patience = 1;
 
   constructor(WebSocket: WebSocketClass, url: string, first: Frame, onFrame: (frame: ConnectDeviceResponse) => void) {
-    const socket = new WebSocket(`${url.replace(/^http/, "ws")}/v1/device`, ["kvraft.v1.proto"]) as WebSocket;
+    const address = `${url.replace(/^http/, "ws")}/v1/device`;
+    const { origin } = globalThis.location ?? {};
+    const hint = origin && !`${url}/`.startsWith(`${origin}/`) ? ` Check that its --allow-origin names ${origin}.` : "";
+    const socket = new WebSocket(address, ["kvraft.v1.proto"]) as WebSocket;
     this.#socket = socket;
     socket.binaryType = "arraybuffer";
     socket.onopen = () => this.send(first);
-    socket.onerror = socket.onclose = () => this.close(new ChatError("OFFLINE", "The gateway cannot be reached."));
+    socket.onerror = socket.onclose = () =>
+      this.close(new ChatError("OFFLINE", `The gateway cannot be reached at ${address}.${hint}`));
     socket.onmessage = ({ data }) => {
       if (this.#error) return;
       this.noteActivity();

@@ -142,7 +142,7 @@ export interface Conversation {
    * deleted for everyone.
    */
   discard(messageId: string): Promise<void>;
-  /** Replaces the text of one of the user's sent messages. */
+  /** Replaces the text of one of the user's messages. It waits up to 10 s for a pending one to be sent. */
   edit(messageId: string, text: string): Promise<void>;
   /** Deletes a message for everyone, or discards an unsent one. A group's admin passes another sender's ID. */
   delete(messageId: string, senderId?: string): Promise<void>;
@@ -152,7 +152,7 @@ export interface Conversation {
   loadOlder(): Promise<void>;
   /** Tells the others that the user is typing. Call it on every keystroke; it is throttled. */
   typing(): void;
-  /** Mutes push alerts until a time (default: indefinitely). */
+  /** Mutes push alerts until a future time (default: indefinitely). */
   mute(until?: number | Date): Promise<void>;
   /** Ends a mute. */
   unmute(): Promise<void>;

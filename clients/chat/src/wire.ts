@@ -1,6 +1,6 @@
 // Converts between protobuf messages and rows. Revisions stay below 2^53, so they are numbers.
 import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";
-import { ChatError } from "./errors.js";
+import { check, isBlob, isCoordinates, isString } from "./arguments.js";
 import { ContentType, type ConversationSettings, type Message } from "./gen/kvraft/v1/message_pb.js";
 import { type Body, LOCAL_FILE, type MessageRow } from "./records.js";
 import type { Content, Membership, PresenceVisibility, Role } from "./types.js";
@@ -30,6 +30,8 @@ const FILE_TYPES = new Map([
   ["video", ContentType.VIDEO],
 ]);
 
+const PAYLOAD_BYTES_MAX = 65_536;
+
 /** The payload of the ephemeral message that means "is typing". */
 export const TYPING_PAYLOAD = "typing";
 
@@ -41,7 +43,7 @@ export const millisOf = (time: Time | undefined) => time && Number(time.seconds)
 
 export function timeOf(millis: number | undefined): Time | undefined {
   if (millis === undefined) return undefined;
-  if (!Number.isFinite(millis)) throw new ChatError("INVALID_ARGUMENT", `${millis} is not a time.`);
+  check(Number.isFinite(millis), `${millis} is not a time.`);
   return { seconds: BigInt(Math.floor(millis / 1_000)), nanos: Math.floor(millis % 1_000) * 1e6 };
 }
 
@@ -90,13 +92,17 @@ export function rowOf({ revision, message, acceptTime, deleted }: Entry): Messag
 
 /** Returns the body of a new message. */
 export function bodyOf(messageId: string, { text, file, location, data }: Content): Body {
-  const payloads = [text || undefined, location, data].filter((part) => part !== undefined).length;
-  if (file ? location || data : payloads !== 1) {
-    throw new ChatError("INVALID_ARGUMENT", "Send a text, a file with an optional text, a location, or data.");
-  }
-  if (data) return { contentType: ContentType.OPAQUE, payload: base64Encode(data) };
+  check(isString(text ?? ""), "`text` must be a string. To send a Blob, pass `{ file }`.");
+  const payloads = [text, location, data].filter(Boolean).length;
+  check(file ? !location && !data : payloads === 1, "Send a text, a file with an optional text, a location, or data.");
+  check(!file || isBlob(file), "`file` must be a Blob or a File.");
+  check(!data || (ArrayBuffer.isView(data) && data.BYTES_PER_ELEMENT === 1), "`data` must be a Uint8Array.");
+  check(!location || isCoordinates(location), "`location` needs `latitude` and `longitude` in degrees.");
   const json = location && JSON.stringify({ latitude: location.latitude, longitude: location.longitude });
-  const payload = base64Encode(utf8(json ?? text ?? ""));
+  const bytes = data || utf8(json || text || "");
+  check(bytes.length <= PAYLOAD_BYTES_MAX, `A message can have ${PAYLOAD_BYTES_MAX} bytes. Send more as a file.`);
+  const payload = base64Encode(bytes);
+  if (data) return { contentType: ContentType.OPAQUE, payload };
   if (!file) return { contentType: location ? ContentType.LOCATION : ContentType.TEXT, payload };
   // Browsers do not get an SVG file inline, because it can contain scripts.
   const kind = file.type.includes("svg") ? undefined : FILE_TYPES.get(file.type.split("/")[0]!);

@@ -243,3 +243,10 @@ test("a logout deletes the file cookie of an earlier page load", async (t) => {
   const [url, { method }] = mock.calls.at(-1).arguments;
   assert.deepEqual([method, url], ["DELETE", "http://gateway.test/v1/tickets?ticket=t1"]);
 });
+
+test("a failure to connect names the address", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.network = "down";
+  const chat = await gateway.open({ url: "http://gateway.test/v1" });
+  assert.match(chat.status.get().error.message, /ws:\/\/gateway\.test\/v1\/v1\/device/);
+});

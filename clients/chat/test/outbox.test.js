@@ -259,3 +259,46 @@ test("a backlog in many conversations is retried in one of them while the server
   await gateway.advance(17_000, 100);
   assert.equal(gateway.history.length, 200);
 });
+
+test("arguments of the wrong type are rejected before anything is sent", async (t) => {
+  const gateway = new Gateway(t);
+  const { chat, bob } = await gateway.openBob();
+  const contents = [
+    ...[undefined, null, 5, picture(), { text: 5 }, { data: "abc" }, { data: { a: 1 } }],
+    ...[{ location: { lat: 1, lng: 2 } }, { location: { latitude: 91, longitude: 0 } }],
+    ...[{ file: new Uint8Array(3) }, { file: "a.png" }, { text: "é".repeat(32_769) }],
+  ];
+  const group = chat.conversation({ groupId: "g" });
+  const mistakes = [
+    ...contents.map((content) => () => bob.send(content)),
+    () => chat.fileUrl(undefined),
+    () => chat.download("kvraft://media/ann/f"),
+    () => chat.createGroup({ title: "Team", memberIds: "bob" }),
+    () => group.addMembers("bob"),
+    () => group.removeMembers("bob"),
+    () => chat.setPushToken("abc"),
+    () => bob.mute(3_600_000),
+    () => bob.edit("m1", { text: "a" }),
+    () => gateway.open({ getToken: "jwt" }),
+  ];
+  gateway.calls = [];
+  for (const mistake of mistakes) await assert.rejects(mistake, { name: "ChatError", reason: "INVALID_ARGUMENT" });
+  assert.deepEqual([gateway.calls, texts(bob)], [[], []]);
+  await bob.send({ text: "é".repeat(32_768), file: null });
+});
+
+test("an edit waits for its message to be sent", async (t) => {
+  const gateway = new Gateway(t);
+  const { bob } = await gateway.openBob();
+  const release = gateway.hold("SendMessage");
+  const edited = bob.edit(await bob.send("a"), "b");
+  await settle();
+  await release();
+  await edited;
+  assert.deepEqual(texts(bob), ["b"]);
+  gateway.network = "down";
+  await gateway.disconnect();
+  const refused = assert.rejects(bob.edit(await bob.send("c"), "d"), { reason: "OFFLINE" });
+  await gateway.advance(10_000);
+  await refused;
+});

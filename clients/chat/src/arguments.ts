@@ -1,0 +1,29 @@
+// Checks the application's arguments, because JavaScript callers have no type checker.
+import { ChatError } from "./errors.js";
+import type { Attachment, Coordinates } from "./types.js";
+
+/** Throws `INVALID_ARGUMENT` unless a condition holds. */
+export function check(condition: unknown, message: string): asserts condition {
+  if (!condition) throw new ChatError("INVALID_ARGUMENT", message);
+}
+
+export const isString = (value: unknown) => typeof value === "string";
+
+/** Also accepts the blobs of polyfills and of other realms. */
+export const isBlob = (value: Blob) => isString(value.type) && typeof value.slice === "function";
+
+export function isCoordinates({ latitude, longitude }: Coordinates): boolean {
+  const isWithin = (value: unknown, limit: number) => typeof value === "number" && Math.abs(value) <= limit;
+  return isWithin(latitude, 90) && isWithin(longitude, 180);
+}
+
+/** Returns user IDs without duplicates. */
+export function userIdsOf(userIds: readonly string[]): string[] {
+  check(Array.isArray(userIds) && userIds.every(isString), "Pass an array of user IDs.");
+  return [...new Set(userIds)];
+}
+
+export function uriOf(file: Attachment): string {
+  check(isString(file?.uri), "Pass the `file` of a message.");
+  return file.uri;
+}
