@@ -78,7 +78,8 @@ export class Commands {
 
   async edit(key: string, messageId: string, text: string): Promise<void> {
     await this.#engine.settled(messageId, Date.now() + TIMEOUT_MS);
-    const { revision } = this.#find(key, messageId, this.#engine.model.userId);
+    const { revision, body } = this.#find(key, messageId, this.#engine.model.userId);
+    check(text || body?.media, "Only a caption can be empty.");
     return this.#online(async ({ socket, model, userId, deviceId }) => {
       const payload = utf8(text);
       const message = { messageId, senderId: userId, destination: destinationOf(key), revision: BigInt(revision) };
@@ -209,7 +210,7 @@ export class Commands {
   #find(key: string, id: string, senderId: string): MessageRow {
     const rows = this.#engine.model.messages(key).filter((row) => row.id === id && row.senderId === senderId);
     const [row] = rows.sort((a, b) => b.revision - a.revision);
-    if (!row) throw new ChatError("MESSAGE_NOT_FOUND", "The timeline has no such sent message.");
+    if (!row) throw new ChatError("MESSAGE_NOT_FOUND", `The timeline has no sent message ${id} from ${senderId}.`);
     return row;
   }
 

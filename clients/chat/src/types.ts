@@ -97,10 +97,10 @@ export interface Status {
    * - `connecting`: the first attempt is in progress.
    * - `synchronizing`: connected, and fetching what has changed.
    * - `online`: connected and up to date.
-   * - `offline`: not connected. The SDK retries with backoff.
+   * - `offline`: not connected. The SDK retries with backoff, also while `error.reason` is `USER_SUSPENDED`.
    * - `stopped`: the SDK does not retry until `reconnect` is called. `error.reason` is, for example, `SESSION_REVOKED`
-   *   (logged out), `SESSION_SUPERSEDED` (the device has connected elsewhere) or `TOO_MANY_DEVICES`. The stored
-   *   messages remain until `logout` is called.
+   *   (logged out), `DEVICE_NOT_FOUND` (the device was removed, or the user erased), `SESSION_SUPERSEDED` (the device
+   *   has connected elsewhere) or `TOO_MANY_DEVICES`. The stored messages remain until `logout` is called.
    * - `closed`: `close` or `logout` was called.
    */
   readonly state: "connecting" | "synchronizing" | "online" | "offline" | "stopped" | "closed";
@@ -170,7 +170,7 @@ export interface Conversation {
   setRole(userId: string, role: Role): Promise<void>;
   /** Leaves a group. The last owner first makes an admin, or else the longest-standing member, an owner. */
   leave(): Promise<void>;
-  /** Deletes a group and its history for everyone. Needs an owner. */
+  /** Deletes a group and its history for everyone. Former members see that within 7 days. Needs an owner. */
   deleteGroup(): Promise<void>;
 }
 
@@ -213,7 +213,7 @@ export interface Timeline {
 export interface Content {
   /** The text, or a file's caption. At most 64 KiB in UTF-8. */
   text?: string;
-  /** A file to upload. It is kept in the storage until it is sent. */
+  /** A file to upload. It is kept in the storage until it is sent. The message has no file name: use `text`. */
   file?: Blob;
   /** A location, instead of `text`. */
   location?: Coordinates;
@@ -259,7 +259,10 @@ export interface Message {
   readonly editTime?: number;
   /** When the message disappears, also from the storage. */
   readonly disappearTime?: number;
-  /** How far an own message has come. In a group, one member suffices for `delivered` and `read`. Others' are `sent`. */
+  /**
+   * How far an own message has come. Others' are `sent`. In a group, one member suffices for `delivered` and `read`.
+   * Both also apply to all earlier messages. The server keeps no record of `delivered`, so a new device shows `sent`.
+   */
   readonly status: "pending" | "sent" | "delivered" | "read" | "failed";
   /** The other users who have read an own message. */
   readonly readBy: readonly string[];

@@ -302,3 +302,14 @@ test("an edit waits for its message to be sent", async (t) => {
   await gateway.advance(10_000);
   await refused;
 });
+
+test("an edit cannot empty a text or change another user's, but can remove a caption", async (t) => {
+  const gateway = new Gateway(t);
+  const photo = entry(2, "caption", { senderId: "ann", contentType: 4, media: { uri: "kvraft://media/ann/f" } });
+  gateway.history = [entry(1, "own", { senderId: "ann" }), photo, entry(3, "other")];
+  const { bob } = await gateway.openBob();
+  await assert.rejects(bob.edit("m1", ""), { reason: "INVALID_ARGUMENT" });
+  await assert.rejects(bob.edit("m3", "a"), { reason: "MESSAGE_NOT_FOUND", message: /m3 from ann/ });
+  await bob.edit("m2", "");
+  assert.deepEqual(texts(bob), ["own", "image", "other"]);
+});
