@@ -228,6 +228,28 @@ async def the_divider_precedes_the_first_unread_message(scene: Scene) -> None:
     await expect(divider).to_have_count(0)
 
 
+async def the_divider_stays_in_view_while_photos_load(scene: Scene) -> None:
+    ann, released = scene.ann, asyncio.Event()
+
+    async def delay(route: Any) -> None:
+        await released.wait()
+        await route.continue_()
+
+    await ann.page.route("**/*ticket=*", delay)
+    await ann.page.evaluate("location.hash = ''")
+    await expect(ann.page.locator("#welcome")).to_be_visible()
+    for _ in range(3):
+        await scene.bob.attach("photo.png", "image/png", PHOTO.read_bytes())
+    await ann.has_unread("bob", 3)
+    await ann.select("bob")
+    await expect(ann.page.locator(".divider")).to_be_in_viewport()
+    released.set()
+    for photo in await ann.page.get_by_alt_text("Photo from bob").all():
+        await expect(photo).to_have_js_property("naturalWidth", 1_100)
+    await ann.page.evaluate("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
+    await expect(ann.page.locator(".divider")).to_be_in_viewport(timeout=1_000)
+
+
 async def a_new_device_pages_back(scene: Scene) -> None:
     phone = await scene.site.open("ann", device="phone")
     await phone.select("bob")
@@ -280,6 +302,7 @@ def test_the_unread_divider_paging_mute_and_disappearing_messages(tmp_path: Path
         a_new_device_pages_back,
         a_mute_is_stored_and_leaves_the_title_quiet,
         messages_disappear_for_both,
+        the_divider_stays_in_view_while_photos_load,
     )
 
 

@@ -40,6 +40,8 @@ function loading(chat, element, currentFile) {
     if (failures <= MEDIA_RETRIES) setTimeout(() => element.isConnected && load(), 500 * 2 ** failures);
     else element.replaceWith(unavailable);
   };
+  element.classList.add("loading");
+  element.onload = element.onloadedmetadata = () => element.classList.remove("loading");
   load();
   return element;
 }
