@@ -57,6 +57,8 @@ class Applying:
         self._on_views: list[tuple[Callable[[StateView], None], bool]] = []
         self.dropped = self.evicted = 0
         """The sums of these fields of `Touched` since the node started."""
+        self._revocations_before = 0
+        """`watches.revocations` when the state was last hidden."""
         self.committed_ms = 0
         """When this node knew that the entries were committed that are being applied, or were last."""
 
@@ -147,6 +149,7 @@ class Applying:
             self._show()
             self._publish()
         elif self._before is None:
+            self._revocations_before = self._replica.watches.revocations
             self._publish()
             self._before = self._replica.state = self._replica.store.view()
 
@@ -154,7 +157,8 @@ class Applying:
         """What is written is read again."""
         if self._before is not None:
             self._replica.state = self._replica.store
-            self._replica.watches.revocations += 1  # those that were published while the state was hidden
+            if self._replica.watches.revocations != self._revocations_before:
+                self._replica.watches.revocations += 1  # they were published while the state was hidden
             self._before.close()
             self._before = None
 

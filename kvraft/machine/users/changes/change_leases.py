@@ -12,7 +12,7 @@ from kvraft.machine.users.changes import change_rows, subscriptions
 from kvraft.machine.users.changes.batches import Batches
 from kvraft.machine.users.changes.partitions import Partition
 from kvraft.machine.users.core import placement
-from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
+from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.space import ROW_WORK, UserSpace
 from kvraft.v1 import message_pb2
 
@@ -32,7 +32,7 @@ def lease(space: UserSpace, request: message_pb2.LeaseChangesCommand) -> Steps:
     events_left, bytes_left = request.max_events or EVENTS_DEFAULT, BYTES_MAX
     index = placement.served(space.state).scan(*change_rows.pending_range(subscription.id, is_leased=False))
     ready, lease_ms = sorted(index, key=itemgetter(1)), request.lease_ms or LEASE_MS_DEFAULT
-    yield events_left * PLAIN_WORK if ready else 0
+    yield work.ahead_for_queues(min(events_left, len(ready)))  # a partition costs about as much
     space.looked_at += len(ready)
     batches = Batches(space.state, space.clock_ms, subscription.include_payloads, space.shards is not None)
     for row_key, _ in ready:
@@ -55,12 +55,23 @@ def acknowledge(space: UserSpace, request: message_pb2.AcknowledgeChangesRequest
     subscription = subscriptions.find(space.state, request.subscription)
     if subscription is None:
         return Failed(Reason.SUBSCRIPTION_NOT_FOUND)
-    yield len(request.results) * PLAIN_WORK + CHANGE_EVENTS_MAX * ROW_WORK
+    events = sum([_leased(space, subscription.id, each.partition) for each in request.results])
+    yield work.ahead_for_queues(len(request.results)) + (
+        events * ROW_WORK if events > CHANGE_EVENTS_MAX else 0
+    )
     acknowledged = 0
     for result in request.results:
         acknowledged += _acknowledge(space, subscription.id, result)
         yield 0
     return message_pb2.AcknowledgeChangesResponse(acknowledged=acknowledged)
+
+
+def _leased(space: UserSpace, subscription_id: int, shard: int) -> int:
+    """Returns how many events an acknowledgement can remove from a partition."""
+    if not placement.serves_shard(space, shard):
+        return 0
+    head = change_rows.decode_head(space.get(change_rows.head_key(subscription_id, shard)))
+    return max(0, head.leased_through + 1 - head.first)
 
 
 def _acknowledge(space: UserSpace, subscription_id: int, result: message_pb2.ChangeResult) -> bool:
