@@ -433,6 +433,7 @@ def test_nobody_sees_half_of_a_command_that_is_much_work(node: Surroundings) -> 
                     assert len(list(queues.live_after(state, "bob", "phone", 0, 0))) == count
             assert machine.revision == count + 1
     assert turns_amid
+    assert node.replica.watches.revocations == 0, "nobody needs to be authenticated again"
     assert queues.find(node.replica.state, "bob", "phone").purged == count
     assert machine.revision == count + 2
 
