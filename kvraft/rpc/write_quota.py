@@ -83,12 +83,8 @@ class WriteQuota:
             raise RequestError(Reason.RATE_LIMITED, "the user has used up their daily write quota")
         if admitted is not None:
             admitted.add(user)
-        self._full_s[user] = (
-            full_s
-            + (request.ByteSize() + REQUEST_OVERHEAD_BYTES * (1 + _new_members(request)))
-            * _DAY_S
-            / daily_bytes
-        )
+        size_bytes = request.ByteSize() + REQUEST_OVERHEAD_BYTES * (1 + _new_members(request))
+        self._full_s[user] = full_s + size_bytes * _DAY_S / daily_bytes
         if len(self._full_s) > self._prune_at:
             self._full_s = {each: at_s for each, at_s in self._full_s.items() if at_s > now_s}
             self._prune_at = max(_USERS_MIN, 2 * len(self._full_s))

@@ -444,3 +444,8 @@ def test_a_cookie_is_for_nobody_but_the_console(console: Front) -> None:
     assert re.fullmatch(r"kvraft=\S+; HttpOnly; Path=/; SameSite=strict", plain)
     encrypted = console.ask("GET", "/", headers={"X-Forwarded-Proto": "https"}).headers["Set-Cookie"]
     assert re.fullmatch(r"__Host-kvraft=\S+; HttpOnly; Path=/; SameSite=strict; Secure", encrypted)
+
+
+def test_the_user_page_shows_the_daily_write_quota(client: SyncClient, visitor: Visitor) -> None:
+    client.sessions.register_device("writer", "phone")
+    assert "<dt>Daily write quota</dt><dd>268 MB</dd>" in visitor.go("/user?user=writer")

@@ -15,15 +15,11 @@ from kvraft.machine.users.history import (
     versions,
 )
 from kvraft.machine.users.history.history_rows import Place
+from kvraft.machine.users.queues import queues
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 _KEPT_WHEN_DELETED = ("message_id", "sender_id", "user_id", "group_id", "disappear_time")
-
-
-def target_of(event: message_pb2.Message) -> message_pb2.MessageEvent.Target:
-    """Returns the message that an `edited` or `deleted` event names."""
-    return event.event.edited if event.event.HasField("edited") else event.event.deleted
 
 
 def sent_entry(
@@ -39,7 +35,7 @@ def sent_entry(
 
 def change_entry(space: UserSpace, log: Place, event: message_pb2.Message) -> None:
     """Changes the message in a log, if it is there. A deleted one leaves a placeholder."""
-    target = target_of(event)
+    target = queues.target_of(event)
     entry = sent_entry(space.state, log, target.revision, event.sender_id, target.message_id)
     if entry is None or entry.kind == history_rows.DELETED:
         return

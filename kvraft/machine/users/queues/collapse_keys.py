@@ -38,7 +38,7 @@ def internal(purpose: str, *ids: str) -> str:
 
 def of_edits(event: message_pb2.Message) -> str:
     """Returns the key of the `edited` events of the message that an event edits or deletes."""
-    target = event.event.edited if event.event.HasField("edited") else event.event.deleted
+    target = queues.target_of(event)
     return internal(
         "edit", event.sender_id, event.user_id, event.group_id, target.message_id, str(target.revision)
     )

@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from hashlib import blake2b
 
 from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.core import keys
 from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow, decode_entry
 from kvraft.storage.interfaces import StateReader
@@ -52,8 +53,8 @@ def scheduled_key(queue_key: bytes, entry: EntryRow, row_key: bytes) -> bytes:
 def entry_key_of(queue_key: bytes, index_key: bytes) -> bytes:
     """Returns the key of the entry that an index row refers to."""
     if index_key[len(queue_key) :].startswith(LATE):
-        return queue_key + b"e" + index_key[-_U64.size :]
-    return queue_key + b"v" + index_key[-_PAIR.size :]
+        return keys.entry_key(queue_key, keys.seq_of_row(index_key))
+    return keys.scheduled_key(queue_key, *_PAIR.unpack(index_key[-_PAIR.size :]))
 
 
 def late(state: StateReader, queue_key: bytes, revision: int) -> Iterator[tuple[bytes, bytes]]:

@@ -104,7 +104,7 @@ class Search:
     `accept_ms` is when the message was accepted, or 0 if that is unknown."""
 
     def __init__(self, space: UserSpace, event: message_pb2.Message, accept_ms: int) -> None:
-        target = event.event.edited if event.event.HasField("edited") else event.event.deleted
+        target = queues.target_of(event)
         self._space = space
         self._name = event.sender_id, target.message_id
         self._destination = event.user_id, event.group_id

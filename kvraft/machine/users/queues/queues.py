@@ -106,6 +106,11 @@ def message_of(state: StateReader, entry: EntryRow) -> message_pb2.Message:
     return message_pb2.Message.FromString(entry.message)
 
 
+def target_of(event: message_pb2.Message) -> message_pb2.MessageEvent.Target:
+    """Returns the message that an `edited` or `deleted` event names."""
+    return event.event.edited if event.event.HasField("edited") else event.event.deleted
+
+
 def encoded_message(state: StateReader, entry: EntryRow) -> bytes:
     """Like `message_of`, without decoding."""
     return bodies.read_encoded(state, entry.body_owner, entry.body_id) if entry.body_id else entry.message

@@ -12,10 +12,12 @@ import pytest
 from kvraft.api.limits import SUBSCRIPTIONS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
+from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.users import due
 from kvraft.machine.users.changes import backlog, change_rows, partitions, subscriptions
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import keys, rewrites
+from kvraft.node.settings import NodeSettings
 from kvraft.rpc.users import export, export_changes
 from kvraft.rpc.users.user_service import user_of
 from kvraft.v1 import admin_pb2, group_pb2, message_pb2, settings_pb2
@@ -27,6 +29,7 @@ from kvraft.v1.message_pb2 import (
     CHANGE_KIND_GROUP,
     CHANGE_KIND_SEND,
 )
+from tests.unit.machine.test_work import entry, pauses_of
 from tests.unit.machine.users.message_store import DAY_MS, MessageStore
 
 
@@ -502,3 +505,23 @@ def test_a_later_change_does_not_name_an_erased_recipient(payload: bytes | None)
     feed.change("m", payload)
     assert feed.exported("bob") == []
     assert [(each.message.user_id, each.redacted) for each in feed.drain()] == [("", True)]
+
+
+@pytest.mark.parametrize(("count", "is_paused"), [(20, False), (1_200, True)])
+def test_only_a_large_acknowledgement_pauses_behind_a_snapshot(count: int, is_paused: bool) -> None:
+    def run(**command: Any) -> tuple[Any, bool]:
+        data = entry(Command(user_data=command))
+        (answer,), pauses = pauses_of(feed.machine, data, NodeSettings().turn_work_max)
+        return answer.result.response, pauses > 0
+
+    feed, results = Feed(), []
+    for number in range(count):
+        feed.send(**({"sender_id": "bob", "user_id": "carol"} if number % 2 else {}))
+    for _ in range(2):
+        leased, has_paused = run(lease_changes={"subscription": "s", "max_events": 600})
+        assert not has_paused
+        results += [
+            {"partition": each.partition, "lease_revision": each.lease_revision} for each in leased.batches
+        ]
+    response, has_paused = run(acknowledge_changes={"subscription": "s", "results": results})
+    assert (response.acknowledged, has_paused) == (2, is_paused)
