@@ -64,3 +64,11 @@ CHANGE_FEED = 3
 """Changes are recorded for the subscriptions of the back end."""
 SYNCHRONIZATION = 3
 """Each user has a journal of changed conversations."""
+PACKED_HISTORY = 3
+"""Older history entries are packed into blocks."""
+TARGETED_REWRITES = 3
+"""An erasure makes only the cells that held the user's data rewrite their files."""
+CELL_RESTORE = 3
+"""A cell can be restored or recovered alone: its channels resume under a new incarnation."""
+REGIONS = 3
+"""Cells and shard ranges have region labels."""
