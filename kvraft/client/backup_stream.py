@@ -41,6 +41,7 @@ class BackupStream:
 
     _failover: Failover = field(repr=False)
     _key: bytes | None = field(repr=False)
+    _partial_id: int = field(default=0, repr=False)
 
     async def __aiter__(self) -> AsyncIterator[BackupChunk]:
         async with aclosing(self.pages()) as pages:
@@ -52,7 +53,7 @@ class BackupStream:
         attempts = self._failover.attempts()
         while True:
             endpoint = await attempts.next()
-            call = endpoint.stream(_BACKUP, backup_pb2.BackupRequest())
+            call = endpoint.stream(_BACKUP, backup_pb2.BackupRequest(partial_id=self._partial_id))
             file = _File(self._key)
             try:
                 while True:

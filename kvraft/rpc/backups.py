@@ -9,10 +9,11 @@ from contextlib import aclosing, closing
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.machine import shards
+from kvraft.machine import features, shards
 from kvraft.machine.cells import commands, directory
 from kvraft.machine.keys import KV
 from kvraft.machine.machine import read_memory
+from kvraft.node import levels
 from kvraft.node.serving import Serving
 from kvraft.rpc.context import Context
 from kvraft.rpc.sending import send
@@ -23,19 +24,23 @@ from kvraft.v1 import backup_pb2
 from kvraft.version import __version__
 
 
-async def send_backup(node: Serving, identity: Identity, context: Context, reader_timeout_s: float) -> None:
+async def send_backup(
+    node: Serving, identity: Identity, context: Context, reader_timeout_s: float, partial_id: int = 0
+) -> None:
     """Answers Backup. Raises RequestError, StorageError."""
-    async with aclosing(parts_of(node, identity)) as parts:
+    async with aclosing(parts_of(node, identity, partial_id)) as parts:
         async for part in parts:
             await send(context, part, reader_timeout_s)
 
 
-async def parts_of(node: Serving, identity: Identity) -> AsyncGenerator[backup_pb2.BackupResponse, None]:
+async def parts_of(
+    node: Serving, identity: Identity, partial_id: int = 0
+) -> AsyncGenerator[backup_pb2.BackupResponse, None]:
     """Yields everything that was acknowledged before the first one is asked for. Raises RequestError,
     StorageError."""
     await node.fresh()
     with node.views.admit(), closing(await node.moment()) as view:
-        yield backup_pb2.BackupResponse(manifest=_manifest(node, identity, view))
+        yield backup_pb2.BackupResponse(manifest=_manifest(node, identity, view, partial_id))
         read = chunks(view.scan(b"", None))
         row_count = key_count = 0
         while chunk := await asyncio.to_thread(next, read, None):
@@ -49,14 +54,18 @@ async def parts_of(node: Serving, identity: Identity) -> AsyncGenerator[backup_p
         yield backup_pb2.BackupResponse(summary=summary)
 
 
-async def encoded_parts(node: Serving, identity: Identity) -> AsyncGenerator[bytes, None]:
+async def encoded_parts(
+    node: Serving, identity: Identity, partial_id: int = 0
+) -> AsyncGenerator[bytes, None]:
     """Like `parts_of`, serialized."""
-    async with aclosing(parts_of(node, identity)) as parts:
+    async with aclosing(parts_of(node, identity, partial_id)) as parts:
         async for part in parts:
             yield await asyncio.to_thread(part.SerializeToString)
 
 
-def _manifest(node: Serving, identity: Identity, view: StateView) -> backup_pb2.BackupManifest:
+def _manifest(
+    node: Serving, identity: Identity, view: StateView, partial_id: int
+) -> backup_pb2.BackupManifest:
     applied = view.applied
     revision, clock_ms = read_memory(view)
     manifest = backup_pb2.BackupManifest(
@@ -70,19 +79,21 @@ def _manifest(node: Serving, identity: Identity, view: StateView) -> backup_pb2.
         index=applied.index,
         term=applied.term,
         state_bytes=node.status().state_bytes,
-        cell=_cell(view, clock_ms),
+        cell=_cell(view, clock_ms, partial_id),
     )
     manifest.clock.FromMilliseconds(clock_ms)
     manifest.create_time.FromMilliseconds(time.time_ns() // 1_000_000)
     return manifest
 
 
-def _cell(view: StateView, clock_ms: int) -> backup_pb2.BackupCell | None:
-    """Raises RequestError for a cell that is not held: its backup would match no other cell's."""
+def _cell(view: StateView, clock_ms: int, partial_id: int) -> backup_pb2.BackupCell | None:
+    """Raises RequestError for a complete backup of a cell that is not held: it would match no other cell's."""
     cell = shards.cell(view)
     if cell is None:
         return None
-    hold_id = commands.hold_id_at(view, clock_ms)
+    if partial_id and (level := view.applied.configuration.level) < features.CELL_RESTORE:
+        raise levels.too_low(features.CELL_RESTORE, level)
+    hold_id = partial_id or commands.hold_id_at(view, clock_ms)
     if not hold_id:
         raise RequestError.of(
             Reason.CELL_CHANGE_REFUSED,
@@ -90,4 +101,6 @@ def _cell(view: StateView, clock_ms: int) -> backup_pb2.BackupCell | None:
             "`kvctl backup create`",
         )
     cell_ids = [each.cell_id for each in directory.live_cells(directory.read(view))]
-    return backup_pb2.BackupCell(cell_id=cell.cell_id, hold_id=hold_id, cell_ids=cell_ids)
+    return backup_pb2.BackupCell(
+        cell_id=cell.cell_id, hold_id=hold_id, cell_ids=cell_ids, partial=bool(partial_id)
+    )

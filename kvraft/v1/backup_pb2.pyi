@@ -10,8 +10,10 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class BackupRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("partial_id",)
+    PARTIAL_ID_FIELD_NUMBER: _ClassVar[int]
+    partial_id: int
+    def __init__(self, partial_id: _Optional[int] = ...) -> None: ...
 
 class BackupResponse(_message.Message):
     __slots__ = ("manifest", "rows", "summary")
@@ -54,14 +56,16 @@ class BackupManifest(_message.Message):
     def __init__(self, data_format: _Optional[int] = ..., version: _Optional[str] = ..., cluster_id: _Optional[int] = ..., cluster_name: _Optional[str] = ..., member_id: _Optional[int] = ..., feature_level: _Optional[int] = ..., revision: _Optional[int] = ..., index: _Optional[int] = ..., term: _Optional[int] = ..., clock: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., state_bytes: _Optional[int] = ..., cell: _Optional[_Union[BackupCell, _Mapping]] = ...) -> None: ...
 
 class BackupCell(_message.Message):
-    __slots__ = ("cell_id", "hold_id", "cell_ids")
+    __slots__ = ("cell_id", "hold_id", "cell_ids", "partial")
     CELL_ID_FIELD_NUMBER: _ClassVar[int]
     HOLD_ID_FIELD_NUMBER: _ClassVar[int]
     CELL_IDS_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELD_NUMBER: _ClassVar[int]
     cell_id: int
     hold_id: int
     cell_ids: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, cell_id: _Optional[int] = ..., hold_id: _Optional[int] = ..., cell_ids: _Optional[_Iterable[int]] = ...) -> None: ...
+    partial: bool
+    def __init__(self, cell_id: _Optional[int] = ..., hold_id: _Optional[int] = ..., cell_ids: _Optional[_Iterable[int]] = ..., partial: _Optional[bool] = ...) -> None: ...
 
 class BackupRows(_message.Message):
     __slots__ = ("keys", "values")

@@ -50,14 +50,16 @@ class CellMember(_message.Message):
     def __init__(self, node_id: _Optional[int] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ...) -> None: ...
 
 class Cell(_message.Message):
-    __slots__ = ("cell_id", "state", "members")
+    __slots__ = ("cell_id", "state", "members", "incarnation")
     CELL_ID_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
     cell_id: int
     state: CellState
     members: _containers.RepeatedCompositeFieldContainer[CellMember]
-    def __init__(self, cell_id: _Optional[int] = ..., state: _Optional[_Union[CellState, str]] = ..., members: _Optional[_Iterable[_Union[CellMember, _Mapping]]] = ...) -> None: ...
+    incarnation: int
+    def __init__(self, cell_id: _Optional[int] = ..., state: _Optional[_Union[CellState, str]] = ..., members: _Optional[_Iterable[_Union[CellMember, _Mapping]]] = ..., incarnation: _Optional[int] = ...) -> None: ...
 
 class ShardMove(_message.Message):
     __slots__ = ("move_id", "first_shard", "shard_count", "source", "destination", "committed", "retries")
@@ -122,7 +124,7 @@ class MoveProgress(_message.Message):
     def __init__(self, move_id: _Optional[int] = ..., first_shard: _Optional[int] = ..., shard_count: _Optional[int] = ..., phase: _Optional[_Union[MovePhase, str]] = ..., rows: _Optional[int] = ..., phase_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class CellStatus(_message.Message):
-    __slots__ = ("cell", "error", "shard_count", "leader_id", "revision", "feature_level", "time", "outbox_entries", "moves")
+    __slots__ = ("cell", "error", "shard_count", "leader_id", "revision", "feature_level", "time", "outbox_entries", "moves", "mismatched")
     CELL_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     SHARD_COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -132,6 +134,7 @@ class CellStatus(_message.Message):
     TIME_FIELD_NUMBER: _ClassVar[int]
     OUTBOX_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     MOVES_FIELD_NUMBER: _ClassVar[int]
+    MISMATCHED_FIELD_NUMBER: _ClassVar[int]
     cell: Cell
     error: str
     shard_count: int
@@ -141,7 +144,8 @@ class CellStatus(_message.Message):
     time: _timestamp_pb2.Timestamp
     outbox_entries: int
     moves: _containers.RepeatedCompositeFieldContainer[MoveProgress]
-    def __init__(self, cell: _Optional[_Union[Cell, _Mapping]] = ..., error: _Optional[str] = ..., shard_count: _Optional[int] = ..., leader_id: _Optional[int] = ..., revision: _Optional[int] = ..., feature_level: _Optional[int] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., outbox_entries: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[MoveProgress, _Mapping]]] = ...) -> None: ...
+    mismatched: bool
+    def __init__(self, cell: _Optional[_Union[Cell, _Mapping]] = ..., error: _Optional[str] = ..., shard_count: _Optional[int] = ..., leader_id: _Optional[int] = ..., revision: _Optional[int] = ..., feature_level: _Optional[int] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., outbox_entries: _Optional[int] = ..., moves: _Optional[_Iterable[_Union[MoveProgress, _Mapping]]] = ..., mismatched: _Optional[bool] = ...) -> None: ...
 
 class ListCellsRequest(_message.Message):
     __slots__ = ()

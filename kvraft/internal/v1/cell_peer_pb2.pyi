@@ -10,14 +10,22 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CellEnvelope(_message.Message):
-    __slots__ = ("cell_id", "secret", "cluster_name")
+    __slots__ = ("cell_id", "secret", "cluster_name", "source_cell_id", "source_incarnation", "incarnation", "is_rejoin")
     CELL_ID_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    IS_REJOIN_FIELD_NUMBER: _ClassVar[int]
     cell_id: int
     secret: bytes
     cluster_name: str
-    def __init__(self, cell_id: _Optional[int] = ..., secret: _Optional[bytes] = ..., cluster_name: _Optional[str] = ...) -> None: ...
+    source_cell_id: int
+    source_incarnation: int
+    incarnation: int
+    is_rejoin: bool
+    def __init__(self, cell_id: _Optional[int] = ..., secret: _Optional[bytes] = ..., cluster_name: _Optional[str] = ..., source_cell_id: _Optional[int] = ..., source_incarnation: _Optional[int] = ..., incarnation: _Optional[int] = ..., is_rejoin: _Optional[bool] = ...) -> None: ...
 
 class CellError(_message.Message):
     __slots__ = ("reason", "message", "maybe_applied")
@@ -30,12 +38,16 @@ class CellError(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., maybe_applied: _Optional[bool] = ...) -> None: ...
 
 class CellReply(_message.Message):
-    __slots__ = ("error", "leader_address")
+    __slots__ = ("error", "leader_address", "superseded_by", "is_mismatched")
     ERROR_FIELD_NUMBER: _ClassVar[int]
     LEADER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    SUPERSEDED_BY_FIELD_NUMBER: _ClassVar[int]
+    IS_MISMATCHED_FIELD_NUMBER: _ClassVar[int]
     error: CellError
     leader_address: str
-    def __init__(self, error: _Optional[_Union[CellError, _Mapping]] = ..., leader_address: _Optional[str] = ...) -> None: ...
+    superseded_by: int
+    is_mismatched: bool
+    def __init__(self, error: _Optional[_Union[CellError, _Mapping]] = ..., leader_address: _Optional[str] = ..., superseded_by: _Optional[int] = ..., is_mismatched: _Optional[bool] = ...) -> None: ...
 
 class ProposeRequest(_message.Message):
     __slots__ = ("envelope", "command", "grows_state", "trace_parents")
@@ -232,10 +244,12 @@ class HandOverResponse(_message.Message):
     def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., accepting: _Optional[int] = ..., blocking: _Optional[int] = ..., reached: _Optional[int] = ...) -> None: ...
 
 class BackUpRequest(_message.Message):
-    __slots__ = ("envelope",)
+    __slots__ = ("envelope", "partial_id")
     ENVELOPE_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_ID_FIELD_NUMBER: _ClassVar[int]
     envelope: CellEnvelope
-    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ...) -> None: ...
+    partial_id: int
+    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., partial_id: _Optional[int] = ...) -> None: ...
 
 class BackUpResponse(_message.Message):
     __slots__ = ("reply", "part")

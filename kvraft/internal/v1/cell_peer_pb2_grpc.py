@@ -119,7 +119,7 @@ class CellPeerServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def BackUp(self, request, context):
-        """Streams a backup of the cell, which must be held.
+        """Streams a backup of the cell, which must be held unless the backup is partial.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -27,7 +27,10 @@ const (
 
 // Request for Backup.
 type BackupRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If not 0, the stream is one cell's part of the partial backup with this caller-assigned ID. It
+	// needs no pause, and can only restore that cell into its running cluster. Feature level 3.
+	PartialId     uint64 `protobuf:"varint,1,opt,name=partial_id,json=partialId,proto3" json:"partial_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -60,6 +63,13 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
 	return file_kvraft_v1_backup_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *BackupRequest) GetPartialId() uint64 {
+	if x != nil {
+		return x.PartialId
+	}
+	return 0
 }
 
 // One part of a backup stream. The manifest comes first, then the rows, then the summary.
@@ -325,10 +335,12 @@ type BackupCell struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// ID of the cell.
 	CellId uint32 `protobuf:"varint,1,opt,name=cell_id,json=cellId,proto3" json:"cell_id,omitempty"`
-	// ID of the pause during which the backup began. See `CellService.HoldCells`.
+	// ID of the pause during which the backup began (`CellService.HoldCells`), or the `partial_id`.
 	HoldId uint64 `protobuf:"varint,2,opt,name=hold_id,json=holdId,proto3" json:"hold_id,omitempty"`
 	// All cells of the cluster, according to this cell's copy of the shard map.
-	CellIds       []uint32 `protobuf:"varint,3,rep,packed,name=cell_ids,json=cellIds,proto3" json:"cell_ids,omitempty"`
+	CellIds []uint32 `protobuf:"varint,3,rep,packed,name=cell_ids,json=cellIds,proto3" json:"cell_ids,omitempty"`
+	// Whether it belongs to a partial backup, whose files are not consistent with each other.
+	Partial       bool `protobuf:"varint,4,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -382,6 +394,13 @@ func (x *BackupCell) GetCellIds() []uint32 {
 		return x.CellIds
 	}
 	return nil
+}
+
+func (x *BackupCell) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 // A chunk of rows, sorted by key.
@@ -507,8 +526,10 @@ var File_kvraft_v1_backup_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/backup.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x0f\n" +
-	"\rBackupRequest\"\xb4\x01\n" +
+	"\x16kvraft/v1/backup.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\".\n" +
+	"\rBackupRequest\x12\x1d\n" +
+	"\n" +
+	"partial_id\x18\x01 \x01(\x04R\tpartialId\"\xb4\x01\n" +
 	"\x0eBackupResponse\x127\n" +
 	"\bmanifest\x18\x01 \x01(\v2\x19.kvraft.v1.BackupManifestH\x00R\bmanifest\x12+\n" +
 	"\x04rows\x18\x02 \x01(\v2\x15.kvraft.v1.BackupRowsH\x00R\x04rows\x124\n" +
@@ -532,12 +553,13 @@ const file_kvraft_v1_backup_proto_rawDesc = "" +
 	"createTime\x12\x1f\n" +
 	"\vstate_bytes\x18\f \x01(\x04R\n" +
 	"stateBytes\x12)\n" +
-	"\x04cell\x18\r \x01(\v2\x15.kvraft.v1.BackupCellR\x04cell\"Y\n" +
+	"\x04cell\x18\r \x01(\v2\x15.kvraft.v1.BackupCellR\x04cell\"s\n" +
 	"\n" +
 	"BackupCell\x12\x17\n" +
 	"\acell_id\x18\x01 \x01(\rR\x06cellId\x12\x17\n" +
 	"\ahold_id\x18\x02 \x01(\x04R\x06holdId\x12\x19\n" +
-	"\bcell_ids\x18\x03 \x03(\rR\acellIds\"8\n" +
+	"\bcell_ids\x18\x03 \x03(\rR\acellIds\x12\x18\n" +
+	"\apartial\x18\x04 \x01(\bR\apartial\"8\n" +
 	"\n" +
 	"BackupRows\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\fR\x04keys\x12\x16\n" +

@@ -224,7 +224,10 @@ type Cell struct {
 	// Its state.
 	State CellState `protobuf:"varint,2,opt,name=state,proto3,enum=kvraft.v1.CellState" json:"state,omitempty"`
 	// Its nodes. Membership changes appear within seconds.
-	Members       []*CellMember `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
+	Members []*CellMember `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
+	// Increases each time the cell rejoins after a restore or recovery; 0 if it never has. Nodes of
+	// an earlier incarnation are refused.
+	Incarnation   uint64 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -278,6 +281,13 @@ func (x *Cell) GetMembers() []*CellMember {
 		return x.Members
 	}
 	return nil
+}
+
+func (x *Cell) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
 }
 
 // A move of consecutive shards.
@@ -659,7 +669,7 @@ type CellStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The cell and its current members.
 	Cell *Cell `protobuf:"bytes,1,opt,name=cell,proto3" json:"cell,omitempty"`
-	// Why the cell could not be reached. If set, only `cell` and `shard_count` are valid.
+	// Why the cell is unavailable. If set, only `cell`, `shard_count` and `mismatched` are valid.
 	Error string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	// Number of shards that the map assigns to it.
 	ShardCount uint32 `protobuf:"varint,3,opt,name=shard_count,json=shardCount,proto3" json:"shard_count,omitempty"`
@@ -674,7 +684,10 @@ type CellStatus struct {
 	// Number of entries in its cross-shard outbox, counted over at most 10,000 channels.
 	OutboxEntries uint64 `protobuf:"varint,8,opt,name=outbox_entries,json=outboxEntries,proto3" json:"outbox_entries,omitempty"`
 	// Its parts of moves.
-	Moves         []*MoveProgress `protobuf:"bytes,9,rep,name=moves,proto3" json:"moves,omitempty"`
+	Moves []*MoveProgress `protobuf:"bytes,9,rep,name=moves,proto3" json:"moves,omitempty"`
+	// Whether `error` means that the nodes respond, but do not hold the cell that the map describes:
+	// they are empty, have not rejoined after a restore, or have another identity or other shards.
+	Mismatched    bool `protobuf:"varint,16,opt,name=mismatched,proto3" json:"mismatched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -770,6 +783,13 @@ func (x *CellStatus) GetMoves() []*MoveProgress {
 		return x.Moves
 	}
 	return nil
+}
+
+func (x *CellStatus) GetMismatched() bool {
+	if x != nil {
+		return x.Mismatched
+	}
+	return false
 }
 
 // Request for ListCells.
@@ -1533,11 +1553,12 @@ const file_kvraft_v1_cell_proto_rawDesc = "" +
 	"CellMember\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12!\n" +
-	"\fpeer_address\x18\x03 \x01(\tR\vpeerAddress\"|\n" +
+	"\fpeer_address\x18\x03 \x01(\tR\vpeerAddress\"\x9e\x01\n" +
 	"\x04Cell\x12\x17\n" +
 	"\acell_id\x18\x01 \x01(\rR\x06cellId\x12*\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x14.kvraft.v1.CellStateR\x05state\x12/\n" +
-	"\amembers\x18\x03 \x03(\v2\x15.kvraft.v1.CellMemberR\amembers\"\xd8\x01\n" +
+	"\amembers\x18\x03 \x03(\v2\x15.kvraft.v1.CellMemberR\amembers\x12 \n" +
+	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"\xd8\x01\n" +
 	"\tShardMove\x12\x17\n" +
 	"\amove_id\x18\x01 \x01(\x04R\x06moveId\x12\x1f\n" +
 	"\vfirst_shard\x18\x02 \x01(\rR\n" +
@@ -1568,7 +1589,7 @@ const file_kvraft_v1_cell_proto_rawDesc = "" +
 	"\x05phase\x18\x04 \x01(\x0e2\x14.kvraft.v1.MovePhaseR\x05phase\x12\x12\n" +
 	"\x04rows\x18\x05 \x01(\x04R\x04rows\x129\n" +
 	"\n" +
-	"phase_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tphaseTime\"\xcc\x02\n" +
+	"phase_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tphaseTime\"\xec\x02\n" +
 	"\n" +
 	"CellStatus\x12#\n" +
 	"\x04cell\x18\x01 \x01(\v2\x0f.kvraft.v1.CellR\x04cell\x12\x14\n" +
@@ -1580,7 +1601,10 @@ const file_kvraft_v1_cell_proto_rawDesc = "" +
 	"\rfeature_level\x18\x06 \x01(\rR\ffeatureLevel\x12.\n" +
 	"\x04time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12%\n" +
 	"\x0eoutbox_entries\x18\b \x01(\x04R\routboxEntries\x12-\n" +
-	"\x05moves\x18\t \x03(\v2\x17.kvraft.v1.MoveProgressR\x05moves\"\x12\n" +
+	"\x05moves\x18\t \x03(\v2\x17.kvraft.v1.MoveProgressR\x05moves\x12\x1e\n" +
+	"\n" +
+	"mismatched\x18\x10 \x01(\bR\n" +
+	"mismatched\"\x12\n" +
 	"\x10ListCellsRequest\"s\n" +
 	"\x11ListCellsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12+\n" +
