@@ -26,6 +26,8 @@ class ExitCode(IntEnum):
     """The lock or the leadership that was held was lost."""
     DENIED = 9
     """The actor may not do it. Nothing was changed."""
+    PARTIAL = 10
+    """The backup is valid, but lacks some cells."""
     HUNG_UP = 129
     """SIGHUP: the terminal is gone."""
     INTERRUPTED = 130

@@ -86,6 +86,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "backup_key_file": "Encrypt scheduled backups with the key in this file (at least 32 random bytes).",
         "backup_command": "Command to run for each new backup or changed erasure list, with the file's "
         "path as its last argument.",
+        "backup_partial_command": "Like `backup_command`, for the partial backups that a sharded cluster "
+        "writes while a cell is unavailable.",
     },
     "Media": {
         "media_store": "Store for media files, shared by all nodes: a directory or s3://BUCKET[/PREFIX] "

@@ -85,6 +85,8 @@ class ServerConfig:
     backup_key_file: Path | None = None
     backup_command: str = ""
     """Is run with the path of each new backup behind it."""
+    backup_partial_command: str = ""
+    """The same for partial backups, which `backup_command` might take for complete."""
     media_store: str = ""
     """An absolute directory or an S3 URL; empty: `media` in the data directory, for a cluster of one node."""
     media_s3_endpoint: str | None = None

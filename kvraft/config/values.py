@@ -235,6 +235,7 @@ KEYS: Mapping[str, ValueKind] = {
     ),
     "backup_key_file": ValueKind("the path of a file", "FILE", _read_file_path, _read_file_path),
     "backup_command": ValueKind("a command", "COMMAND", _read_command, _read_command),
+    "backup_partial_command": ValueKind("a command", "COMMAND", _read_command, _read_command),
     "media_store": ValueKind(
         "the path of a directory, or s3://BUCKET[/PREFIX]", "LOCATION", _read_media_store, _read_media_store
     ),
