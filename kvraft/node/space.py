@@ -6,9 +6,9 @@ may each take a quarter of what the disk would have without them; so they shrink
 nearly nothing when growth is refused. Pages that deleted rows have left free in the state's file count as
 room for new rows, though no other program can have them: for that the files are made anew.
 
-An operator may set a quota for the state besides. Both say how full the node is (`Room.fullness`); growth is
-taken again only when there is clearly more room than when it was refused, so that nobody is refused and taken
-in turn.
+An operator may also set a quota for the state. LMDB's map acts as another one, which the state only
+approaches if the map cannot grow. All three say how full the node is (`Room.fullness`). Growth is accepted
+again only when there is clearly more space than when it was rejected, so that the node does not oscillate.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Room:
 
     def fullness(self, before: Fullness) -> Fullness:
         """Returns how full the node is, which was so full before."""
-        used = self.usage.rows_bytes / self.quota_bytes if self.quota_bytes else 0
+        used = max(self._quota_used, self._map_used)
         if self.space.free_bytes < self.reserve_bytes // 16:
             return Fullness.SPENT
         if self.disk_is_full or used >= QUOTA_FULL:
@@ -54,7 +54,12 @@ class Room:
     @property
     def shortage(self) -> str:
         """What there is too little of, if there is; follows the node's name."""
-        if self.quota_bytes and self.usage.rows_bytes >= self.quota_bytes * QUOTA_LOW:
+        if self._map_used >= max(QUOTA_LOW, self._quota_used):
+            return (
+                f"has {_mb(self.usage.rows_bytes)} of state in a memory map of {_mb(self.usage.map_bytes)}, "
+                "which could not grow (raise the limit of its address space, `ulimit -v`, and restart it)"
+            )
+        if self._quota_used >= QUOTA_LOW:
             return f"has {_mb(self.usage.rows_bytes)} of state, with a quota of {_mb(self.quota_bytes)}"
         return (
             f"has {_mb(self.space.free_bytes)} of free disk, of which {_mb(self.reserve_bytes)} are reserved"
@@ -95,6 +100,14 @@ class Room:
             and waste >= min(WASTE_BYTES_MAX, self.space.total_bytes // WASTE_SHARE)
             and waste >= self._headroom_bytes
         )
+
+    @property
+    def _quota_used(self) -> float:
+        return self.usage.rows_bytes / self.quota_bytes if self.quota_bytes else 0
+
+    @property
+    def _map_used(self) -> float:
+        return self.usage.rows_bytes / self.usage.map_bytes if self.usage.map_bytes else 0
 
     @property
     def _indispensable_bytes(self) -> int:

@@ -3,7 +3,7 @@ real files, in plain synchronous code."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -196,6 +196,8 @@ class StateUsage:
     history_bytes: int
     unflushed_bytes: int = 0
     """Of rows in memory, which the next flush takes there."""
+    map_bytes: int = 0
+    """The size of the memory map, which the rows' file cannot exceed; 0 if there is none."""
 
     @property
     def file_bytes(self) -> int:
@@ -206,6 +208,17 @@ class StateUsage:
     def disk_bytes(self) -> int:
         """All of it."""
         return self.file_bytes + self.history_bytes
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StateSizes:
+    """The bytes of the flushed keys and values, without the overhead of pages."""
+
+    by_kind: Mapping[str, int]
+    by_shard: Sequence[int]
+    """Of the rows that move with each shard."""
+    is_complete: bool
+    """False while the rows that an earlier release wrote are being counted."""
 
 
 class History(Protocol):
@@ -337,6 +350,11 @@ class StateStore(StateTransaction, Protocol):
     @property
     def usage(self) -> StateUsage:
         """What it takes on the disk. Raises StorageError."""
+        ...
+
+    @property
+    def sizes(self) -> StateSizes:
+        """As of the last flush."""
         ...
 
     def view(self) -> StateView:

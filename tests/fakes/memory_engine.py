@@ -6,9 +6,10 @@ from collections.abc import Iterable, Iterator
 
 from sortedcontainers import SortedDict
 
-from kvraft.storage.interfaces import Applied, Cleaned, HistoryExtent, StateUsage
+from kvraft.storage.interfaces import Applied, Cleaned, HistoryExtent, StateSizes, StateUsage
 from kvraft.storage.state.block_files import disk_bytes
 from kvraft.storage.state.engine import Block, HistoryWrite, Row
+from kvraft.storage.state.sizes import Tally
 
 
 class MemoryEngine:
@@ -20,6 +21,7 @@ class MemoryEngine:
         self.cleaned: Cleaned | None = None
         self._blocks: SortedDict[bytes, Block] = SortedDict()
         self._history: HistoryExtent | None = None
+        self._tally = Tally()
 
     @property
     def applied(self) -> Applied | None:
@@ -37,13 +39,23 @@ class MemoryEngine:
             history_bytes=sum(disk_bytes(block.contents) for block in self._blocks.values()),
         )
 
+    @property
+    def sizes(self) -> StateSizes:
+        return self._tally.sizes
+
+    def grow(self) -> None:
+        """It has no limit."""
+
     def write(self, rows: Iterable[Row], applied: Applied, history: HistoryWrite | None = None) -> None:
         version = self._rows.copy()
         for key, value in rows:
+            if key in version:
+                self._tally.add(key, -len(key) - len(version[key]))
             if value is None:
                 version.pop(key, None)
             else:
                 version[key] = value
+                self._tally.add(key, len(key) + len(value))
         if history is not None:
             blocks = self._blocks.copy()
             blocks.update((block.key, block) for block in history.blocks())
@@ -55,7 +67,10 @@ class MemoryEngine:
     def append(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
         """See `Engine.append`."""
         version = self._rows.copy()
-        version.update(rows)
+        added = dict(rows)
+        version.update(added)
+        for key, value in added.items():
+            self._tally.add(key, len(key) + len(value))
         self._rows = version
 
     def reader(self) -> MemoryReader:

@@ -17,6 +17,8 @@ Modules:
     tables                    memory tables
     engine                    the storage engine interface
     lmdb_engine, lmdb_errors  its LMDB implementation
+    map_size                  the size of LMDB's memory map
+    sizes                     bytes by kind of data and by shard
     meta_records              checksummed metadata
     generations               builds a received snapshot next to the current state
     history, block_files      watch history, in files next to LMDB

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple, Protocol
 
-from kvraft.storage.interfaces import Applied, Cleaned, HistoryExtent, StateReader, StateUsage
+from kvraft.storage.interfaces import Applied, Cleaned, HistoryExtent, StateReader, StateSizes, StateUsage
 
 Row = tuple[bytes, bytes | None]
 """A key and its value; None: the key is to be deleted."""
@@ -73,6 +73,16 @@ class Engine(Protocol):
     @property
     def usage(self) -> StateUsage:
         """What it takes on the disk. Raises StorageError."""
+        ...
+
+    @property
+    def sizes(self) -> StateSizes:
+        """While they are incomplete, each `write` counts more rows."""
+        ...
+
+    def grow(self) -> None:
+        """Raises the limit of its size, if that is due. Only while no reader is open and nothing is being
+        written. Raises StorageError."""
         ...
 
     def write(self, rows: Iterable[Row], applied: Applied, history: HistoryWrite | None = None) -> None:

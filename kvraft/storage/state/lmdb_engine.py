@@ -1,9 +1,9 @@
 """The engine on disk: LMDB. Only this module and `lmdb_errors` import it.
 
 A state is one environment with three tables: `rows` and `history`, whose values end with an 8-byte
-checksum because LMDB does not notice a flipped bit, and `meta`, with one record that says which applied
-index the rows stand for, and one that says what the history holds. All change in one transaction, and the
-tables exist from the first one on: an environment without them was damaged, never new.
+checksum because LMDB does not notice a flipped bit, and `meta`, with records of the applied index, the
+extent of the history and the `sizes` of the rows. All change in one transaction, and the tables exist from
+the first one on: an environment without them was damaged, never new.
 
 The blocks of the history lie beside it, in `block_files`: large, written in the order in which they will be
 deleted, and hardly ever read, they would only take LMDB's pages through the page cache and its lists of free
@@ -42,7 +42,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import asdict
 from itertools import islice
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
 import lmdb
 
@@ -54,15 +54,16 @@ from kvraft.storage.errors import (
     ExhaustedError,
     StorageError,
 )
-from kvraft.storage.interfaces import Applied, Cleaned, HistoryExtent, StateUsage
+from kvraft.storage.interfaces import Applied, Cleaned, HistoryExtent, StateSizes, StateUsage
+from kvraft.storage.state import map_size
 from kvraft.storage.state.block_files import BLOCKS_DIRECTORY, BlockFiles, Place
 from kvraft.storage.state.engine import HistoryWrite, Row
 from kvraft.storage.state.lmdb_errors import CHECK_DISK, errors_of, translated
 from kvraft.storage.state.meta_records import decode_applied, decode_record, encode_applied, encode_record
+from kvraft.storage.state.sizes import Tally
 
 KEY_BYTES_MAX = 511
-MAP_BYTES = 256 << 30
-"""Address space, not disk: the quota is kept elsewhere, and the map must never be full."""
+MAP_BYTES = map_size.INITIAL_BYTES
 READERS_MAX = 16_384
 """Views that may be open at once."""
 _READERS_HEADER_BYTES, _READER_BYTES = 128, 64
@@ -72,11 +73,14 @@ WRITE_PAUSE_S = 50e-6
 """See above."""
 _META_PAGES = 2
 
+_Row = TypeVar("_Row")
+
 _ROWS = b"rows"
 _HISTORY = b"history"
 _META = b"meta"
 _APPLIED_KEY = b"applied"
 _EXTENT_KEY = b"history"
+_SIZES_KEY = b"sizes"
 _DATA_FILE = "data.mdb"
 _LOCK_FILE = "lock.mdb"
 _BLOCK_ENTRY = struct.Struct(">IQI8s")
@@ -93,6 +97,8 @@ class LmdbEngine:
         self._file = file
         self._environment = environment
         self._is_dead = False
+        self._is_read = False
+        """Whether it ever had a reader. Until then only the writer uses the map, and may replace it."""
         with errors_of(file):
             environment.reader_check()
             self._rows = environment.open_db(_ROWS, create=is_new)
@@ -103,6 +109,7 @@ class LmdbEngine:
         if not is_new:
             self._applied, self.cleaned = decode_applied(file, self._get_record(_APPLIED_KEY) or b"")
         self._history = None if is_new else self._read_extent()
+        self._tally = Tally() if self._applied is None else self._read_tally(self._applied)
         self._block_files, self._oldest_file = self._open_block_files(read_only=read_only)
 
     @classmethod
@@ -130,7 +137,7 @@ class LmdbEngine:
         if not read_only:
             return cls._open(path, is_new=False)
         with errors_of(file, _CHECK_OWNER):
-            environment = lmdb.open(str(path), map_size=MAP_BYTES, max_dbs=3, readonly=True, lock=False)
+            environment = open_read_only(file)
         try:
             return cls(file, environment, is_new=False, read_only=True)
         except BaseException:
@@ -143,7 +150,12 @@ class LmdbEngine:
         _reserve_readers(path / _LOCK_FILE)
         with errors_of(file, _CHECK_OWNER):
             environment = lmdb.open(
-                str(path), map_size=MAP_BYTES, mode=0o600, max_dbs=3, max_readers=READERS_MAX, **options
+                str(path),
+                map_size=_map_bytes(file),
+                mode=0o600,
+                max_dbs=3,
+                max_readers=READERS_MAX,
+                **options,
             )
         try:
             fill_end(file, environment)
@@ -174,11 +186,25 @@ class LmdbEngine:
                 rows_bytes=in_use_bytes,
                 reusable_bytes=max(0, _used_bytes(self._environment) - in_use_bytes),
                 history_bytes=self._block_files.size_bytes,
+                map_bytes=self._environment.info()["map_size"],
             )
 
+    @property
+    def sizes(self) -> StateSizes:
+        return self._tally.sizes
+
+    def grow(self) -> None:
+        with errors_of(self._file):
+            map_bytes = self._environment.info()["map_size"]
+            wanted_bytes = map_size.grown(map_bytes, _used_bytes(self._environment))
+            if wanted_bytes > map_bytes:
+                self._environment.set_mapsize(wanted_bytes)
+
     def write(self, rows: Iterable[Row], applied: Applied, history: HistoryWrite | None = None) -> None:
-        with self._transaction() as transaction:
-            self._put_rows(transaction, rows)
+        with self._transaction(applied) as (transaction, tally):
+            self._put_rows(transaction, rows, tally)
+            if tally.uncounted is not None:
+                self._count_next(transaction, tally)
             if history is not None:
                 self._put_history(transaction, history)
             self._put_applied(transaction, applied)
@@ -188,8 +214,13 @@ class LmdbEngine:
 
     def append(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
         """See `Engine.append`."""
-        with self._transaction() as transaction:
-            self._put_rows(transaction, rows, append=True)
+        with self._transaction(self._applied) as (transaction, tally), transaction.cursor() as cursor:
+            for chunk in _chunks(rows):
+                cursor.putmulti(
+                    [(key, value + row_checksum(key, value)) for key, value in chunk], append=True
+                )
+                for key, value in chunk:
+                    tally.add(key, len(key) + len(value))
 
     def sync(self) -> None:
         """Makes everything written durable, also without `sync_commits`."""
@@ -198,6 +229,7 @@ class LmdbEngine:
 
     def reader(self) -> LmdbReader:
         self._check_alive()
+        self._is_read = True
         with errors_of(self._file):
             return LmdbReader(
                 self._file, self._environment.begin(db=self._rows), self._blocks, self._block_files
@@ -214,13 +246,19 @@ class LmdbEngine:
             )
 
     @contextlib.contextmanager
-    def _transaction(self) -> Iterator[lmdb.Transaction]:
+    def _transaction(self, applied: Applied | None) -> Iterator[tuple[lmdb.Transaction, Tally]]:
         """Writes all or nothing; after nothing, never again, unless it was only for lack of room: LMDB itself
         would let the next commit succeed after any failure."""
         self._check_alive()
+        tally = self._tally.copy()
         try:
+            if not self._is_read:
+                self.grow()
             with errors_of(self._file), self._environment.begin(db=self._rows, write=True) as transaction:
-                yield transaction
+                yield transaction, tally
+                record = tally.to_record(0 if applied is None else applied.index)
+                transaction.put(_SIZES_KEY, encode_record(record), db=self._meta)
+            self._tally = tally
         except ExhaustedError:
             self._take_back()
             raise
@@ -235,9 +273,9 @@ class LmdbEngine:
                 self._block_files.take_back(self._block_at_end(last=True))
                 oldest = self._block_at_end(last=False)
                 self._oldest_file = 0 if oldest is None else oldest.file
-                used = _used_bytes(self._environment)
-                if self._file.stat().st_size > used:
-                    os.truncate(self._file, used)
+                size_bytes = self._file.stat().st_size
+                whole_bytes = size_bytes - size_bytes % self._environment.stat()["psize"]
+                os.truncate(self._file, min(whole_bytes, _used_bytes(self._environment)))
         except StorageError:
             self._is_dead = True
             raise
@@ -250,18 +288,29 @@ class LmdbEngine:
             return _block_entry(self._file, *_item(cursor))[0]
 
     @staticmethod
-    def _put_rows(transaction: lmdb.Transaction, rows: Iterable[Row], *, append: bool = False) -> None:
-        remaining = iter(rows)
+    def _put_rows(transaction: lmdb.Transaction, rows: Iterable[Row], tally: Tally) -> None:
         with transaction.cursor() as cursor:
-            while chunk := list(islice(remaining, WRITE_CHUNK_ROWS)):
-                cursor.putmulti(
-                    [(key, value + row_checksum(key, value)) for key, value in chunk if value is not None],
-                    append=append,
-                )
+            for chunk in _chunks(rows):
                 for key, value in chunk:
                     if value is None:
-                        transaction.delete(key)
-                time.sleep(WRITE_PAUSE_S)
+                        old, change_bytes = cursor.pop(key), 0
+                    else:
+                        old = cursor.replace(key, value + row_checksum(key, value))
+                        change_bytes = len(key) + len(value)
+                    if old is not None:
+                        change_bytes -= len(key) + len(old) - CHECKSUM_BYTES
+                    if change_bytes:
+                        tally.add(key, change_bytes)
+
+    @staticmethod
+    def _count_next(transaction: lmdb.Transaction, tally: Tally) -> None:
+        with transaction.cursor() as cursor:
+            rows = _rows_of(cursor.iternext()) if cursor.set_range(tally.uncounted or b"") else ()
+            tally.count_next(
+                (key, len(key) + len(stored) - CHECKSUM_BYTES)
+                for chunk in _chunks(rows)
+                for key, stored in chunk
+            )
 
     def _put_history(self, transaction: lmdb.Transaction, history: HistoryWrite) -> None:
         files = self._block_files
@@ -300,6 +349,11 @@ class LmdbEngine:
         with errors_of(self._file), self._environment.begin(db=self._meta) as transaction:
             stored: bytes | None = transaction.get(key)
             return stored
+
+    def _read_tally(self, applied: Applied) -> Tally:
+        stored = self._get_record(_SIZES_KEY)
+        record = None if stored is None else decode_record(self._file, stored, "sizes")
+        return Tally.from_record(record, applied.index)
 
     def _read_extent(self) -> HistoryExtent | None:
         stored = self._get_record(_EXTENT_KEY)
@@ -391,6 +445,23 @@ def _rows_of(iterator: Iterator[tuple[Any, Any]]) -> Iterator[tuple[bytes, bytes
     return iterator
 
 
+def _chunks(rows: Iterable[_Row]) -> Iterator[list[_Row]]:
+    """Yields the rows in chunks, and pauses after each for the other threads."""
+    remaining = iter(rows)
+    while chunk := list(islice(remaining, WRITE_CHUNK_ROWS)):
+        yield chunk
+        time.sleep(WRITE_PAUSE_S)
+
+
+def open_read_only(file: Path) -> lmdb.Environment:
+    """Opens the environment of a data file without a lock. Raises lmdb.Error."""
+    return lmdb.open(str(file.parent), map_size=_map_bytes(file), max_dbs=3, readonly=True, lock=False)
+
+
+def _map_bytes(file: Path) -> int:
+    return map_size.for_data(file.stat().st_size if file.exists() else 0)
+
+
 def _used_bytes(environment: lmdb.Environment) -> int:
     return int((environment.info()["last_pgno"] + 1) * environment.stat()["psize"])
 
@@ -411,8 +482,10 @@ def fill_end(file: Path, environment: lmdb.Environment) -> None:
     A file that lost its end is filled up with zeros, which LMDB and the checksums recognise as damage. (Pages
     at the end that were taken and freed in one transaction are never written, so a sound file may be short
     as well.)"""
-    used = _used_bytes(environment)
-    if used > MAP_BYTES:
+    used, size_bytes = _used_bytes(environment), file.stat().st_size
+    if used > size_bytes + map_size.INITIAL_BYTES:
         raise CorruptionError(f"{file} reports an invalid size of {used} bytes; {RESEED}")
-    if file.stat().st_size < used:
+    if size_bytes < used:
+        if size_bytes % environment.stat()["psize"]:
+            raise CorruptionError(f"{file} ends in the middle of a page; {RESEED}")
         os.truncate(file, used)

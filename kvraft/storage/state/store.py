@@ -10,7 +10,7 @@ from kvraft.api.digest import MASK, row_change, row_hash
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
 from kvraft.storage.errors import CorruptionError, ExhaustedError, StorageError
-from kvraft.storage.interfaces import Applied, Change, Cleaned, StateUsage
+from kvraft.storage.interfaces import Applied, Change, Cleaned, StateSizes, StateUsage
 from kvraft.storage.state import tables
 from kvraft.storage.state.engine import Engine, EngineReader
 from kvraft.storage.state.history import History, HistoryFlush
@@ -57,6 +57,11 @@ class _Floor:
     def view_closed(self) -> None:
         self._open_views -= 1
         self._close_if_unused()
+
+    def grow(self) -> None:
+        """Lets the engine grow, unless a view reads it."""
+        if not self._open_views:
+            self.engine.grow()
 
     def leave(self) -> None:
         """Notes that the store does not need the view any more."""
@@ -179,6 +184,10 @@ class LayeredState:
     def usage(self) -> StateUsage:
         return replace(self._floor.engine.usage, unflushed_bytes=self._tables_bytes)
 
+    @property
+    def sizes(self) -> StateSizes:
+        return self._floor.engine.sizes
+
     # --- moments and flushes --------------------------------------------------------------------
 
     def view(self) -> LayeredView:
@@ -188,7 +197,7 @@ class LayeredState:
 
     def freeze(self, *, trims_history: bool = False) -> bool:
         """Also true where only the applied index has risen: a restart then begins from it; and while there
-        is a rewrite to go on with. Raises StorageError if the last flush failed, or is not over."""
+        is a rewrite or a count to continue. Raises StorageError if the last flush failed, or is not over."""
         self.flush_done()
         if self._flush is not None:
             raise StorageError(
@@ -196,7 +205,7 @@ class LayeredState:
                 "running"
             )
         assert self._digest == self._applied.digest, "an entry is only half applied"
-        is_flushed = self._applied.index == self._flushed.index
+        is_flushed = self._applied.index == self._flushed.index and self.sizes.is_complete
         if is_flushed and self._rewrite is None and not (trims_history or self.lacks_room):
             return False
         self._freeze_active()
@@ -232,6 +241,7 @@ class LayeredState:
         if flush.found_no_room:
             self.history.flush_done(None)
             self._flush, self.lacks_room = None, True
+            self._renew_reader()
             return
         if not flush.is_written:
             return
@@ -312,9 +322,9 @@ class LayeredState:
         return rows
 
     def _renew_reader(self) -> None:
-        reader = self._floor.engine.reader()
         self._reader.close()
-        self._reader = reader
+        self._floor.grow()
+        self._reader = self._floor.engine.reader()
         self._cache, self._cache_bytes, self._absent = {}, 0, set()
 
     def _freeze_active(self) -> None:

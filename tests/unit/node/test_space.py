@@ -21,13 +21,19 @@ def room(
     history: int = 0,
     log: int = 128,
     quota: int = 0,
+    map_size: int = 0,
 ) -> Room:
     """Of so many MiB."""
     return Room(
         space=DiskSpace(total_bytes=total * MIB, free_bytes=free * MIB),
         reserve_bytes=RESERVE,
         quota_bytes=quota * MIB,
-        usage=StateUsage(rows_bytes=rows * MIB, reusable_bytes=reusable * MIB, history_bytes=history * MIB),
+        usage=StateUsage(
+            rows_bytes=rows * MIB,
+            reusable_bytes=reusable * MIB,
+            history_bytes=history * MIB,
+            map_bytes=map_size * MIB,
+        ),
         log_bytes=log * MIB,
     )
 
@@ -131,3 +137,12 @@ def test_how_full_a_node_is_by_its_quota(rows: int, is_now: Fullness, was_full: 
 def test_a_shortage_is_told_in_numbers() -> None:
     assert room(free=100).shortage == "has 105 MB of free disk, of which 268 MB are reserved"
     assert room(free=5_000, rows=90, quota=100).shortage == "has 94 MB of state, with a quota of 105 MB"
+
+
+@pytest.mark.parametrize(
+    ("rows", "expected"), [(790, Fullness.ROOMY), (800, Fullness.LOW), (950, Fullness.FULL)]
+)
+def test_a_map_that_cannot_grow_raises_an_alarm_before_it_is_full(rows: int, expected: Fullness) -> None:
+    found = room(free=50_000, total=60_000, rows=rows, map_size=1_000)
+    assert found.fullness(Fullness.ROOMY) is expected
+    assert ("ulimit -v" in found.shortage) is (expected is not Fullness.ROOMY)

@@ -25,6 +25,7 @@ from kvraft.storage.state import (
     LayeredState,
     lmdb_engine,
     lmdb_errors,
+    map_size,
     meta_records,
     open_state,
     receive_state,
@@ -242,7 +243,7 @@ def no_room(*_: object) -> None:
 
 
 def test_a_full_map_is_a_lack_of_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lmdb_engine, "MAP_BYTES", 64 * PAGE_BYTES)
+    monkeypatch.setattr(map_size, "INITIAL_BYTES", 64 * PAGE_BYTES)
     state = open_first(tmp_path)
     fill(state, a=b"1")
     state.put(b"b", bytes(1 << 20), None)
