@@ -11,8 +11,6 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-import lmdb
-
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import HardState, Index, SnapshotMetadata, Term
 from kvraft.storage.errors import CorruptionError
@@ -20,7 +18,7 @@ from kvraft.storage.interfaces import Identity, InstalledSnapshot, LogWrite
 from kvraft.storage.log import contents
 from kvraft.storage.log.contents import Decoders, MalformedContentsError, SegmentStart
 from kvraft.storage.state.block_files import BLOCKS_DIRECTORY, BlockFiles
-from kvraft.storage.state.lmdb_engine import MAP_BYTES, LmdbReader, fill_end
+from kvraft.storage.state.lmdb_engine import LmdbReader, fill_end, open_read_only
 from kvraft.storage.state.lmdb_errors import errors_of
 from kvraft.storage.state.meta_records import decode_record
 
@@ -94,7 +92,7 @@ class StateFiles:
         if not file.exists() or not file.stat().st_size:
             raise CorruptionError(f"{file} is missing or empty")
         with errors_of(file):
-            environment = lmdb.open(str(path), map_size=MAP_BYTES, max_dbs=3, readonly=True, lock=False)
+            environment = open_read_only(file)
             stack.callback(environment.close)
             fill_end(file, environment)  # the only write, which the release also made at every start
             rows, blocks, meta = (
