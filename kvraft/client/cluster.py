@@ -385,16 +385,17 @@ class Cluster:
             raise next(answer for answer in answers if isinstance(answer, KvraftError))
         return alarms_of(statuses)
 
-    def backup(self, *, key: bytes | None = None) -> BackupStream:
+    def backup(self, *, key: bytes | None = None, partial_id: int = 0) -> BackupStream:
         """Streams a backup file for `kvraft restore`, encrypted with `key` if one is given. See
         `BackupStream` for failure handling. Raises ValueError if the key is shorter than 32 bytes. A sharded
-        cluster refuses it outside of `Cells.hold`: use `kvctl backup create`."""
+        cluster refuses it outside of `Cells.hold`, unless it is one cell's part of the partial backup
+        `partial_id`: use `kvctl backup create`."""
         from kvraft.backup.frames import KEY_BYTES_MIN
         from kvraft.client.backup_stream import BackupStream
 
         if key is not None and len(key) < KEY_BYTES_MIN:
             raise ValueError(f"key has {len(key)} bytes: expected at least {KEY_BYTES_MIN} random bytes")
-        return BackupStream(self._failover, key)
+        return BackupStream(self._failover, key, partial_id)
 
     async def add_member(
         self,

@@ -98,8 +98,8 @@ class ClusterServicer:
             state_digest=self._node.digest_at(last),
         )
 
-    async def Backup(self, _request: backup_pb2.BackupRequest, context: Context) -> None:
-        await send_backup(self._node, self._log.identity, context, self._reader_timeout_s)
+    async def Backup(self, request: backup_pb2.BackupRequest, context: Context) -> None:
+        await send_backup(self._node, self._log.identity, context, self._reader_timeout_s, request.partial_id)
 
     async def CompactState(
         self, _request: cluster_pb2.CompactStateRequest, _context: Context
