@@ -76,6 +76,13 @@ class Room:
         return self.disk_is_full or self._growable_bytes < self.reserve_bytes // 8
 
     @property
+    def spare_bytes(self) -> int:
+        """By how much `usage.rows_bytes` can grow before a space alarm is raised."""
+        limits = (self.quota_bytes, self.usage.map_bytes)
+        below_limits = (int(each * QUOTA_LOW) - self.usage.rows_bytes for each in limits if each)
+        return max(0, min([self._growable_bytes - self.reserve_bytes, *below_limits]))
+
+    @property
     def history_bytes_max(self) -> int:
         """What there is room for beside everything else."""
         return self._share(self.usage.history_bytes)

@@ -63,7 +63,6 @@ from kvraft.storage.state.meta_records import decode_applied, decode_record, enc
 from kvraft.storage.state.sizes import Tally
 
 KEY_BYTES_MAX = 511
-MAP_BYTES = map_size.INITIAL_BYTES
 READERS_MAX = 16_384
 """Views that may be open at once."""
 _READERS_HEADER_BYTES, _READER_BYTES = 128, 64

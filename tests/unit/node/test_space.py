@@ -146,3 +146,11 @@ def test_a_map_that_cannot_grow_raises_an_alarm_before_it_is_full(rows: int, exp
     found = room(free=50_000, total=60_000, rows=rows, map_size=1_000)
     assert found.fullness(Fullness.ROOMY) is expected
     assert ("ulimit -v" in found.shortage) is (expected is not Fullness.ROOMY)
+
+
+@pytest.mark.parametrize("limits", [{}, {"quota": 1_000}, {"quota": 5_000, "map_size": 1_000}])
+def test_the_spare_bytes_end_where_the_alarm_begins(limits: dict[str, int]) -> None:
+    spare = room(free=2_000, total=9_000, rows=100, **limits).spare_bytes // MIB
+    for added, expected in ((spare - 1, Fullness.ROOMY), (spare + 1, Fullness.LOW)):
+        grown = room(free=2_000 - added, total=9_000, rows=100 + added, **limits)
+        assert grown.fullness(Fullness.ROOMY) is expected
