@@ -108,7 +108,16 @@ class HoldCommand(_message.Message):
     def __init__(self, hold_id: _Optional[int] = ..., duration_ms: _Optional[int] = ...) -> None: ...
 
 class MapCommand(_message.Message):
-    __slots__ = ("put_cell", "set_state", "begin", "abort", "retry", "commit", "finish")
+    __slots__ = ("put_cell", "set_state", "begin", "abort", "retry", "commit", "finish", "label_cell", "label_shards")
+    class ShardLabel(_message.Message):
+        __slots__ = ("first_shard", "shard_count", "region")
+        FIRST_SHARD_FIELD_NUMBER: _ClassVar[int]
+        SHARD_COUNT_FIELD_NUMBER: _ClassVar[int]
+        REGION_FIELD_NUMBER: _ClassVar[int]
+        first_shard: int
+        shard_count: int
+        region: str
+        def __init__(self, first_shard: _Optional[int] = ..., shard_count: _Optional[int] = ..., region: _Optional[str] = ...) -> None: ...
     PUT_CELL_FIELD_NUMBER: _ClassVar[int]
     SET_STATE_FIELD_NUMBER: _ClassVar[int]
     BEGIN_FIELD_NUMBER: _ClassVar[int]
@@ -116,6 +125,8 @@ class MapCommand(_message.Message):
     RETRY_FIELD_NUMBER: _ClassVar[int]
     COMMIT_FIELD_NUMBER: _ClassVar[int]
     FINISH_FIELD_NUMBER: _ClassVar[int]
+    LABEL_CELL_FIELD_NUMBER: _ClassVar[int]
+    LABEL_SHARDS_FIELD_NUMBER: _ClassVar[int]
     put_cell: _cell_pb2.Cell
     set_state: _cell_pb2.Cell
     begin: _cell_pb2.MoveShardsRequest
@@ -123,7 +134,9 @@ class MapCommand(_message.Message):
     retry: int
     commit: int
     finish: int
-    def __init__(self, put_cell: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., set_state: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., begin: _Optional[_Union[_cell_pb2.MoveShardsRequest, _Mapping]] = ..., abort: _Optional[int] = ..., retry: _Optional[int] = ..., commit: _Optional[int] = ..., finish: _Optional[int] = ...) -> None: ...
+    label_cell: _cell_pb2.Cell
+    label_shards: MapCommand.ShardLabel
+    def __init__(self, put_cell: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., set_state: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., begin: _Optional[_Union[_cell_pb2.MoveShardsRequest, _Mapping]] = ..., abort: _Optional[int] = ..., retry: _Optional[int] = ..., commit: _Optional[int] = ..., finish: _Optional[int] = ..., label_cell: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., label_shards: _Optional[_Union[MapCommand.ShardLabel, _Mapping]] = ...) -> None: ...
 
 class ShardCommand(_message.Message):
     __slots__ = ("move", "step", "rows", "chunk", "seal", "bodies")
