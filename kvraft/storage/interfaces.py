@@ -137,6 +137,8 @@ class Cleaned:
     revision: int
     time_ms: int
     """When that was so, since the Unix epoch."""
+    duration_ms: int = 0
+    """How long the rewrite took; 0: the files were not made by one."""
 
 
 Change = tuple[bytes, bytes | None, bytes | None]

@@ -43,6 +43,7 @@ def encode_applied(applied: Applied, cleaned: Cleaned | None) -> bytes:
             "configuration": applied.configuration.encode().decode(),
             "digest": applied.digest,
             "cleaned": None if cleaned is None else [cleaned.revision, cleaned.time_ms],
+            "rewrite_ms": 0 if cleaned is None else cleaned.duration_ms,
         }
     )
 
@@ -63,4 +64,6 @@ def decode_applied(file: Path, stored: bytes) -> tuple[Applied, Cleaned | None]:
         digest=fields["digest"],
     )
     cleaned = fields.get("cleaned")
-    return applied, None if cleaned is None else Cleaned(revision=cleaned[0], time_ms=cleaned[1])
+    if cleaned is None:
+        return applied, None
+    return applied, Cleaned(revision=cleaned[0], time_ms=cleaned[1], duration_ms=fields.get("rewrite_ms", 0))

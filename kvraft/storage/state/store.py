@@ -284,7 +284,8 @@ class LayeredState:
         assert rewrite is not None, "there is no copy"
         assert rewrite.is_complete, "the copy is not complete"
         assert self._flush is None, "exchanged under a flush"
-        rewrite.engine.cleaned = replace(rewrite.cleaned, time_ms=time_ms)
+        duration_ms = max(0, time_ms - rewrite.cleaned.time_ms)
+        rewrite.engine.cleaned = replace(rewrite.cleaned, time_ms=time_ms, duration_ms=duration_ms)
         left, self._floor, self._rewrite = self._floor, _Floor(rewrite.engine), None
         self._renew_reader()
         left.leave()

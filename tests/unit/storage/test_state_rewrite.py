@@ -97,7 +97,7 @@ def test_deleted_bytes_stay_in_the_old_files_and_are_not_in_the_new_ones(
     assert not holds(tmp_path / "00000002", SECRET)
     assert rows_of(state) == before
     assert state.verify() == 100
-    assert state.cleaned == Cleaned(revision=5, time_ms=2_000)
+    assert state.cleaned == Cleaned(revision=5, time_ms=2_000, duration_ms=1_000)
 
 
 def test_what_is_written_during_the_copy_is_in_it_whether_before_or_behind_it(
@@ -128,7 +128,7 @@ def test_what_is_written_during_the_copy_is_in_it_whether_before_or_behind_it(
     reopened = open_received(tmp_path, 2)
     assert rows_of(reopened) == [(b"not flushed", b"1"), *expected]
     assert reopened.verify() == len(expected) + 1
-    assert reopened.cleaned == Cleaned(revision=5, time_ms=2_000)
+    assert reopened.cleaned == Cleaned(revision=5, time_ms=2_000, duration_ms=1_000)
     reopened.close()
 
 
