@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from enum import StrEnum
@@ -14,6 +15,7 @@ from kvraft.client.errors import KvraftError
 from kvraft.client.results import Header
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
+from kvraft.client.wire.server_stream import responses_of
 from kvraft.v1 import cluster_pb2
 
 if TYPE_CHECKING:
@@ -21,6 +23,9 @@ if TYPE_CHECKING:
 
 _STATUS = Method("/kvraft.v1.ClusterService/Status", cluster_pb2.StatusResponse.FromString)
 _HASH_LOG = Method("/kvraft.v1.ClusterService/HashLog", cluster_pb2.HashLogResponse.FromString)
+_LARGEST = Method(
+    "/kvraft.v1.ClusterService/ListLargestOwners", cluster_pb2.ListLargestOwnersResponse.FromString
+)
 _COMPACT = Method("/kvraft.v1.ClusterService/CompactState", cluster_pb2.CompactStateResponse.FromString)
 _ADD = Method("/kvraft.v1.ClusterService/AddMember", cluster_pb2.AddMemberResponse.FromString)
 _UPDATE = Method("/kvraft.v1.ClusterService/UpdateMember", cluster_pb2.UpdateMemberResponse.FromString)
@@ -253,6 +258,9 @@ class Status:
     """The node's gRPC transport, `nghttp2` or `grpcio`; empty for versions before 0.3.0."""
     compiled: bool = False
     """Whether the node runs the compiled state machine and storage modules."""
+    bytes_by_kind: Mapping[str, int] = field(default_factory=dict, hash=False)
+    """Bytes of keys and values by kind of data, such as `history`. The rest of `state_bytes` is page
+    overhead. Empty before 0.4.0, and while the node counts the data of an earlier release."""
 
     @classmethod
     def of(cls, message: cluster_pb2.StatusResponse) -> Status:
@@ -282,6 +290,7 @@ class Status:
             load=Load.of(message.load) if message.HasField("load") else None,
             transport=message.transport,
             compiled=message.compiled,
+            bytes_by_kind=dict(sorted(message.bytes_by_kind.items())),
         )
 
 
@@ -320,6 +329,29 @@ class LogHash:
             message.log_hash,
             message.state_digest if message.HasField("state_digest") else None,
         )
+
+
+@dataclass(frozen=True, slots=True)
+class OwnerSize:
+    """The bytes of a user's or group's keys and values, without media files and message bodies that several
+    users share."""
+
+    id: str
+    size_bytes: int
+    bytes_by_kind: Mapping[str, int]
+
+    @classmethod
+    def of(cls, message: cluster_pb2.OwnerSize) -> OwnerSize:
+        return cls(message.id, message.size_bytes, dict(sorted(message.bytes_by_kind.items())))
+
+
+@dataclass(frozen=True, slots=True)
+class LargestOwners:
+    """The largest users and groups of a cell, in descending order."""
+
+    header: Header
+    users: tuple[OwnerSize, ...]
+    groups: tuple[OwnerSize, ...]
 
 
 @checked
@@ -362,6 +394,21 @@ class Cluster:
         """
         request = cluster_pb2.HashLogRequest(first_index=first_index, last_index=last_index)
         return LogHash.of(await self._failover.call_at(endpoint, _HASH_LOG, request))
+
+    async def largest_owners(
+        self, *, limit: int = 10, on_progress: Callable[[float], None] | None = None
+    ) -> LargestOwners:
+        """Scans one node for the `limit` (1 to 1,000) users and groups with the most data. On a sharded
+        cluster, this covers only that node's cell. `on_progress` receives the completed part, from 0 to 1.
+        The client's timeout applies to each progress report. Raises KvraftError."""
+        request = cluster_pb2.ListLargestOwnersRequest(limit=limit)
+        last = cluster_pb2.ListLargestOwnersResponse()
+        async with aclosing(responses_of(self._failover, _LARGEST, request)) as responses:
+            async for last in responses:
+                if on_progress is not None:
+                    on_progress(last.progress)
+        users, groups = tuple(map(OwnerSize.of, last.users)), tuple(map(OwnerSize.of, last.groups))
+        return LargestOwners(Header.of(last.header), users, groups)
 
     async def compact_state(self, endpoint: str) -> Header:
         """Starts compacting the state file of the node at `endpoint` to reclaim free space. The node keeps

@@ -22,7 +22,7 @@ _ROLES = {
 def status_of(replica: Replica, now_ms: int) -> cluster_pb2.StatusResponse:
     """Returns all that the replica itself knows."""
     raft, state = replica.raft, replica.store
-    applied, usage = state.applied, state.usage
+    applied, usage, sizes = state.applied, state.usage, state.sizes
     return cluster_pb2.StatusResponse(
         role=_ROLES[raft.role],
         commit_index=raft.commit_index,
@@ -33,6 +33,7 @@ def status_of(replica: Replica, now_ms: int) -> cluster_pb2.StatusResponse:
         flushed_index=state.flushed_index,
         state_bytes=usage.rows_bytes,
         state_file_bytes=usage.file_bytes,
+        bytes_by_kind=sizes.by_kind if sizes.is_complete else None,
         history_bytes=usage.history_bytes,
         memory_table_bytes=state.memory_bytes,
         compacted_bytes=replica.upkeep.rewritten_bytes,

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 from kvraft.api.errors import RequestError
 from kvraft.api.invitation import Invitation
+from kvraft.api.limits import PAGE_SIZE_MAX
 from kvraft.api.reasons import Reason
 from kvraft.node import levels
 from kvraft.node.initial_members import AddressBook
@@ -29,7 +30,9 @@ from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.log_hash import hash_log
 from kvraft.rpc.member_requests import check_add, check_member_id, check_update
 from kvraft.rpc.meters import Meters
-from kvraft.rpc.sending import READER_TIMEOUT_S
+from kvraft.rpc.rules import check_most
+from kvraft.rpc.sending import READER_TIMEOUT_S, send
+from kvraft.rpc.usage import largest_owners
 from kvraft.storage.interfaces import LogStorage
 from kvraft.v1 import backup_pb2, cluster_pb2, common_pb2
 from kvraft.version import __version__
@@ -37,6 +40,7 @@ from kvraft.version import __version__
 TRANSFER_S = 5.0
 """How long another node may take to lead."""
 TRANSFER_LOOK_S = 0.05
+LARGEST_OWNERS_DEFAULT = 10
 
 
 class ClusterServicer:
@@ -100,6 +104,17 @@ class ClusterServicer:
 
     async def Backup(self, request: backup_pb2.BackupRequest, context: Context) -> None:
         await send_backup(self._node, self._log.identity, context, self._reader_timeout_s, request.partial_id)
+
+    async def ListLargestOwners(
+        self, request: cluster_pb2.ListLargestOwnersRequest, context: Context
+    ) -> None:
+        check_most("limit", request.limit, PAGE_SIZE_MAX)
+        await self._node.fresh()
+        scan = largest_owners(self._node.views, request.limit or LARGEST_OWNERS_DEFAULT)
+        async with contextlib.aclosing(scan) as responses:
+            async for response in responses:
+                response.header.CopyFrom(self._header())
+                await send(context, response, self._reader_timeout_s)
 
     async def CompactState(
         self, _request: cluster_pb2.CompactStateRequest, _context: Context

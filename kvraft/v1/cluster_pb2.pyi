@@ -71,6 +71,43 @@ class HashLogResponse(_message.Message):
     state_digest: int
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., log_hash: _Optional[int] = ..., state_digest: _Optional[int] = ...) -> None: ...
 
+class ListLargestOwnersRequest(_message.Message):
+    __slots__ = ("limit",)
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    limit: int
+    def __init__(self, limit: _Optional[int] = ...) -> None: ...
+
+class ListLargestOwnersResponse(_message.Message):
+    __slots__ = ("header", "progress", "done", "users", "groups")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    DONE_FIELD_NUMBER: _ClassVar[int]
+    USERS_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    progress: float
+    done: bool
+    users: _containers.RepeatedCompositeFieldContainer[OwnerSize]
+    groups: _containers.RepeatedCompositeFieldContainer[OwnerSize]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., progress: _Optional[float] = ..., done: _Optional[bool] = ..., users: _Optional[_Iterable[_Union[OwnerSize, _Mapping]]] = ..., groups: _Optional[_Iterable[_Union[OwnerSize, _Mapping]]] = ...) -> None: ...
+
+class OwnerSize(_message.Message):
+    __slots__ = ("id", "size_bytes", "bytes_by_kind")
+    class BytesByKindEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    ID_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    BYTES_BY_KIND_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    size_bytes: int
+    bytes_by_kind: _containers.ScalarMap[str, int]
+    def __init__(self, id: _Optional[str] = ..., size_bytes: _Optional[int] = ..., bytes_by_kind: _Optional[_Mapping[str, int]] = ...) -> None: ...
+
 class CompactStateRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
@@ -228,7 +265,14 @@ class Load(_message.Message):
     def __init__(self, operations: _Optional[int] = ..., calls_open: _Optional[int] = ..., command_counts: _Optional[_Iterable[int]] = ..., command_seconds_max: _Optional[_Iterable[float]] = ..., receivers: _Optional[int] = ..., watches: _Optional[int] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("header", "version", "cluster_name", "role", "commit_index", "applied_index", "first_log_index", "last_log_index", "state_digest", "flushed_index", "state_bytes", "memory_table_bytes", "log_bytes", "uptime_ms", "members", "alarms", "feature_level", "feature_level_min", "feature_level_max", "state_file_bytes", "history_bytes", "compacted_bytes", "load", "transport", "compiled")
+    __slots__ = ("header", "version", "cluster_name", "role", "commit_index", "applied_index", "first_log_index", "last_log_index", "state_digest", "flushed_index", "state_bytes", "memory_table_bytes", "log_bytes", "uptime_ms", "members", "alarms", "feature_level", "feature_level_min", "feature_level_max", "state_file_bytes", "history_bytes", "compacted_bytes", "load", "transport", "compiled", "bytes_by_kind")
+    class BytesByKindEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
@@ -254,6 +298,7 @@ class StatusResponse(_message.Message):
     LOAD_FIELD_NUMBER: _ClassVar[int]
     TRANSPORT_FIELD_NUMBER: _ClassVar[int]
     COMPILED_FIELD_NUMBER: _ClassVar[int]
+    BYTES_BY_KIND_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     version: str
     cluster_name: str
@@ -279,7 +324,8 @@ class StatusResponse(_message.Message):
     load: Load
     transport: str
     compiled: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., version: _Optional[str] = ..., cluster_name: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., state_digest: _Optional[int] = ..., flushed_index: _Optional[int] = ..., state_bytes: _Optional[int] = ..., memory_table_bytes: _Optional[int] = ..., log_bytes: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., feature_level: _Optional[int] = ..., feature_level_min: _Optional[int] = ..., feature_level_max: _Optional[int] = ..., state_file_bytes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., transport: _Optional[str] = ..., compiled: _Optional[bool] = ...) -> None: ...
+    bytes_by_kind: _containers.ScalarMap[str, int]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., version: _Optional[str] = ..., cluster_name: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., state_digest: _Optional[int] = ..., flushed_index: _Optional[int] = ..., state_bytes: _Optional[int] = ..., memory_table_bytes: _Optional[int] = ..., log_bytes: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., feature_level: _Optional[int] = ..., feature_level_min: _Optional[int] = ..., feature_level_max: _Optional[int] = ..., state_file_bytes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., transport: _Optional[str] = ..., compiled: _Optional[bool] = ..., bytes_by_kind: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "client_address", "peer_address", "learner", "match_index", "active", "standby", "labels", "incarnation", "version", "feature_level_min", "feature_level_max")

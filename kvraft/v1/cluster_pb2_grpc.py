@@ -52,6 +52,11 @@ class ClusterServiceStub:
                 request_serializer=kvraft_dot_v1_dot_backup__pb2.BackupRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_backup__pb2.BackupResponse.FromString,
                 _registered_method=True)
+        self.ListLargestOwners = channel.unary_stream(
+                '/kvraft.v1.ClusterService/ListLargestOwners',
+                request_serializer=kvraft_dot_v1_dot_cluster__pb2.ListLargestOwnersRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_cluster__pb2.ListLargestOwnersResponse.FromString,
+                _registered_method=True)
         self.CompactState = channel.unary_unary(
                 '/kvraft.v1.ClusterService/CompactState',
                 request_serializer=kvraft_dot_v1_dot_cluster__pb2.CompactStateRequest.SerializeToString,
@@ -117,6 +122,15 @@ class ClusterServiceServicer:
     def Backup(self, request, context):
         """Streams this node's complete state at one revision. The backup includes every write
         acknowledged before the call.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListLargestOwners(self, request, context):
+        """Scans this node's rows for the users and groups with the most data. Reports progress until the
+        last response, which has the result. In a sharded cluster it covers only this node's cell. The
+        scan is throttled and is not atomic.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -204,6 +218,11 @@ def add_ClusterServiceServicer_to_server(servicer, server):
                     servicer.Backup,
                     request_deserializer=kvraft_dot_v1_dot_backup__pb2.BackupRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_backup__pb2.BackupResponse.SerializeToString,
+            ),
+            'ListLargestOwners': grpc.unary_stream_rpc_method_handler(
+                    servicer.ListLargestOwners,
+                    request_deserializer=kvraft_dot_v1_dot_cluster__pb2.ListLargestOwnersRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_cluster__pb2.ListLargestOwnersResponse.SerializeToString,
             ),
             'CompactState': grpc.unary_unary_rpc_method_handler(
                     servicer.CompactState,
@@ -329,6 +348,33 @@ class ClusterService:
             '/kvraft.v1.ClusterService/Backup',
             kvraft_dot_v1_dot_backup__pb2.BackupRequest.SerializeToString,
             kvraft_dot_v1_dot_backup__pb2.BackupResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListLargestOwners(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/kvraft.v1.ClusterService/ListLargestOwners',
+            kvraft_dot_v1_dot_cluster__pb2.ListLargestOwnersRequest.SerializeToString,
+            kvraft_dot_v1_dot_cluster__pb2.ListLargestOwnersResponse.FromString,
             options,
             channel_credentials,
             insecure,

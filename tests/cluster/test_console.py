@@ -18,6 +18,7 @@ from kvraft.client import Access, Grant, KeyRange, NotFound, PushOutcome, Put, S
 from kvraft.testing import LocalCluster
 from tests.cli.served import serving
 from tests.cluster.fronts import Front, front
+from tests.cluster.harness import until
 
 pytestmark = pytest.mark.slow
 
@@ -94,6 +95,11 @@ def console(cluster: LocalCluster) -> Iterator[Front]:
 @pytest.fixture
 def visitor(console: Front) -> Visitor:
     return Visitor(console)
+
+
+@pytest.mark.usefixtures("client")
+def test_the_node_page_shows_bytes_by_kind(visitor: Visitor) -> None:
+    until(lambda: "Data: queues" in visitor.go("/node?id=1"), "the queued messages are flushed")
 
 
 def test_every_page_shows_what_there_is_and_nothing_that_was_written_to_somebody(

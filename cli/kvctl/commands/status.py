@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
 import click
@@ -28,9 +28,9 @@ COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
     "APPLIED": answered(lambda each: each.applied_index),
     "REVISION": answered(lambda each: each.header.revision),
     "DIGEST": answered(lambda each: f"{each.state_digest:016x}"),
-    "STATE": answered(lambda each: _size(each.state_bytes)),
-    "FILE": answered(lambda each: _size(each.state_file_bytes)),
-    "LOG": answered(lambda each: _size(each.log_bytes)),
+    "STATE": answered(lambda each: size_text(each.state_bytes)),
+    "FILE": answered(lambda each: size_text(each.state_file_bytes)),
+    "LOG": answered(lambda each: size_text(each.log_bytes)),
     "VERSION": answered(lambda each: each.version),
     "LEVEL": answered(lambda each: each.feature_level),
     "ALARMS": answered(lambda each: len(each.alarms) or "none"),
@@ -51,8 +51,9 @@ def status(settings: Settings, *, check: bool, all_cells: bool) -> None:
     """Show the status and alarms of each endpoint.
 
     Queries all endpoints concurrently and works without a leader. Healthy nodes with the same APPLIED index
-    have the same DIGEST. FILE is the size of the state file, and STATE is the part in use. Exits with code 3
-    if no endpoint responds. Use 'kvctl health' to check cluster availability.
+    have the same DIGEST. FILE is the size of the state file, and STATE is the part in use. A line for each
+    cell shows its data by kind; the rest of STATE is page overhead. Exits with code 3 if no endpoint
+    responds. Use 'kvctl health' to check cluster availability.
 
     On a sharded cluster, IDs, indexes, revisions and digests are per cell.
 
@@ -72,7 +73,13 @@ def status(settings: Settings, *, check: bool, all_cells: bool) -> None:
     if shard_map.is_sharded:
         _show_sharded(settings, answers, shard_map)
     else:
-        show(settings, objects_of(answers), Table(COLUMNS, answers.items()), *_notes(answers))
+        show(
+            settings,
+            objects_of(answers),
+            Table(COLUMNS, answers.items()),
+            *_data(answers, {}),
+            *_notes(answers),
+        )
     if all(isinstance(answer, KvraftError) for answer in answers.values()):
         cause = next(iter(answers.values()))
         raise Failure(
@@ -118,15 +125,32 @@ def _show_sharded(settings: Settings, answers: dict[str, Status | KvraftError], 
         cells[endpoint] = next(known, cells[endpoint])
     objects = [{**each, "cell_id": cells[each["endpoint"]]} for each in objects_of(answers)]
     columns = {"ENDPOINT": COLUMNS["ENDPOINT"], "CELL": lambda row: cells[row[0]], **COLUMNS}
-    show(settings, objects, Table(columns, answers.items()), *_notes(answers))
+    show(settings, objects, Table(columns, answers.items()), *_data(answers, cells), *_notes(answers))
     if missing := [cell.cell_id for cell in shard_map.live_cells if cell.cell_id not in cells.values()]:
         warn(f"cells not shown: {ids_text(missing)}; see --all-cells and 'kvctl cell list'")
 
 
-def _size(size_bytes: int) -> str:
+def size_text(size_bytes: int) -> str:
+    """Returns a size with a decimal unit."""
     from rich.filesize import decimal
 
     return decimal(size_bytes)
+
+
+def kinds_text(bytes_by_kind: Mapping[str, int]) -> str:
+    """Returns the kinds of data with their sizes, largest first."""
+    ranked = sorted(bytes_by_kind.items(), key=lambda item: -item[1])
+    return ", ".join(f"{kind} {size_text(size_bytes)}" for kind, size_bytes in ranked if size_bytes)
+
+
+def _data(answers: dict[str, Status | KvraftError], cells: Mapping[str, int | None]) -> Iterator[str]:
+    """Yields the bytes by kind of each cell, as its most current node reports them."""
+    by_age = sorted(answering(answers).items(), key=lambda item: item[1].flushed_index)
+    texts = {
+        cells.get(endpoint): text for endpoint, each in by_age if (text := kinds_text(each.bytes_by_kind))
+    }
+    for cell_id in sorted(texts, key=lambda each: each or 0):
+        yield f"{'data' if cell_id is None else f'data of cell {cell_id}'}: {texts[cell_id]}"
 
 
 def _notes(answers: dict[str, Status | KvraftError]) -> Iterator[str]:

@@ -15,6 +15,7 @@ class SyncCluster(Blocking[Cluster]):
     status = blocking(Cluster.status)
     status_of_all = blocking(Cluster.status_of_all)
     hash_log = blocking(Cluster.hash_log)
+    largest_owners = blocking(Cluster.largest_owners)
     compact_state = blocking(Cluster.compact_state)
     alarms = blocking(Cluster.alarms)
     backup = blocking_stream(Cluster.backup)

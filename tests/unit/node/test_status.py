@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -12,7 +13,7 @@ from kvraft.node.status import status_of
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.ready import Role
 from kvraft.raft.types import Index, NodeId
-from kvraft.storage.interfaces import Applied, StateUsage
+from kvraft.storage.interfaces import Applied, StateSizes, StateUsage
 from kvraft.v1 import cluster_pb2
 
 NOW_MS = 1_000_000
@@ -39,6 +40,7 @@ def replica() -> SimpleNamespace:
             ),
             flushed_index=5,
             usage=StateUsage(rows_bytes=4096, reusable_bytes=1000, history_bytes=200),
+            sizes=StateSizes(by_kind={"history": 3000}, by_shard=(), is_complete=True),
             memory_bytes=1234,
         ),
         upkeep=SimpleNamespace(rewritten_bytes=None),
@@ -57,6 +59,12 @@ def lead(replica: SimpleNamespace) -> None:
         NodeId(2): SimpleNamespace(match_index=Index(8), last_heard_ms=NOW_MS),
         NodeId(3): SimpleNamespace(match_index=Index(4), last_heard_ms=NOW_MS - 601),
     }
+
+
+def test_bytes_by_kind_are_reported_only_when_all_rows_are_counted(replica: SimpleNamespace) -> None:
+    assert status(replica).bytes_by_kind == {"history": 3000}
+    replica.store.sizes = replace(replica.store.sizes, is_complete=False)
+    assert not status(replica).bytes_by_kind
 
 
 def test_a_follower_tells_where_it_is(replica: SimpleNamespace) -> None:

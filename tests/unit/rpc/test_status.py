@@ -37,6 +37,7 @@ def every_call(service: Service):
         "Txn": (kv.Txn, kv_pb2.TxnRequest(success=[kv_pb2.TxnOperation(put=kv_pb2.PutRequest(key=KEY))])),
         "Status": (cluster.Status, cluster_pb2.StatusRequest()),
         "Backup": (cluster.Backup, backup_pb2.BackupRequest()),
+        "ListLargestOwners": (cluster.ListLargestOwners, cluster_pb2.ListLargestOwnersRequest()),
         "CompactState": (cluster.CompactState, cluster_pb2.CompactStateRequest()),
         "HashLog": (cluster.HashLog, cluster_pb2.HashLogRequest(first_index=1, last_index=2)),
         "AddMember": (

@@ -310,6 +310,199 @@ func (x *HashLogResponse) GetStateDigest() uint64 {
 	return 0
 }
 
+// Request for ListLargestOwners.
+type ListLargestOwnersRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Maximum number of users, and of groups: at most 1,000, or 0 for 10.
+	Limit         uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListLargestOwnersRequest) Reset() {
+	*x = ListLargestOwnersRequest{}
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListLargestOwnersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListLargestOwnersRequest) ProtoMessage() {}
+
+func (x *ListLargestOwnersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListLargestOwnersRequest.ProtoReflect.Descriptor instead.
+func (*ListLargestOwnersRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ListLargestOwnersRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+// Response from ListLargestOwners.
+type ListLargestOwnersResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Identifies the responding node.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Part of the scan that is complete, from 0 to 1.
+	Progress float64 `protobuf:"fixed64,2,opt,name=progress,proto3" json:"progress,omitempty"`
+	// Whether this is the last response.
+	Done bool `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
+	// The largest users in descending order, if `done` is set.
+	Users []*OwnerSize `protobuf:"bytes,4,rep,name=users,proto3" json:"users,omitempty"`
+	// The largest groups in descending order, if `done` is set.
+	Groups        []*OwnerSize `protobuf:"bytes,5,rep,name=groups,proto3" json:"groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListLargestOwnersResponse) Reset() {
+	*x = ListLargestOwnersResponse{}
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListLargestOwnersResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListLargestOwnersResponse) ProtoMessage() {}
+
+func (x *ListLargestOwnersResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListLargestOwnersResponse.ProtoReflect.Descriptor instead.
+func (*ListLargestOwnersResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ListLargestOwnersResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *ListLargestOwnersResponse) GetProgress() float64 {
+	if x != nil {
+		return x.Progress
+	}
+	return 0
+}
+
+func (x *ListLargestOwnersResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+func (x *ListLargestOwnersResponse) GetUsers() []*OwnerSize {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *ListLargestOwnersResponse) GetGroups() []*OwnerSize {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+// The size of a user's or group's rows. It excludes the content of media files, and message bodies
+// that the queues of several users share.
+type OwnerSize struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user or group.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Bytes of keys and values.
+	SizeBytes uint64 `protobuf:"varint,2,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	// The same bytes by kind of data, such as `history` or `queues`.
+	BytesByKind   map[string]uint64 `protobuf:"bytes,3,rep,name=bytes_by_kind,json=bytesByKind,proto3" json:"bytes_by_kind,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnerSize) Reset() {
+	*x = OwnerSize{}
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnerSize) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnerSize) ProtoMessage() {}
+
+func (x *OwnerSize) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnerSize.ProtoReflect.Descriptor instead.
+func (*OwnerSize) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *OwnerSize) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *OwnerSize) GetSizeBytes() uint64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *OwnerSize) GetBytesByKind() map[string]uint64 {
+	if x != nil {
+		return x.BytesByKind
+	}
+	return nil
+}
+
 // Request for CompactState.
 type CompactStateRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -319,7 +512,7 @@ type CompactStateRequest struct {
 
 func (x *CompactStateRequest) Reset() {
 	*x = CompactStateRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[2]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -331,7 +524,7 @@ func (x *CompactStateRequest) String() string {
 func (*CompactStateRequest) ProtoMessage() {}
 
 func (x *CompactStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[2]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -344,7 +537,7 @@ func (x *CompactStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactStateRequest.ProtoReflect.Descriptor instead.
 func (*CompactStateRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{2}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 // Response from CompactState.
@@ -358,7 +551,7 @@ type CompactStateResponse struct {
 
 func (x *CompactStateResponse) Reset() {
 	*x = CompactStateResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[3]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -370,7 +563,7 @@ func (x *CompactStateResponse) String() string {
 func (*CompactStateResponse) ProtoMessage() {}
 
 func (x *CompactStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[3]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -383,7 +576,7 @@ func (x *CompactStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactStateResponse.ProtoReflect.Descriptor instead.
 func (*CompactStateResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CompactStateResponse) GetHeader() *ResponseHeader {
@@ -412,7 +605,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[4]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -424,7 +617,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[4]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -437,7 +630,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AddMemberRequest) GetClientAddress() string {
@@ -486,7 +679,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[5]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -498,7 +691,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[5]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -511,7 +704,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AddMemberResponse) GetHeader() *ResponseHeader {
@@ -561,7 +754,7 @@ type UpdateMemberRequest struct {
 
 func (x *UpdateMemberRequest) Reset() {
 	*x = UpdateMemberRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[6]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -573,7 +766,7 @@ func (x *UpdateMemberRequest) String() string {
 func (*UpdateMemberRequest) ProtoMessage() {}
 
 func (x *UpdateMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[6]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -586,7 +779,7 @@ func (x *UpdateMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMemberRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *UpdateMemberRequest) GetMemberId() uint64 {
@@ -637,7 +830,7 @@ type UpdateMemberResponse struct {
 
 func (x *UpdateMemberResponse) Reset() {
 	*x = UpdateMemberResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[7]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -649,7 +842,7 @@ func (x *UpdateMemberResponse) String() string {
 func (*UpdateMemberResponse) ProtoMessage() {}
 
 func (x *UpdateMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[7]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -662,7 +855,7 @@ func (x *UpdateMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMemberResponse.ProtoReflect.Descriptor instead.
 func (*UpdateMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UpdateMemberResponse) GetHeader() *ResponseHeader {
@@ -690,7 +883,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[8]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -702,7 +895,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[8]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -715,7 +908,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PromoteMemberRequest) GetMemberId() uint64 {
@@ -736,7 +929,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[9]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -748,7 +941,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[9]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -761,7 +954,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PromoteMemberResponse) GetHeader() *ResponseHeader {
@@ -782,7 +975,7 @@ type ReseedMemberRequest struct {
 
 func (x *ReseedMemberRequest) Reset() {
 	*x = ReseedMemberRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[10]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -794,7 +987,7 @@ func (x *ReseedMemberRequest) String() string {
 func (*ReseedMemberRequest) ProtoMessage() {}
 
 func (x *ReseedMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[10]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -807,7 +1000,7 @@ func (x *ReseedMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReseedMemberRequest.ProtoReflect.Descriptor instead.
 func (*ReseedMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReseedMemberRequest) GetMemberId() uint64 {
@@ -828,7 +1021,7 @@ type ReseedMemberResponse struct {
 
 func (x *ReseedMemberResponse) Reset() {
 	*x = ReseedMemberResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[11]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +1033,7 @@ func (x *ReseedMemberResponse) String() string {
 func (*ReseedMemberResponse) ProtoMessage() {}
 
 func (x *ReseedMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[11]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +1046,7 @@ func (x *ReseedMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReseedMemberResponse.ProtoReflect.Descriptor instead.
 func (*ReseedMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReseedMemberResponse) GetHeader() *ResponseHeader {
@@ -874,7 +1067,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[12]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -886,7 +1079,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[12]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -899,7 +1092,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RemoveMemberRequest) GetMemberId() uint64 {
@@ -920,7 +1113,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[13]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -932,7 +1125,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[13]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -945,7 +1138,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RemoveMemberResponse) GetHeader() *ResponseHeader {
@@ -966,7 +1159,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[14]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -978,7 +1171,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[14]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -991,7 +1184,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TransferLeadershipRequest) GetMemberId() uint64 {
@@ -1012,7 +1205,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[15]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1024,7 +1217,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[15]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1037,7 +1230,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TransferLeadershipResponse) GetHeader() *ResponseHeader {
@@ -1058,7 +1251,7 @@ type FinalizeUpgradeRequest struct {
 
 func (x *FinalizeUpgradeRequest) Reset() {
 	*x = FinalizeUpgradeRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[16]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1070,7 +1263,7 @@ func (x *FinalizeUpgradeRequest) String() string {
 func (*FinalizeUpgradeRequest) ProtoMessage() {}
 
 func (x *FinalizeUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[16]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1083,7 +1276,7 @@ func (x *FinalizeUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinalizeUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FinalizeUpgradeRequest) GetDryRun() bool {
@@ -1109,7 +1302,7 @@ type FinalizeUpgradeResponse struct {
 
 func (x *FinalizeUpgradeResponse) Reset() {
 	*x = FinalizeUpgradeResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[17]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1121,7 +1314,7 @@ func (x *FinalizeUpgradeResponse) String() string {
 func (*FinalizeUpgradeResponse) ProtoMessage() {}
 
 func (x *FinalizeUpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[17]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1134,7 +1327,7 @@ func (x *FinalizeUpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeUpgradeResponse.ProtoReflect.Descriptor instead.
 func (*FinalizeUpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FinalizeUpgradeResponse) GetHeader() *ResponseHeader {
@@ -1169,7 +1362,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[18]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1181,7 +1374,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[18]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1194,7 +1387,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StatusRequest) GetWithLoad() bool {
@@ -1228,7 +1421,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[19]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1240,7 +1433,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[19]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1253,7 +1446,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Load) GetOperations() uint64 {
@@ -1351,14 +1544,17 @@ type StatusResponse struct {
 	// The node's gRPC transport: `nghttp2` or `grpcio`. Empty for versions before 0.3.0, which use grpcio.
 	Transport string `protobuf:"bytes,24,opt,name=transport,proto3" json:"transport,omitempty"`
 	// Whether the node runs the compiled state machine and storage modules.
-	Compiled      bool `protobuf:"varint,25,opt,name=compiled,proto3" json:"compiled,omitempty"`
+	Compiled bool `protobuf:"varint,25,opt,name=compiled,proto3" json:"compiled,omitempty"`
+	// Bytes of flushed keys and values by kind of data, such as `history` or `queues`. The rest of
+	// `state_bytes` is page overhead. Empty while the node counts the data of an earlier release.
+	BytesByKind   map[string]uint64 `protobuf:"bytes,26,rep,name=bytes_by_kind,json=bytesByKind,proto3" json:"bytes_by_kind,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[20]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1370,7 +1566,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[20]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1383,7 +1579,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StatusResponse) GetHeader() *ResponseHeader {
@@ -1561,6 +1757,13 @@ func (x *StatusResponse) GetCompiled() bool {
 	return false
 }
 
+func (x *StatusResponse) GetBytesByKind() map[string]uint64 {
+	if x != nil {
+		return x.BytesByKind
+	}
+	return nil
+}
+
 // A member of the cluster.
 type Member struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1594,7 +1797,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[21]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1606,7 +1809,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[21]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1619,7 +1822,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Member) GetId() uint64 {
@@ -1723,7 +1926,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[22]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1735,7 +1938,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[22]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1748,7 +1951,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Alarm) GetKind() AlarmKind {
@@ -1797,7 +2000,23 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"last_index\x18\x03 \x01(\x04R\tlastIndex\x12\x19\n" +
 	"\blog_hash\x18\x04 \x01(\x06R\alogHash\x12&\n" +
 	"\fstate_digest\x18\x05 \x01(\x06H\x00R\vstateDigest\x88\x01\x01B\x0f\n" +
-	"\r_state_digest\"\x15\n" +
+	"\r_state_digest\"0\n" +
+	"\x18ListLargestOwnersRequest\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\rR\x05limit\"\xd8\x01\n" +
+	"\x19ListLargestOwnersResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1a\n" +
+	"\bprogress\x18\x02 \x01(\x01R\bprogress\x12\x12\n" +
+	"\x04done\x18\x03 \x01(\bR\x04done\x12*\n" +
+	"\x05users\x18\x04 \x03(\v2\x14.kvraft.v1.OwnerSizeR\x05users\x12,\n" +
+	"\x06groups\x18\x05 \x03(\v2\x14.kvraft.v1.OwnerSizeR\x06groups\"\xc5\x01\n" +
+	"\tOwnerSize\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\x02 \x01(\x04R\tsizeBytes\x12I\n" +
+	"\rbytes_by_kind\x18\x03 \x03(\v2%.kvraft.v1.OwnerSize.BytesByKindEntryR\vbytesByKind\x1a>\n" +
+	"\x10BytesByKindEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x15\n" +
 	"\x13CompactStateRequest\"I\n" +
 	"\x14CompactStateResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xf2\x01\n" +
@@ -1863,7 +2082,7 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x0ecommand_counts\x18\x03 \x03(\x04R\rcommandCounts\x12.\n" +
 	"\x13command_seconds_max\x18\x04 \x03(\x01R\x11commandSecondsMax\x12\x1c\n" +
 	"\treceivers\x18\x05 \x01(\rR\treceivers\x12\x18\n" +
-	"\awatches\x18\x06 \x01(\rR\awatches\"\xd0\a\n" +
+	"\awatches\x18\x06 \x01(\rR\awatches\"\xe0\b\n" +
 	"\x0eStatusResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12!\n" +
@@ -1891,7 +2110,11 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x0fcompacted_bytes\x18\x16 \x01(\x04H\x00R\x0ecompactedBytes\x88\x01\x01\x12#\n" +
 	"\x04load\x18\x17 \x01(\v2\x0f.kvraft.v1.LoadR\x04load\x12\x1c\n" +
 	"\ttransport\x18\x18 \x01(\tR\ttransport\x12\x1a\n" +
-	"\bcompiled\x18\x19 \x01(\bR\bcompiledB\x12\n" +
+	"\bcompiled\x18\x19 \x01(\bR\bcompiled\x12N\n" +
+	"\rbytes_by_kind\x18\x1a \x03(\v2*.kvraft.v1.StatusResponse.BytesByKindEntryR\vbytesByKind\x1a>\n" +
+	"\x10BytesByKindEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B\x12\n" +
 	"\x10_compacted_bytes\"\xd5\x03\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12%\n" +
@@ -1932,11 +2155,12 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x16ALARM_KIND_MEMBER_DOWN\x10\x06\x12\x18\n" +
 	"\x14ALARM_KIND_NO_LEADER\x10\a\x12#\n" +
 	"\x1fALARM_KIND_CERTIFICATE_EXPIRING\x10\b\x12 \n" +
-	"\x1cALARM_KIND_TLS_MISCONFIGURED\x10\t2\x8e\b\n" +
+	"\x1cALARM_KIND_TLS_MISCONFIGURED\x10\t2\xfd\b\n" +
 	"\x0eClusterService\x12J\n" +
 	"\x06Status\x12\x18.kvraft.v1.StatusRequest\x1a\x19.kvraft.v1.StatusResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12M\n" +
 	"\aHashLog\x12\x19.kvraft.v1.HashLogRequest\x1a\x1a.kvraft.v1.HashLogResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12L\n" +
-	"\x06Backup\x12\x18.kvraft.v1.BackupRequest\x1a\x19.kvraft.v1.BackupResponse\"\v\xaa\xbb\x18\x04\x10\x05\x18\x01\x90\x02\x010\x01\x12^\n" +
+	"\x06Backup\x12\x18.kvraft.v1.BackupRequest\x1a\x19.kvraft.v1.BackupResponse\"\v\xaa\xbb\x18\x04\x10\x05\x18\x01\x90\x02\x010\x01\x12m\n" +
+	"\x11ListLargestOwners\x12#.kvraft.v1.ListLargestOwnersRequest\x1a$.kvraft.v1.ListLargestOwnersResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x010\x01\x12^\n" +
 	"\fCompactState\x12\x1e.kvraft.v1.CompactStateRequest\x1a\x1f.kvraft.v1.CompactStateResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x90\x02\x02\x12U\n" +
 	"\tAddMember\x12\x1b.kvraft.v1.AddMemberRequest\x1a\x1c.kvraft.v1.AddMemberResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x90\x02\x02\x12^\n" +
 	"\fUpdateMember\x12\x1e.kvraft.v1.UpdateMemberRequest\x1a\x1f.kvraft.v1.UpdateMemberResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x90\x02\x02\x12a\n" +
@@ -1960,90 +2184,102 @@ func file_kvraft_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kvraft_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_kvraft_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_kvraft_v1_cluster_proto_goTypes = []any{
 	(Role)(0),                          // 0: kvraft.v1.Role
 	(AlarmKind)(0),                     // 1: kvraft.v1.AlarmKind
 	(*HashLogRequest)(nil),             // 2: kvraft.v1.HashLogRequest
 	(*HashLogResponse)(nil),            // 3: kvraft.v1.HashLogResponse
-	(*CompactStateRequest)(nil),        // 4: kvraft.v1.CompactStateRequest
-	(*CompactStateResponse)(nil),       // 5: kvraft.v1.CompactStateResponse
-	(*AddMemberRequest)(nil),           // 6: kvraft.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),          // 7: kvraft.v1.AddMemberResponse
-	(*UpdateMemberRequest)(nil),        // 8: kvraft.v1.UpdateMemberRequest
-	(*UpdateMemberResponse)(nil),       // 9: kvraft.v1.UpdateMemberResponse
-	(*PromoteMemberRequest)(nil),       // 10: kvraft.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 11: kvraft.v1.PromoteMemberResponse
-	(*ReseedMemberRequest)(nil),        // 12: kvraft.v1.ReseedMemberRequest
-	(*ReseedMemberResponse)(nil),       // 13: kvraft.v1.ReseedMemberResponse
-	(*RemoveMemberRequest)(nil),        // 14: kvraft.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 15: kvraft.v1.RemoveMemberResponse
-	(*TransferLeadershipRequest)(nil),  // 16: kvraft.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 17: kvraft.v1.TransferLeadershipResponse
-	(*FinalizeUpgradeRequest)(nil),     // 18: kvraft.v1.FinalizeUpgradeRequest
-	(*FinalizeUpgradeResponse)(nil),    // 19: kvraft.v1.FinalizeUpgradeResponse
-	(*StatusRequest)(nil),              // 20: kvraft.v1.StatusRequest
-	(*Load)(nil),                       // 21: kvraft.v1.Load
-	(*StatusResponse)(nil),             // 22: kvraft.v1.StatusResponse
-	(*Member)(nil),                     // 23: kvraft.v1.Member
-	(*Alarm)(nil),                      // 24: kvraft.v1.Alarm
-	nil,                                // 25: kvraft.v1.AddMemberRequest.LabelsEntry
-	nil,                                // 26: kvraft.v1.UpdateMemberRequest.LabelsEntry
-	nil,                                // 27: kvraft.v1.Member.LabelsEntry
-	(*ResponseHeader)(nil),             // 28: kvraft.v1.ResponseHeader
-	(*timestamppb.Timestamp)(nil),      // 29: google.protobuf.Timestamp
-	(*BackupRequest)(nil),              // 30: kvraft.v1.BackupRequest
-	(*BackupResponse)(nil),             // 31: kvraft.v1.BackupResponse
+	(*ListLargestOwnersRequest)(nil),   // 4: kvraft.v1.ListLargestOwnersRequest
+	(*ListLargestOwnersResponse)(nil),  // 5: kvraft.v1.ListLargestOwnersResponse
+	(*OwnerSize)(nil),                  // 6: kvraft.v1.OwnerSize
+	(*CompactStateRequest)(nil),        // 7: kvraft.v1.CompactStateRequest
+	(*CompactStateResponse)(nil),       // 8: kvraft.v1.CompactStateResponse
+	(*AddMemberRequest)(nil),           // 9: kvraft.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),          // 10: kvraft.v1.AddMemberResponse
+	(*UpdateMemberRequest)(nil),        // 11: kvraft.v1.UpdateMemberRequest
+	(*UpdateMemberResponse)(nil),       // 12: kvraft.v1.UpdateMemberResponse
+	(*PromoteMemberRequest)(nil),       // 13: kvraft.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 14: kvraft.v1.PromoteMemberResponse
+	(*ReseedMemberRequest)(nil),        // 15: kvraft.v1.ReseedMemberRequest
+	(*ReseedMemberResponse)(nil),       // 16: kvraft.v1.ReseedMemberResponse
+	(*RemoveMemberRequest)(nil),        // 17: kvraft.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 18: kvraft.v1.RemoveMemberResponse
+	(*TransferLeadershipRequest)(nil),  // 19: kvraft.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 20: kvraft.v1.TransferLeadershipResponse
+	(*FinalizeUpgradeRequest)(nil),     // 21: kvraft.v1.FinalizeUpgradeRequest
+	(*FinalizeUpgradeResponse)(nil),    // 22: kvraft.v1.FinalizeUpgradeResponse
+	(*StatusRequest)(nil),              // 23: kvraft.v1.StatusRequest
+	(*Load)(nil),                       // 24: kvraft.v1.Load
+	(*StatusResponse)(nil),             // 25: kvraft.v1.StatusResponse
+	(*Member)(nil),                     // 26: kvraft.v1.Member
+	(*Alarm)(nil),                      // 27: kvraft.v1.Alarm
+	nil,                                // 28: kvraft.v1.OwnerSize.BytesByKindEntry
+	nil,                                // 29: kvraft.v1.AddMemberRequest.LabelsEntry
+	nil,                                // 30: kvraft.v1.UpdateMemberRequest.LabelsEntry
+	nil,                                // 31: kvraft.v1.StatusResponse.BytesByKindEntry
+	nil,                                // 32: kvraft.v1.Member.LabelsEntry
+	(*ResponseHeader)(nil),             // 33: kvraft.v1.ResponseHeader
+	(*timestamppb.Timestamp)(nil),      // 34: google.protobuf.Timestamp
+	(*BackupRequest)(nil),              // 35: kvraft.v1.BackupRequest
+	(*BackupResponse)(nil),             // 36: kvraft.v1.BackupResponse
 }
 var file_kvraft_v1_cluster_proto_depIdxs = []int32{
-	28, // 0: kvraft.v1.HashLogResponse.header:type_name -> kvraft.v1.ResponseHeader
-	28, // 1: kvraft.v1.CompactStateResponse.header:type_name -> kvraft.v1.ResponseHeader
-	25, // 2: kvraft.v1.AddMemberRequest.labels:type_name -> kvraft.v1.AddMemberRequest.LabelsEntry
-	28, // 3: kvraft.v1.AddMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	23, // 4: kvraft.v1.AddMemberResponse.member:type_name -> kvraft.v1.Member
-	26, // 5: kvraft.v1.UpdateMemberRequest.labels:type_name -> kvraft.v1.UpdateMemberRequest.LabelsEntry
-	28, // 6: kvraft.v1.UpdateMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	23, // 7: kvraft.v1.UpdateMemberResponse.member:type_name -> kvraft.v1.Member
-	28, // 8: kvraft.v1.PromoteMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	28, // 9: kvraft.v1.ReseedMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	28, // 10: kvraft.v1.RemoveMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	28, // 11: kvraft.v1.TransferLeadershipResponse.header:type_name -> kvraft.v1.ResponseHeader
-	28, // 12: kvraft.v1.FinalizeUpgradeResponse.header:type_name -> kvraft.v1.ResponseHeader
-	28, // 13: kvraft.v1.StatusResponse.header:type_name -> kvraft.v1.ResponseHeader
-	0,  // 14: kvraft.v1.StatusResponse.role:type_name -> kvraft.v1.Role
-	23, // 15: kvraft.v1.StatusResponse.members:type_name -> kvraft.v1.Member
-	24, // 16: kvraft.v1.StatusResponse.alarms:type_name -> kvraft.v1.Alarm
-	21, // 17: kvraft.v1.StatusResponse.load:type_name -> kvraft.v1.Load
-	27, // 18: kvraft.v1.Member.labels:type_name -> kvraft.v1.Member.LabelsEntry
-	1,  // 19: kvraft.v1.Alarm.kind:type_name -> kvraft.v1.AlarmKind
-	29, // 20: kvraft.v1.Alarm.since:type_name -> google.protobuf.Timestamp
-	20, // 21: kvraft.v1.ClusterService.Status:input_type -> kvraft.v1.StatusRequest
-	2,  // 22: kvraft.v1.ClusterService.HashLog:input_type -> kvraft.v1.HashLogRequest
-	30, // 23: kvraft.v1.ClusterService.Backup:input_type -> kvraft.v1.BackupRequest
-	4,  // 24: kvraft.v1.ClusterService.CompactState:input_type -> kvraft.v1.CompactStateRequest
-	6,  // 25: kvraft.v1.ClusterService.AddMember:input_type -> kvraft.v1.AddMemberRequest
-	8,  // 26: kvraft.v1.ClusterService.UpdateMember:input_type -> kvraft.v1.UpdateMemberRequest
-	10, // 27: kvraft.v1.ClusterService.PromoteMember:input_type -> kvraft.v1.PromoteMemberRequest
-	12, // 28: kvraft.v1.ClusterService.ReseedMember:input_type -> kvraft.v1.ReseedMemberRequest
-	14, // 29: kvraft.v1.ClusterService.RemoveMember:input_type -> kvraft.v1.RemoveMemberRequest
-	16, // 30: kvraft.v1.ClusterService.TransferLeadership:input_type -> kvraft.v1.TransferLeadershipRequest
-	18, // 31: kvraft.v1.ClusterService.FinalizeUpgrade:input_type -> kvraft.v1.FinalizeUpgradeRequest
-	22, // 32: kvraft.v1.ClusterService.Status:output_type -> kvraft.v1.StatusResponse
-	3,  // 33: kvraft.v1.ClusterService.HashLog:output_type -> kvraft.v1.HashLogResponse
-	31, // 34: kvraft.v1.ClusterService.Backup:output_type -> kvraft.v1.BackupResponse
-	5,  // 35: kvraft.v1.ClusterService.CompactState:output_type -> kvraft.v1.CompactStateResponse
-	7,  // 36: kvraft.v1.ClusterService.AddMember:output_type -> kvraft.v1.AddMemberResponse
-	9,  // 37: kvraft.v1.ClusterService.UpdateMember:output_type -> kvraft.v1.UpdateMemberResponse
-	11, // 38: kvraft.v1.ClusterService.PromoteMember:output_type -> kvraft.v1.PromoteMemberResponse
-	13, // 39: kvraft.v1.ClusterService.ReseedMember:output_type -> kvraft.v1.ReseedMemberResponse
-	15, // 40: kvraft.v1.ClusterService.RemoveMember:output_type -> kvraft.v1.RemoveMemberResponse
-	17, // 41: kvraft.v1.ClusterService.TransferLeadership:output_type -> kvraft.v1.TransferLeadershipResponse
-	19, // 42: kvraft.v1.ClusterService.FinalizeUpgrade:output_type -> kvraft.v1.FinalizeUpgradeResponse
-	32, // [32:43] is the sub-list for method output_type
-	21, // [21:32] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	33, // 0: kvraft.v1.HashLogResponse.header:type_name -> kvraft.v1.ResponseHeader
+	33, // 1: kvraft.v1.ListLargestOwnersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 2: kvraft.v1.ListLargestOwnersResponse.users:type_name -> kvraft.v1.OwnerSize
+	6,  // 3: kvraft.v1.ListLargestOwnersResponse.groups:type_name -> kvraft.v1.OwnerSize
+	28, // 4: kvraft.v1.OwnerSize.bytes_by_kind:type_name -> kvraft.v1.OwnerSize.BytesByKindEntry
+	33, // 5: kvraft.v1.CompactStateResponse.header:type_name -> kvraft.v1.ResponseHeader
+	29, // 6: kvraft.v1.AddMemberRequest.labels:type_name -> kvraft.v1.AddMemberRequest.LabelsEntry
+	33, // 7: kvraft.v1.AddMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	26, // 8: kvraft.v1.AddMemberResponse.member:type_name -> kvraft.v1.Member
+	30, // 9: kvraft.v1.UpdateMemberRequest.labels:type_name -> kvraft.v1.UpdateMemberRequest.LabelsEntry
+	33, // 10: kvraft.v1.UpdateMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	26, // 11: kvraft.v1.UpdateMemberResponse.member:type_name -> kvraft.v1.Member
+	33, // 12: kvraft.v1.PromoteMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	33, // 13: kvraft.v1.ReseedMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	33, // 14: kvraft.v1.RemoveMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	33, // 15: kvraft.v1.TransferLeadershipResponse.header:type_name -> kvraft.v1.ResponseHeader
+	33, // 16: kvraft.v1.FinalizeUpgradeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	33, // 17: kvraft.v1.StatusResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 18: kvraft.v1.StatusResponse.role:type_name -> kvraft.v1.Role
+	26, // 19: kvraft.v1.StatusResponse.members:type_name -> kvraft.v1.Member
+	27, // 20: kvraft.v1.StatusResponse.alarms:type_name -> kvraft.v1.Alarm
+	24, // 21: kvraft.v1.StatusResponse.load:type_name -> kvraft.v1.Load
+	31, // 22: kvraft.v1.StatusResponse.bytes_by_kind:type_name -> kvraft.v1.StatusResponse.BytesByKindEntry
+	32, // 23: kvraft.v1.Member.labels:type_name -> kvraft.v1.Member.LabelsEntry
+	1,  // 24: kvraft.v1.Alarm.kind:type_name -> kvraft.v1.AlarmKind
+	34, // 25: kvraft.v1.Alarm.since:type_name -> google.protobuf.Timestamp
+	23, // 26: kvraft.v1.ClusterService.Status:input_type -> kvraft.v1.StatusRequest
+	2,  // 27: kvraft.v1.ClusterService.HashLog:input_type -> kvraft.v1.HashLogRequest
+	35, // 28: kvraft.v1.ClusterService.Backup:input_type -> kvraft.v1.BackupRequest
+	4,  // 29: kvraft.v1.ClusterService.ListLargestOwners:input_type -> kvraft.v1.ListLargestOwnersRequest
+	7,  // 30: kvraft.v1.ClusterService.CompactState:input_type -> kvraft.v1.CompactStateRequest
+	9,  // 31: kvraft.v1.ClusterService.AddMember:input_type -> kvraft.v1.AddMemberRequest
+	11, // 32: kvraft.v1.ClusterService.UpdateMember:input_type -> kvraft.v1.UpdateMemberRequest
+	13, // 33: kvraft.v1.ClusterService.PromoteMember:input_type -> kvraft.v1.PromoteMemberRequest
+	15, // 34: kvraft.v1.ClusterService.ReseedMember:input_type -> kvraft.v1.ReseedMemberRequest
+	17, // 35: kvraft.v1.ClusterService.RemoveMember:input_type -> kvraft.v1.RemoveMemberRequest
+	19, // 36: kvraft.v1.ClusterService.TransferLeadership:input_type -> kvraft.v1.TransferLeadershipRequest
+	21, // 37: kvraft.v1.ClusterService.FinalizeUpgrade:input_type -> kvraft.v1.FinalizeUpgradeRequest
+	25, // 38: kvraft.v1.ClusterService.Status:output_type -> kvraft.v1.StatusResponse
+	3,  // 39: kvraft.v1.ClusterService.HashLog:output_type -> kvraft.v1.HashLogResponse
+	36, // 40: kvraft.v1.ClusterService.Backup:output_type -> kvraft.v1.BackupResponse
+	5,  // 41: kvraft.v1.ClusterService.ListLargestOwners:output_type -> kvraft.v1.ListLargestOwnersResponse
+	8,  // 42: kvraft.v1.ClusterService.CompactState:output_type -> kvraft.v1.CompactStateResponse
+	10, // 43: kvraft.v1.ClusterService.AddMember:output_type -> kvraft.v1.AddMemberResponse
+	12, // 44: kvraft.v1.ClusterService.UpdateMember:output_type -> kvraft.v1.UpdateMemberResponse
+	14, // 45: kvraft.v1.ClusterService.PromoteMember:output_type -> kvraft.v1.PromoteMemberResponse
+	16, // 46: kvraft.v1.ClusterService.ReseedMember:output_type -> kvraft.v1.ReseedMemberResponse
+	18, // 47: kvraft.v1.ClusterService.RemoveMember:output_type -> kvraft.v1.RemoveMemberResponse
+	20, // 48: kvraft.v1.ClusterService.TransferLeadership:output_type -> kvraft.v1.TransferLeadershipResponse
+	22, // 49: kvraft.v1.ClusterService.FinalizeUpgrade:output_type -> kvraft.v1.FinalizeUpgradeResponse
+	38, // [38:50] is the sub-list for method output_type
+	26, // [26:38] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_cluster_proto_init() }
@@ -2055,14 +2291,14 @@ func file_kvraft_v1_cluster_proto_init() {
 	file_kvraft_v1_common_proto_init()
 	file_kvraft_v1_operation_proto_init()
 	file_kvraft_v1_cluster_proto_msgTypes[1].OneofWrappers = []any{}
-	file_kvraft_v1_cluster_proto_msgTypes[20].OneofWrappers = []any{}
+	file_kvraft_v1_cluster_proto_msgTypes[23].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_cluster_proto_rawDesc), len(file_kvraft_v1_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   26,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,6 +24,7 @@ const (
 	ClusterService_Status_FullMethodName             = "/kvraft.v1.ClusterService/Status"
 	ClusterService_HashLog_FullMethodName            = "/kvraft.v1.ClusterService/HashLog"
 	ClusterService_Backup_FullMethodName             = "/kvraft.v1.ClusterService/Backup"
+	ClusterService_ListLargestOwners_FullMethodName  = "/kvraft.v1.ClusterService/ListLargestOwners"
 	ClusterService_CompactState_FullMethodName       = "/kvraft.v1.ClusterService/CompactState"
 	ClusterService_AddMember_FullMethodName          = "/kvraft.v1.ClusterService/AddMember"
 	ClusterService_UpdateMember_FullMethodName       = "/kvraft.v1.ClusterService/UpdateMember"
@@ -49,6 +50,10 @@ type ClusterServiceClient interface {
 	// Streams this node's complete state at one revision. The backup includes every write
 	// acknowledged before the call.
 	Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupResponse], error)
+	// Scans this node's rows for the users and groups with the most data. Reports progress until the
+	// last response, which has the result. In a sharded cluster it covers only this node's cell. The
+	// scan is throttled and is not atomic.
+	ListLargestOwners(ctx context.Context, in *ListLargestOwnersRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListLargestOwnersResponse], error)
 	// Starts compacting this node's state file to reclaim free pages. The node keeps serving, and
 	// Status reports progress in `compacted_bytes`. Has no effect if a compaction is running. Fails
 	// with reason NO_SPACE if the disk cannot hold the copy.
@@ -122,6 +127,25 @@ func (c *clusterServiceClient) Backup(ctx context.Context, in *BackupRequest, op
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ClusterService_BackupClient = grpc.ServerStreamingClient[BackupResponse]
+
+func (c *clusterServiceClient) ListLargestOwners(ctx context.Context, in *ListLargestOwnersRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListLargestOwnersResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &ClusterService_ServiceDesc.Streams[1], ClusterService_ListLargestOwners_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ListLargestOwnersRequest, ListLargestOwnersResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ClusterService_ListLargestOwnersClient = grpc.ServerStreamingClient[ListLargestOwnersResponse]
 
 func (c *clusterServiceClient) CompactState(ctx context.Context, in *CompactStateRequest, opts ...grpc.CallOption) (*CompactStateResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -218,6 +242,10 @@ type ClusterServiceServer interface {
 	// Streams this node's complete state at one revision. The backup includes every write
 	// acknowledged before the call.
 	Backup(*BackupRequest, grpc.ServerStreamingServer[BackupResponse]) error
+	// Scans this node's rows for the users and groups with the most data. Reports progress until the
+	// last response, which has the result. In a sharded cluster it covers only this node's cell. The
+	// scan is throttled and is not atomic.
+	ListLargestOwners(*ListLargestOwnersRequest, grpc.ServerStreamingServer[ListLargestOwnersResponse]) error
 	// Starts compacting this node's state file to reclaim free pages. The node keeps serving, and
 	// Status reports progress in `compacted_bytes`. Has no effect if a compaction is running. Fails
 	// with reason NO_SPACE if the disk cannot hold the copy.
@@ -261,6 +289,9 @@ func (UnimplementedClusterServiceServer) HashLog(context.Context, *HashLogReques
 }
 func (UnimplementedClusterServiceServer) Backup(*BackupRequest, grpc.ServerStreamingServer[BackupResponse]) error {
 	return status.Error(codes.Unimplemented, "method Backup not implemented")
+}
+func (UnimplementedClusterServiceServer) ListLargestOwners(*ListLargestOwnersRequest, grpc.ServerStreamingServer[ListLargestOwnersResponse]) error {
+	return status.Error(codes.Unimplemented, "method ListLargestOwners not implemented")
 }
 func (UnimplementedClusterServiceServer) CompactState(context.Context, *CompactStateRequest) (*CompactStateResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CompactState not implemented")
@@ -353,6 +384,17 @@ func _ClusterService_Backup_Handler(srv interface{}, stream grpc.ServerStream) e
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ClusterService_BackupServer = grpc.ServerStreamingServer[BackupResponse]
+
+func _ClusterService_ListLargestOwners_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ListLargestOwnersRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ClusterServiceServer).ListLargestOwners(m, &grpc.GenericServerStream[ListLargestOwnersRequest, ListLargestOwnersResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ClusterService_ListLargestOwnersServer = grpc.ServerStreamingServer[ListLargestOwnersResponse]
 
 func _ClusterService_CompactState_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CompactStateRequest)
@@ -550,6 +592,11 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Backup",
 			Handler:       _ClusterService_Backup_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ListLargestOwners",
+			Handler:       _ClusterService_ListLargestOwners_Handler,
 			ServerStreams: true,
 		},
 	},
