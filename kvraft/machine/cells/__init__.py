@@ -14,5 +14,6 @@ Ownership is checked when a command is applied, so a node with a stale shard map
     indexes         the indexes that are rebuilt as a shard's rows arrive or leave
     residue         schedules the removal of other cells' users from the files
     tracker         records the changes to a shard while it is copied
+    load            the recent rate of commands of each shard
     copies          copies of the map, the auth rows and the revocations of cell 0
 """
