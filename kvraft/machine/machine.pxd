@@ -14,10 +14,11 @@ cdef class AppliedGroup:
     cdef readonly list answers
 
 cdef class Machine:
-    cdef public object clock_ms, is_amid_command, local_work, node_id, revision, shards
+    cdef public object clock_ms, is_amid_command, load, local_work, node_id, revision, shards
     cdef public list changes
     cdef public Touched touched
     cdef object _caller, _clients, _has_request_id, _level, _memory_row, _migrated, _state, _store, _tracker
+    cdef list _counts
     cdef bint _needs_result
     cdef public long long allowance
     cdef readonly long long _work

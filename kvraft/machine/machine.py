@@ -20,6 +20,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from kvraft.api.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX
 from kvraft.api.reasons import Reason
+from kvraft.api.shards import shard_of
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import (
     erased_answers,
@@ -35,6 +36,7 @@ from kvraft.machine import (
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.cells import commands as cell_commands
 from kvraft.machine.cells import foreign, routing, shard_answers
+from kvraft.machine.cells.load import ShardLoad
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.clients import Clients, caller_of, fingerprint_of
 from kvraft.machine.errors import UnknownCommandError
@@ -92,6 +94,7 @@ class Machine:
     __slots__ = (
         "_caller",
         "_clients",
+        "_counts",
         "_has_request_id",
         "_level",
         "_memory_row",
@@ -105,6 +108,7 @@ class Machine:
         "changes",
         "clock_ms",
         "is_amid_command",
+        "load",
         "local_work",
         "node_id",
         "revision",
@@ -123,6 +127,8 @@ class Machine:
         self.shards = state.get(shards.TABLE)
         """The status of each shard (`shards`); None unless the cluster is sharded."""
         self._wrap_store()
+        self.load = ShardLoad(self.clock_ms)
+        self._counts = self.load.counts
         self._has_request_id = False
         self._clients = Clients(state)
         self._caller = NOBODY
@@ -163,6 +169,8 @@ class Machine:
                 f"a batch has format version {batch.version}, but this node supports only {BATCH_VERSION}"
             )
         self.clock_ms = max(self.clock_ms, min(batch.time_ms, TIME_MS_MAX))
+        if self.shards is not None:
+            self.load.advance(self.clock_ms)
         for group in batch.groups:
             answers: list[Answer] = []
             is_local = self.node_id is None or self.node_id == group.origin_id
@@ -295,10 +303,11 @@ class Machine:
         self, command: plain.Plain, whole: command_pb2.Command | None
     ) -> Answer | Generator[None, None, Answer]:
         """Executes a command as `_execute` would. Only a `whole` one, outside a list, has foreign rows."""
-        if self.shards is not None and (
-            refused := routing.refusal_of_plain(self.shards, command, self._has_request_id)
-        ):
-            return Answer(self.revision, refused)
+        if self.shards is not None:
+            shard = shards.HOME if isinstance(command, plain.Put) else shard_of(command.user_id)
+            if refused := routing.refusal(self.shards, shard, self._has_request_id):
+                return Answer(self.revision, refused)
+            self._counts[shard] += 1
         space = KvSpace(self._state, self.revision + 1, self._caller)
         if isinstance(command, plain.Put):
             space.put(command.key, command.value)
@@ -324,6 +333,7 @@ class Machine:
         if self.shards is not None and (shard := routing.shard_of_command(command)) is not None:
             if refused := routing.refusal(self.shards, shard, self._has_request_id):
                 return Answer(self.revision, refused)
+            self._counts[shard] += 1
             if shard == shards.HOME:
                 self.touched.cells |= command.HasField("user_data")  # the auth rows are copied to each cell
             elif command.shard_key and (shard != shards.FEED or self._level >= features.PUSH_FEED_RETRIES):
@@ -345,7 +355,10 @@ class Machine:
     def _execute_cell(self, space: KvSpace, command: command_pb2.Command) -> Generator[None, None, Answer]:
         users = self._users(space)
         result = yield from self._run_steps(users, cell_commands.apply(users, command.cell))
+        if users.changed and command.cell.HasField("deliver"):
+            self._counts[command.cell.deliver.destination] += 1
         if (table := self._state.get(shards.TABLE)) != self.shards:
+            self.load.note_table(self.shards, table or b"", self.clock_ms)
             self.shards = table
             self._wrap_store()
         return (yield from self._finish_steps(space, result, changed=users.changed))
