@@ -55,6 +55,7 @@ COMMANDS = {
     "compact": "compact.compact",
     "alarm": "alarm.alarm",
     "status": "status.status",
+    "usage": "usage.usage",
     "top": "top.top",
     "diagnose": "diagnose.diagnose",
     "health": "health.health",

@@ -40,6 +40,7 @@ checks as unary calls. An RPC that maps to a single log command needs no handler
     cells                    routing of reads and streams in a sharded cluster
     renewals                 batching of lease renewals
     log_hash                 hashes for comparing logs between nodes
+    usage                    the scan for the largest users and groups
     backups                  streaming of backups
     key_pages, pages         pagination of key ranges and of other lists
     page_tokens              encoding of page tokens

@@ -19,5 +19,6 @@ registration         client registration and request IDs for deduplication
 deadlines            per-call timeouts
 background           restarts cancelled background tasks
 tracing              trace spans for calls
+server_stream        calls with a stream of responses
 following            failover and resumption of key and session watches
 """

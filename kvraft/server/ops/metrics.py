@@ -338,6 +338,13 @@ METRICS: tuple[Metric[Seen], ...] = (
     ),
     Metric(
         GAUGE,
+        "kvraft_state_data_bytes",
+        "Size of the stored keys and values by kind of data, without page overhead.",
+        lambda seen: {(kind,): size_bytes for kind, size_bytes in seen.status.bytes_by_kind.items()},
+        ("kind",),
+    ),
+    Metric(
+        GAUGE,
         "kvraft_state_memory_bytes",
         "Applied writes not yet flushed to the state file.",
         lambda seen: seen.status.memory_table_bytes,

@@ -27,6 +27,7 @@ def test_reads_that_are_not_forwarded_are_those_that_reach_other_cells_themselve
         "GetErasure",
         "HashLog",
         "ListAuditEntries",
+        "ListLargestOwners",
         "Status",
         "WhoAmI",
     }
