@@ -65,6 +65,7 @@ class Safety:
 
     max_retries: int
     ignore_alarms: bool
+    ignore_regions: bool = False
 
 
 class Mover:
@@ -116,7 +117,12 @@ class Mover:
                 self._check_moves(shard_map, destinations, queued)
                 self.check_health(shard_map, moves)
                 for move in _next_moves(shard_map, moves):
-                    self._client.cells.move(move.first_shard, move.destination, move.shard_count)
+                    self._client.cells.move(
+                        move.first_shard,
+                        move.destination,
+                        move.shard_count,
+                        ignore_region=self._safety.ignore_regions,
+                    )
                     self._has_changed = True
                     queued.update(move.shards)
                 time.sleep(POLL_S)

@@ -74,6 +74,9 @@ class Plan:
         for move in shard_map.moves:
             if any(after[shard] != move.destination for shard in move.shards):
                 return f"a move of {shards_text(move.shards)} to cell {move.destination} is not part of it"
+        for shard in outside_region(shard_map, after):
+            if shard_map.owners[shard] != after[shard]:
+                return f"{region_text(shard_map, shard)}, and cell {after[shard]} is not in it"
         return ""
 
 
@@ -82,34 +85,86 @@ def open_cells(shard_map: ShardMap) -> tuple[int, ...]:
     return tuple(cell.cell_id for cell in shard_map.cells if cell.state == "open")
 
 
+def cells_for(shard_map: ShardMap, region: str) -> tuple[int, ...]:
+    """Returns the cells that can receive the shards of a region. Shards without one can go to any."""
+    return tuple(
+        cell.cell_id for cell in shard_map.cells if cell.state == "open" and region in ("", cell.region)
+    )
+
+
+def shard_regions(shard_map: ShardMap) -> list[str]:
+    """Returns the region of each shard, which is empty if it has none."""
+    return [shard_map.region_of_shard(shard) for shard in range(SHARDS)]
+
+
+def outside_region(shard_map: ShardMap, owners: Sequence[int]) -> list[int]:
+    """Returns the shards that these owners would hold outside their region."""
+    regions = {cell.cell_id: cell.region for cell in shard_map.cells}
+    labeled = ((shard, each.region) for each in shard_map.regions for shard in each.shards)
+    return [shard for shard, region in labeled if regions.get(owners[shard]) != region]
+
+
 def balance(shard_map: ShardMap, move_shards: int = MOVE_SHARDS) -> Plan:
-    """Plans an even spread over the open cells that moves as few shards as possible."""
-    counts, cell_ids = Counter(shard_map.owners), open_cells(shard_map)
-    share, remainder = divmod(SHARDS, len(cell_ids))
-    largest_first = sorted(cell_ids, key=lambda cell_id: -counts[cell_id])
-    wanted = {cell_id: share + (place < remainder) for place, cell_id in enumerate(largest_first)}
-    return _plan(shard_map, wanted, move_shards)
+    """Plans as even a spread over the open cells as the regions allow, and moves as few shards as possible.
+    Each cell gives up its highest shards, which keeps ranges contiguous."""
+    owners, counts = shard_map.owners, Counter(shard_map.owners)
+    groups = _by_region(shard_map, range(SHARDS))
+    places = Counter[int]()
+    for region, shards in groups.items():
+        cell_ids = sorted(cells_for(shard_map, region), key=lambda cell_id: -counts[cell_id])
+        _fill(places, cell_ids, len(shards))
+    unlabeled = Counter(owners[shard] for shard in groups.get("", ()))
+    destinations: dict[int, int] = {}
+    for region, shards in groups.items():
+        cell_ids, leaving = list(cells_for(shard_map, region)), []
+        for shard in sorted(shards, key=owners.__getitem__):
+            if owners[shard] in cell_ids and places[owners[shard]]:
+                places[owners[shard]] -= 1
+            else:
+                leaving.append(shard)
+        # A labeled shard displaces an unlabeled one only if its region has no other place.
+        ranked = [(place < unlabeled[each], each) for each in cell_ids for place in range(places[each])]
+        taken = sorted(cell_id for _, cell_id in sorted(ranked)[: len(leaving)])
+        places.subtract(taken)
+        destinations.update(zip(leaving, taken, strict=True))
+    return plan_of(shard_map, destinations, move_shards)
 
 
 def drain(shard_map: ShardMap, cell_id: int, move_shards: int = MOVE_SHARDS) -> Plan:
-    """Plans to give one cell's shards to the open cells that have the fewest. No other shard moves."""
-    wanted = Counter(shard_map.owners)
-    others = [each for each in open_cells(shard_map) if each != cell_id]
-    for _ in range(wanted.pop(cell_id, 0)):
-        wanted[min(others, key=wanted.__getitem__)] += 1
-    return _plan(shard_map, wanted, move_shards)
+    """Plans to move all shards off one cell. No other shard moves."""
+    return relocate(shard_map, shard_map.shards_of(cell_id), move_shards)
 
 
-def _plan(shard_map: ShardMap, wanted: Mapping[int, int], move_shards: int) -> Plan:
-    """Each cell gives up its highest shards, which keeps ranges contiguous."""
-    counts = Counter(shard_map.owners)
-    leaving = [
-        shard
-        for cell_id in sorted(counts)
-        for shard in shard_map.shards_of(cell_id)[wanted.get(cell_id, 0) :]
-    ]
-    places = [cell_id for cell_id in sorted(wanted) for _ in range(wanted[cell_id] - counts[cell_id])]
-    moves = moves_to(shard_map.owners, dict(zip(leaving, places, strict=True)), move_shards)
+def relocate(shard_map: ShardMap, leaving: Sequence[int], move_shards: int = MOVE_SHARDS) -> Plan:
+    """Plans to give shards to the other open cells of their regions that have the fewest. It leaves out those
+    that have no such cell; the cluster refuses the drain or the label that would need one."""
+    counts, destinations = Counter(shard_map.owners), dict[int, int]()
+    counts.subtract(shard_map.owners[shard] for shard in leaving)
+    for region, shards in _by_region(shard_map, leaving).items():
+        sources = {shard_map.owners[shard] for shard in shards}
+        if cell_ids := [each for each in cells_for(shard_map, region) if each not in sources]:
+            destinations.update(zip(shards, sorted(_fill(counts, cell_ids, len(shards))), strict=True))
+    return plan_of(shard_map, destinations, move_shards)
+
+
+def _by_region(shard_map: ShardMap, shards: Iterable[int]) -> dict[str, list[int]]:
+    """Groups shards. Those without a region come last, because they can take any remaining place."""
+    region_of = shard_regions(shard_map).__getitem__
+    return {name: list(run) for name, run in groupby(sorted(shards, key=region_of, reverse=True), region_of)}
+
+
+def _fill(counts: Counter[int], cell_ids: Sequence[int], shard_count: int) -> list[int]:
+    """Adds each of a number of shards to the first cell that has the fewest, and returns these cells."""
+    chosen = []
+    for _ in range(shard_count):
+        chosen.append(min(cell_ids, key=counts.__getitem__))
+        counts[chosen[-1]] += 1
+    return chosen
+
+
+def plan_of(shard_map: ShardMap, destinations: Mapping[int, int], move_shards: int) -> Plan:
+    """Returns the plan that takes shards to their destinations."""
+    moves = moves_to(shard_map.owners, destinations, move_shards)
     return Plan(open_cells(shard_map), tuple(ranges_of(shard_map.owners)), moves)
 
 
@@ -182,6 +237,10 @@ def span_text(first: int, count: int) -> str:
 def shards_text(shards: range) -> str:
     """Returns "shard 7" or "shards 7-9"."""
     return f"shard{'' if len(shards) == 1 else 's'} {span_text(shards.start, len(shards))}"
+
+
+def region_text(shard_map: ShardMap, shard: int) -> str:
+    return f"shard {shard} belongs in region {shard_map.region_of_shard(shard)}"
 
 
 def ids_text(cell_ids: Iterable[int]) -> str:

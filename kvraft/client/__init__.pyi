@@ -174,11 +174,14 @@ from kvraft.client.shard_map import Cell
 from kvraft.client.shard_map import CellMember
 from kvraft.client.shard_map import CellState
 from kvraft.client.shard_map import CellStatus
+from kvraft.client.shard_map import CellUsage
 from kvraft.client.shard_map import HoldResult
 from kvraft.client.shard_map import MovePhase
 from kvraft.client.shard_map import MoveProgress
+from kvraft.client.shard_map import RegionRange
 from kvraft.client.shard_map import ShardMap
 from kvraft.client.shard_map import ShardMove
+from kvraft.client.shard_map import ShardUsage
 from kvraft.client.sync.client import SyncClient
 from kvraft.client.sync.iterating import SyncIterator
 from kvraft.client.sync.lease import SyncHeldLease
@@ -302,6 +305,7 @@ __all__ = [
     "CellMember",
     "CellState",
     "CellStatus",
+    "CellUsage",
     "ChangeBatch",
     "ChangeEvent",
     "ChangeKind",
@@ -468,6 +472,7 @@ __all__ = [
     "Receiver",
     "RedriveResult",
     "RefusedError",
+    "RegionRange",
     "RegisterDeviceResult",
     "RemoveDeviceResult",
     "RemoveMembersResult",
@@ -492,6 +497,7 @@ __all__ = [
     "SettingsResult",
     "ShardMap",
     "ShardMove",
+    "ShardUsage",
     "Stale",
     "StateCheck",
     "Status",

@@ -10,7 +10,7 @@ import grpc.aio
 from kvraft.api.shards import CELL_ID_MAX, MOVE_SHARDS_MAX, SHARDS
 from kvraft.client.arguments import check_number, checked
 from kvraft.client.errors import DeadlineExceeded, KvraftError
-from kvraft.client.shard_map import CellStatus, HoldResult, ShardMap
+from kvraft.client.shard_map import CellStatus, CellUsage, HoldResult, ShardMap
 from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.cell_route import SHARD_MAP
 from kvraft.client.wire.failover import Failover
@@ -24,6 +24,9 @@ _DRAIN = Method("/kvraft.v1.CellService/DrainCell", cell_pb2.DrainCellResponse.F
 _REMOVE = Method("/kvraft.v1.CellService/RemoveCell", cell_pb2.RemoveCellResponse.FromString)
 _MOVE = Method("/kvraft.v1.CellService/MoveShards", cell_pb2.MoveShardsResponse.FromString)
 _ABORT = Method("/kvraft.v1.CellService/AbortMove", cell_pb2.AbortMoveResponse.FromString)
+_LABEL = Method("/kvraft.v1.CellService/LabelCell", cell_pb2.LabelCellResponse.FromString)
+_LABEL_SHARDS = Method("/kvraft.v1.CellService/LabelShards", cell_pb2.LabelShardsResponse.FromString)
+_USAGE = Method("/kvraft.v1.CellService/GetShardUsage", cell_pb2.GetShardUsageResponse.FromString)
 _HOLD = Method("/kvraft.v1.CellService/HoldCells", cell_pb2.HoldCellsResponse.FromString)
 HOLD_S_MAX = 60
 _POLL_S = 0.05
@@ -80,13 +83,16 @@ class Cells:
         request = cell_pb2.RemoveCellRequest(cell_id=cell_id)
         return ShardMap.of((await self._failover.call(_REMOVE, request)).shard_map)
 
-    async def move(self, first_shard: int, destination: int, count: int = 1) -> ShardMap:
-        """Queues a move of 1 to 64 consecutive shards of one cell. See `wait_for_moves`."""
+    async def move(
+        self, first_shard: int, destination: int, count: int = 1, *, ignore_region: bool = False
+    ) -> ShardMap:
+        """Queues a move of 1 to 64 consecutive shards of one cell. See `wait_for_moves`. Shards that have a
+        region move only to a cell of that region, unless `ignore_region`."""
         check_number("first_shard", first_shard, 0, SHARDS - 1)
         check_number("destination", destination, 0, CELL_ID_MAX)
         check_number("count", count, 1, min(MOVE_SHARDS_MAX, SHARDS - first_shard))
         request = cell_pb2.MoveShardsRequest(
-            first_shard=first_shard, shard_count=count, destination=destination
+            first_shard=first_shard, shard_count=count, destination=destination, ignore_region=ignore_region
         )
         return ShardMap.of((await self._failover.call(_MOVE, request)).shard_map)
 
@@ -95,6 +101,25 @@ class Cells:
         check_number("shard", shard, 0, SHARDS - 1)
         request = cell_pb2.AbortMoveRequest(shard=shard)
         return ShardMap.of((await self._failover.call(_ABORT, request)).shard_map)
+
+    async def label(self, cell_id: int, region: str) -> ShardMap:
+        """Sets the region of a cell; an empty string clears it. Moves nothing."""
+        check_number("cell_id", cell_id, 0, CELL_ID_MAX)
+        request = cell_pb2.LabelCellRequest(cell_id=cell_id, region=region)
+        return ShardMap.of((await self._failover.call(_LABEL, request)).shard_map)
+
+    async def label_shards(self, first_shard: int, count: int, region: str) -> ShardMap:
+        """Sets the region of consecutive shards; an empty string clears it. Moves nothing."""
+        check_number("first_shard", first_shard, 0, SHARDS - 1)
+        check_number("count", count, 1, SHARDS - first_shard)
+        request = cell_pb2.LabelShardsRequest(first_shard=first_shard, shard_count=count, region=region)
+        return ShardMap.of((await self._failover.call(_LABEL_SHARDS, request)).shard_map)
+
+    async def usage(self, cell_id: int) -> CellUsage:
+        """Returns the size and the recent command rate of each shard of a cell."""
+        check_number("cell_id", cell_id, 0, CELL_ID_MAX)
+        request = cell_pb2.GetShardUsageRequest(cell_id=cell_id)
+        return CellUsage.of(cell_id, await self._failover.call(_USAGE, request))
 
     async def hold(self, hold_id: int, duration_s: float) -> HoldResult:
         """Pauses moves and cross-shard delivery in every cell for up to 60 s, or with a duration of 0 ends

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
 
-from kvraft.api.shards import shard_of
+from kvraft.api.shards import new_id, shard_of
 from kvraft.v1 import cell_pb2
 
 
@@ -71,6 +71,8 @@ class Cell:
     cell_id: int
     state: CellState
     members: tuple[CellMember, ...] = ()
+    region: str = ""
+    """Its region label, if it has one."""
 
     @property
     def endpoints(self) -> tuple[str, ...]:
@@ -82,7 +84,8 @@ class Cell:
         members = (
             CellMember(each.node_id, each.client_address, each.peer_address) for each in message.members
         )
-        return cls(message.cell_id, _STATES.get(message.state, CellState.UNKNOWN), tuple(members))
+        state = _STATES.get(message.state, CellState.UNKNOWN)
+        return cls(message.cell_id, state, tuple(members), message.region)
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +122,20 @@ class ShardMove:
 
 
 @dataclass(frozen=True, slots=True)
+class RegionRange:
+    """Consecutive shards that belong in one region."""
+
+    first_shard: int
+    shard_count: int
+    region: str
+
+    @property
+    def shards(self) -> range:
+        """The shards that have the label."""
+        return range(self.first_shard, self.first_shard + self.shard_count)
+
+
+@dataclass(frozen=True, slots=True)
 class ShardMap:
     """The cells of a cluster and the owner of each shard. It is empty if the cluster is not sharded."""
 
@@ -129,6 +146,8 @@ class ShardMap:
     owners: tuple[int, ...] = ()
     """The ID of the owning cell of each of the 1,024 shards."""
     moves: tuple[ShardMove, ...] = ()
+    regions: tuple[RegionRange, ...] = ()
+    """The shards that have a region, in ascending order. Any cell may own the others."""
 
     @property
     def is_sharded(self) -> bool:
@@ -148,6 +167,23 @@ class ShardMap:
         """Returns the shards that a cell owns, in ascending order."""
         return tuple(shard for shard, owner in enumerate(self.owners) if owner == cell_id)
 
+    def region_of_shard(self, shard: int) -> str:
+        """Returns the region label of a shard, or an empty string."""
+        return next((each.region for each in self.regions if shard in each.shards), "")
+
+    def region_of(self, owner_id: str) -> str:
+        """Returns the region label of a user's or group's shard, or an empty string."""
+        return self.region_of_shard(shard_of(owner_id))
+
+    def new_id(self, region: str, prefix: str = "") -> str:
+        """Returns a user or group ID whose shard is labeled with a region: `prefix` and a random UUID. Raises
+        ValueError if no shard has that label."""
+        shards = [shard for each in self.regions if each.region == region for shard in each.shards]
+        if not shards:
+            known = ", ".join(sorted({each.region for each in self.regions})) or "none"
+            raise ValueError(f"no shard is labeled with region {region!r} (regions with shards: {known})")
+        return new_id(shards, prefix)
+
     @classmethod
     def of(cls, message: cell_pb2.ShardMap) -> ShardMap:
         return cls(
@@ -155,6 +191,7 @@ class ShardMap:
             tuple(map(Cell.of, message.cells)),
             tuple(message.owners),
             tuple(map(ShardMove.of, message.moves)),
+            tuple(RegionRange(each.first_shard, each.shard_count, each.region) for each in message.regions),
         )
 
 
@@ -212,6 +249,63 @@ class CellStatus:
             message.time.ToDatetime(UTC),
             message.outbox_entries,
             tuple(map(MoveProgress.of, message.moves)),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class ShardUsage:
+    """The size and load of a shard."""
+
+    shard: int
+    size_bytes: int
+    """Size of its keys and values."""
+    commands_per_second: float
+    """Rate of its writes, and of the effects delivered to it from other cells."""
+    period_s: float
+    """The period that the rate covers: about 5 minutes, or less if the shard has just arrived."""
+
+
+@dataclass(frozen=True, slots=True)
+class CellUsage:
+    """The size and load of a cell, by shard."""
+
+    cell_id: int
+    shards: tuple[ShardUsage, ...]
+    """The shards that it serves, in ascending order."""
+    other_bytes: int
+    """Size of the keys and values that belong to no shard, such as those of the key-value store."""
+    other_commands_per_second: float
+    """Rate of the commands that belong to no shard."""
+    available_bytes: int
+    """How many bytes of keys and values it can add before a space alarm is raised."""
+    is_counting: bool = False
+    """Whether the sizes are too low, because data of an earlier release is still being counted."""
+
+    @property
+    def size_bytes(self) -> int:
+        """Size of all its keys and values."""
+        return self.other_bytes + sum(each.size_bytes for each in self.shards)
+
+    @property
+    def commands_per_second(self) -> float:
+        """Rate of all its commands."""
+        return self.other_commands_per_second + sum(each.commands_per_second for each in self.shards)
+
+    @classmethod
+    def of(cls, cell_id: int, message: cell_pb2.GetShardUsageResponse) -> CellUsage:
+        shards = tuple(
+            ShardUsage(
+                each.shard, each.size_bytes, each.commands_per_second, each.period.ToMilliseconds() / 1000
+            )
+            for each in message.shards
+        )
+        return cls(
+            cell_id,
+            shards,
+            message.other_bytes,
+            message.other_commands_per_second,
+            message.available_bytes,
+            message.is_counting,
         )
 
 

@@ -38,6 +38,7 @@ checks as unary calls. An RPC that maps to a single log command needs no handler
     forwarded_commands       validation of commands that followers forward to the leader
     users                    the user data services
     cells                    routing of reads and streams in a sharded cluster
+    placement                region labels and shard usage, as part of `cell_service`
     renewals                 batching of lease renewals
     log_hash                 hashes for comparing logs between nodes
     usage                    the scan for the largest users and groups

@@ -21,6 +21,7 @@ from kvraft.node.serving import Serving
 from kvraft.rpc.cells import upgrades
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.placement import PlacementMethods
 from kvraft.rpc.rules import check_count, check_most, invalid
 from kvraft.rpc.users.edit_checks import check_duration
 from kvraft.v1 import cell_pb2, common_pb2
@@ -31,7 +32,7 @@ _SECRET_BYTES = 32
 _HELD_RETRIES, _HELD_RETRY_S = 8, 0.25
 
 
-class CellServicer:
+class CellServicer(PlacementMethods):
     """Serves the cell operations of one node."""
 
     def __init__(self, node: Serving, headers: ResponseHeaders) -> None:
@@ -62,6 +63,7 @@ class CellServicer:
             except RequestError as error:
                 status = cell_pb2.CellStatus(cell=cell, error=str(error))
             status.cell.state, status.shard_count = cell.state, owners.count(cell.cell_id)
+            status.cell.region = cell.region
             return status
 
         listed = directory.live_cells(shard_map) or [cell_pb2.Cell(state=cell_pb2.CELL_STATE_OPEN)]

@@ -50,16 +50,18 @@ class CellMember(_message.Message):
     def __init__(self, node_id: _Optional[int] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ...) -> None: ...
 
 class Cell(_message.Message):
-    __slots__ = ("cell_id", "state", "members", "incarnation")
+    __slots__ = ("cell_id", "state", "members", "incarnation", "region")
     CELL_ID_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    REGION_FIELD_NUMBER: _ClassVar[int]
     cell_id: int
     state: CellState
     members: _containers.RepeatedCompositeFieldContainer[CellMember]
     incarnation: int
-    def __init__(self, cell_id: _Optional[int] = ..., state: _Optional[_Union[CellState, str]] = ..., members: _Optional[_Iterable[_Union[CellMember, _Mapping]]] = ..., incarnation: _Optional[int] = ...) -> None: ...
+    region: str
+    def __init__(self, cell_id: _Optional[int] = ..., state: _Optional[_Union[CellState, str]] = ..., members: _Optional[_Iterable[_Union[CellMember, _Mapping]]] = ..., incarnation: _Optional[int] = ..., region: _Optional[str] = ...) -> None: ...
 
 class ShardMove(_message.Message):
     __slots__ = ("move_id", "first_shard", "shard_count", "source", "destination", "committed", "retries")
@@ -79,17 +81,29 @@ class ShardMove(_message.Message):
     retries: int
     def __init__(self, move_id: _Optional[int] = ..., first_shard: _Optional[int] = ..., shard_count: _Optional[int] = ..., source: _Optional[int] = ..., destination: _Optional[int] = ..., committed: _Optional[bool] = ..., retries: _Optional[int] = ...) -> None: ...
 
+class RegionRange(_message.Message):
+    __slots__ = ("first_shard", "shard_count", "region")
+    FIRST_SHARD_FIELD_NUMBER: _ClassVar[int]
+    SHARD_COUNT_FIELD_NUMBER: _ClassVar[int]
+    REGION_FIELD_NUMBER: _ClassVar[int]
+    first_shard: int
+    shard_count: int
+    region: str
+    def __init__(self, first_shard: _Optional[int] = ..., shard_count: _Optional[int] = ..., region: _Optional[str] = ...) -> None: ...
+
 class ShardMap(_message.Message):
-    __slots__ = ("version", "cells", "owners", "moves")
+    __slots__ = ("version", "cells", "owners", "moves", "regions")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CELLS_FIELD_NUMBER: _ClassVar[int]
     OWNERS_FIELD_NUMBER: _ClassVar[int]
     MOVES_FIELD_NUMBER: _ClassVar[int]
+    REGIONS_FIELD_NUMBER: _ClassVar[int]
     version: int
     cells: _containers.RepeatedCompositeFieldContainer[Cell]
     owners: _containers.RepeatedScalarFieldContainer[int]
     moves: _containers.RepeatedCompositeFieldContainer[ShardMove]
-    def __init__(self, version: _Optional[int] = ..., cells: _Optional[_Iterable[_Union[Cell, _Mapping]]] = ..., owners: _Optional[_Iterable[int]] = ..., moves: _Optional[_Iterable[_Union[ShardMove, _Mapping]]] = ...) -> None: ...
+    regions: _containers.RepeatedCompositeFieldContainer[RegionRange]
+    def __init__(self, version: _Optional[int] = ..., cells: _Optional[_Iterable[_Union[Cell, _Mapping]]] = ..., owners: _Optional[_Iterable[int]] = ..., moves: _Optional[_Iterable[_Union[ShardMove, _Mapping]]] = ..., regions: _Optional[_Iterable[_Union[RegionRange, _Mapping]]] = ...) -> None: ...
 
 class GetShardMapRequest(_message.Message):
     __slots__ = ("linearizable",)
@@ -206,14 +220,16 @@ class RemoveCellResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., shard_map: _Optional[_Union[ShardMap, _Mapping]] = ...) -> None: ...
 
 class MoveShardsRequest(_message.Message):
-    __slots__ = ("first_shard", "shard_count", "destination")
+    __slots__ = ("first_shard", "shard_count", "destination", "ignore_region")
     FIRST_SHARD_FIELD_NUMBER: _ClassVar[int]
     SHARD_COUNT_FIELD_NUMBER: _ClassVar[int]
     DESTINATION_FIELD_NUMBER: _ClassVar[int]
+    IGNORE_REGION_FIELD_NUMBER: _ClassVar[int]
     first_shard: int
     shard_count: int
     destination: int
-    def __init__(self, first_shard: _Optional[int] = ..., shard_count: _Optional[int] = ..., destination: _Optional[int] = ...) -> None: ...
+    ignore_region: bool
+    def __init__(self, first_shard: _Optional[int] = ..., shard_count: _Optional[int] = ..., destination: _Optional[int] = ..., ignore_region: _Optional[bool] = ...) -> None: ...
 
 class MoveShardsResponse(_message.Message):
     __slots__ = ("header", "shard_map")
@@ -236,6 +252,74 @@ class AbortMoveResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     shard_map: ShardMap
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., shard_map: _Optional[_Union[ShardMap, _Mapping]] = ...) -> None: ...
+
+class LabelCellRequest(_message.Message):
+    __slots__ = ("cell_id", "region")
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    REGION_FIELD_NUMBER: _ClassVar[int]
+    cell_id: int
+    region: str
+    def __init__(self, cell_id: _Optional[int] = ..., region: _Optional[str] = ...) -> None: ...
+
+class LabelCellResponse(_message.Message):
+    __slots__ = ("header", "shard_map")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SHARD_MAP_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    shard_map: ShardMap
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., shard_map: _Optional[_Union[ShardMap, _Mapping]] = ...) -> None: ...
+
+class LabelShardsRequest(_message.Message):
+    __slots__ = ("first_shard", "shard_count", "region")
+    FIRST_SHARD_FIELD_NUMBER: _ClassVar[int]
+    SHARD_COUNT_FIELD_NUMBER: _ClassVar[int]
+    REGION_FIELD_NUMBER: _ClassVar[int]
+    first_shard: int
+    shard_count: int
+    region: str
+    def __init__(self, first_shard: _Optional[int] = ..., shard_count: _Optional[int] = ..., region: _Optional[str] = ...) -> None: ...
+
+class LabelShardsResponse(_message.Message):
+    __slots__ = ("header", "shard_map")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SHARD_MAP_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    shard_map: ShardMap
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., shard_map: _Optional[_Union[ShardMap, _Mapping]] = ...) -> None: ...
+
+class ShardUsage(_message.Message):
+    __slots__ = ("shard", "size_bytes", "commands_per_second", "period")
+    SHARD_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    COMMANDS_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
+    PERIOD_FIELD_NUMBER: _ClassVar[int]
+    shard: int
+    size_bytes: int
+    commands_per_second: float
+    period: _duration_pb2.Duration
+    def __init__(self, shard: _Optional[int] = ..., size_bytes: _Optional[int] = ..., commands_per_second: _Optional[float] = ..., period: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
+class GetShardUsageRequest(_message.Message):
+    __slots__ = ("cell_id",)
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    cell_id: int
+    def __init__(self, cell_id: _Optional[int] = ...) -> None: ...
+
+class GetShardUsageResponse(_message.Message):
+    __slots__ = ("header", "shards", "other_bytes", "other_commands_per_second", "available_bytes", "is_counting")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_FIELD_NUMBER: _ClassVar[int]
+    OTHER_BYTES_FIELD_NUMBER: _ClassVar[int]
+    OTHER_COMMANDS_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
+    AVAILABLE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    IS_COUNTING_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    shards: _containers.RepeatedCompositeFieldContainer[ShardUsage]
+    other_bytes: int
+    other_commands_per_second: float
+    available_bytes: int
+    is_counting: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., shards: _Optional[_Iterable[_Union[ShardUsage, _Mapping]]] = ..., other_bytes: _Optional[int] = ..., other_commands_per_second: _Optional[float] = ..., available_bytes: _Optional[int] = ..., is_counting: _Optional[bool] = ...) -> None: ...
 
 class HoldCellsRequest(_message.Message):
     __slots__ = ("duration", "hold_id")

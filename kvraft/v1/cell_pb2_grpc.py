@@ -71,6 +71,21 @@ class CellServiceStub:
                 request_serializer=kvraft_dot_v1_dot_cell__pb2.AbortMoveRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_cell__pb2.AbortMoveResponse.FromString,
                 _registered_method=True)
+        self.LabelCell = channel.unary_unary(
+                '/kvraft.v1.CellService/LabelCell',
+                request_serializer=kvraft_dot_v1_dot_cell__pb2.LabelCellRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_cell__pb2.LabelCellResponse.FromString,
+                _registered_method=True)
+        self.LabelShards = channel.unary_unary(
+                '/kvraft.v1.CellService/LabelShards',
+                request_serializer=kvraft_dot_v1_dot_cell__pb2.LabelShardsRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_cell__pb2.LabelShardsResponse.FromString,
+                _registered_method=True)
+        self.GetShardUsage = channel.unary_unary(
+                '/kvraft.v1.CellService/GetShardUsage',
+                request_serializer=kvraft_dot_v1_dot_cell__pb2.GetShardUsageRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_cell__pb2.GetShardUsageResponse.FromString,
+                _registered_method=True)
         self.HoldCells = channel.unary_unary(
                 '/kvraft.v1.CellService/HoldCells',
                 request_serializer=kvraft_dot_v1_dot_cell__pb2.HoldCellsRequest.SerializeToString,
@@ -136,6 +151,29 @@ class CellServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def LabelCell(self, request, context):
+        """Sets or clears the region of a cell. Refused if the shards of its previous region would have no
+        open cell. It moves no shards by itself.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def LabelShards(self, request, context):
+        """Sets or clears the region of consecutive shards, which can then move only to cells of that
+        region. Refused if the region has no open cell. It moves no shards by itself.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetShardUsage(self, request, context):
+        """Returns the size and the recent command rate of each shard of a cell.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def HoldCells(self, request, context):
         """Pauses moves and the delivery of cross-shard effects in every cell. Backups of the cells that
         begin during the pause are consistent with each other. Refused while a move is in progress.
@@ -181,6 +219,21 @@ def add_CellServiceServicer_to_server(servicer, server):
                     servicer.AbortMove,
                     request_deserializer=kvraft_dot_v1_dot_cell__pb2.AbortMoveRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_cell__pb2.AbortMoveResponse.SerializeToString,
+            ),
+            'LabelCell': grpc.unary_unary_rpc_method_handler(
+                    servicer.LabelCell,
+                    request_deserializer=kvraft_dot_v1_dot_cell__pb2.LabelCellRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_cell__pb2.LabelCellResponse.SerializeToString,
+            ),
+            'LabelShards': grpc.unary_unary_rpc_method_handler(
+                    servicer.LabelShards,
+                    request_deserializer=kvraft_dot_v1_dot_cell__pb2.LabelShardsRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_cell__pb2.LabelShardsResponse.SerializeToString,
+            ),
+            'GetShardUsage': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetShardUsage,
+                    request_deserializer=kvraft_dot_v1_dot_cell__pb2.GetShardUsageRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_cell__pb2.GetShardUsageResponse.SerializeToString,
             ),
             'HoldCells': grpc.unary_unary_rpc_method_handler(
                     servicer.HoldCells,
@@ -379,6 +432,87 @@ class CellService:
             '/kvraft.v1.CellService/AbortMove',
             kvraft_dot_v1_dot_cell__pb2.AbortMoveRequest.SerializeToString,
             kvraft_dot_v1_dot_cell__pb2.AbortMoveResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def LabelCell(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.CellService/LabelCell',
+            kvraft_dot_v1_dot_cell__pb2.LabelCellRequest.SerializeToString,
+            kvraft_dot_v1_dot_cell__pb2.LabelCellResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def LabelShards(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.CellService/LabelShards',
+            kvraft_dot_v1_dot_cell__pb2.LabelShardsRequest.SerializeToString,
+            kvraft_dot_v1_dot_cell__pb2.LabelShardsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetShardUsage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.CellService/GetShardUsage',
+            kvraft_dot_v1_dot_cell__pb2.GetShardUsageRequest.SerializeToString,
+            kvraft_dot_v1_dot_cell__pb2.GetShardUsageResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -83,7 +83,7 @@ def test_script(path: Path, request: pytest.FixtureRequest, tmp_path: Path) -> N
 @contextmanager
 def _cluster(script: Path, directory: Path) -> Iterator[str]:
     """Yields the endpoints that a script runs against."""
-    if script.stem == "cells":
+    if script.stem in ("cells", "placement"):
         with fake_cells() as cells, chdir(directory):
             cells.failing.add(100)
             yield cells.endpoints

@@ -41,6 +41,9 @@ class FakeCells(
         self.levels: dict[int, int] = {}
         """The feature level by cell, where it is not the latest."""
         self.unreachable: set[int] = set()
+        self.usage: dict[int, tuple[int, float]] = {}
+        """The size and the command rate by shard."""
+        self.period_s, self.available_bytes, self.is_counting = 300, 1 << 30, False
         self.audit: list[admin_pb2.AuditEntry] = []
 
     def GetShardMap(self, *_: Any) -> Any:
@@ -109,6 +112,28 @@ class FakeCells(
             if 0 <= request.shard - move.first_shard < move.shard_count:
                 self.map.moves.remove(move)
         return cell_pb2.AbortMoveResponse(shard_map=self.map)
+
+    def LabelCell(self, request: Any, _: Any) -> Any:
+        self.map.cells[request.cell_id].region = request.region
+        return cell_pb2.LabelCellResponse(shard_map=self.map)
+
+    def LabelShards(self, request: Any, _: Any) -> Any:
+        """Ranges must be labeled once each, in ascending order."""
+        self.map.regions.add(
+            first_shard=request.first_shard, shard_count=request.shard_count, region=request.region
+        )
+        return cell_pb2.LabelShardsResponse(shard_map=self.map)
+
+    def GetShardUsage(self, request: Any, _: Any) -> Any:
+        response = cell_pb2.GetShardUsageResponse(
+            available_bytes=self.available_bytes, is_counting=self.is_counting
+        )
+        for shard, owner in enumerate(self.map.owners):
+            if owner == request.cell_id:
+                size_bytes, rate = self.usage.get(shard, (0, 0))
+                usage = response.shards.add(shard=shard, size_bytes=size_bytes, commands_per_second=rate)
+                usage.period.FromSeconds(self.period_s)
+        return response
 
     def Status(self, *_: Any) -> Any:
         return cluster_pb2.StatusResponse(alarms=self.alarms)

@@ -17,6 +17,7 @@ from kvctl.groups import CommandGroup
 from kvctl.moving import Mover, Safety, move_shards_option, safety_options
 from kvctl.output import Columns, show, show_each
 from kvctl.parameters import FILE
+from kvctl.regions import label_cell
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import text_files
 from kvraft.api.shards import CELL_ID_MAX
@@ -47,6 +48,9 @@ def cell() -> None:
     kvctl cell add 1 10.0.1.1:7002 10.0.1.2:7002 10.0.1.3:7002
     kvctl cell list
     """
+
+
+cell.add_command(label_cell)
 
 
 @cell.command(cls=Command)
@@ -88,7 +92,10 @@ def list_(settings: Settings) -> None:
     """
     with connect(settings) as client:
         cells = client.cells.list()
-    show_each(settings, cells, _COLUMNS)
+    has_regions = any(each.cell.region for each in cells)
+    show_each(
+        settings, cells, {**_COLUMNS, "REGION": lambda each: each.cell.region} if has_regions else _COLUMNS
+    )
     if problems := [f"cell {each.cell.cell_id} is unreachable: {each.error}" for each in cells if each.error]:
         raise Failure("\n".join(problems), exit_code=ExitCode.UNAVAILABLE, reason="UNHEALTHY")
 
@@ -105,7 +112,7 @@ def drain(
     """Move all shards off a cell.
 
     Marks the cell as draining, so that it receives no shards, and moves its shards to the open cells that
-    have the fewest. Stops as 'kvctl shard apply' does; run it again to resume.
+    have the fewest, within each shard's region. Stops as 'kvctl shard apply' does; run it again to resume.
 
     \b
     kvctl cell drain 2

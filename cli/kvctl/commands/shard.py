@@ -10,24 +10,26 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl import shard_plan
+from kvctl import regions, shard_plan, shard_usage, weighted_plan
 from kvctl.cells import CELL_ID, find_cell, known_map, refuse, sharded_map
 from kvctl.connection import connect
 from kvctl.files import whole
 from kvctl.groups import CommandGroup
 from kvctl.moving import Mover, Safety, move_shards_option, safety_options
-from kvctl.output import Columns, Table, show, show_each, to_document
-from kvctl.parameters import FILE, FILE_THAT_EXISTS
+from kvctl.output import Columns, Table, show, show_each, to_document, warn
+from kvctl.parameters import FILE, FILE_THAT_EXISTS, TEXT
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.shard_plan import PlannedMove, shards_text, span_text
+from kvctl.shard_plan import Plan, PlannedMove, shards_text, span_text
+from kvctl.units import Duration
 from kvraft.api import text_files
 from kvraft.api.shards import SHARDS, shard_of
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
-    from kvraft.client import CellStatus, ShardMap, ShardMove
+    from kvraft.client import Cell, CellStatus, ShardMap, ShardMove, SyncClient
 
+TOLERANCE, PERIOD_S = 15, 60
 _MOVE_COLUMNS: Columns[PlannedMove | ShardMove] = {
     "SHARDS": lambda each: span_text(each.first_shard, each.shard_count),
     "FROM": lambda each: each.source,
@@ -49,24 +51,101 @@ def shard() -> None:
     """
 
 
+_file_option = click.option(
+    "-f", "--file", type=FILE, metavar="FILE", help="Also save the plan, for 'kvctl shard apply'."
+)
+
+
 @shard.command(cls=Command)
-@click.option("-f", "--file", type=FILE, metavar="FILE", help="Also save the plan, for 'kvctl shard apply'.")
+@_file_option
+@click.option(
+    "--by",
+    type=click.Choice(["count", *shard_usage.MEASURES]),
+    default="count",
+    show_default=True,
+    help="What to spread: the number of shards, their size, or their commands per second.",
+)
+@click.option(
+    "--tolerance",
+    type=click.IntRange(1, 100),
+    metavar="PERCENT",
+    help="With --by bytes or load: move nothing while every cell is this close to its share "
+    f"(default: {TOLERANCE}).",
+)
+@click.option(
+    "--min-period",
+    "period_s",
+    type=Duration(at_most=300),
+    help=f"With --by load: refuse rates that cover less time than this (default: {PERIOD_S}s).",
+)
 @move_shards_option
 @pass_settings
-def plan(settings: Settings, *, file: Path | None, move_shards: int) -> None:
+def plan(
+    settings: Settings,
+    *,
+    file: Path | None,
+    by: str,
+    tolerance: int | None,
+    period_s: float | None,
+    move_shards: int,
+) -> None:
     """Plan an even spread of shards over the open cells.
 
-    The plan moves as few shards as possible and empties draining cells. It counts shards, not their size or
-    load. This command changes nothing in the cluster.
+    The plan moves few shards, empties draining cells, and takes labeled shards to their regions. By bytes or
+    load, it also leaves each destination below its space alarm, and warns of an imbalance that it cannot
+    remove. This command changes nothing in the cluster. See docs/operating/placement.md.
 
     \b
     kvctl shard plan -f plan.json
+    kvctl shard plan --by load -f plan.json
     """
+    if tolerance is not None and by == "count":
+        raise click.UsageError("--tolerance needs --by bytes or --by load")
+    if period_s is not None and by != "load":
+        raise click.UsageError("--min-period needs --by load")
     with connect(settings) as client:
-        shard_map = sharded_map(client)
+        shard_map = _settled_map(client)
+        if by == "count":
+            planned, even = shard_plan.balance(shard_map, move_shards), "the shards are spread evenly"
+            _show_plan(settings, shard_map, planned, file, even)
+            return
+        weights = shard_usage.weights(client, shard_map, by, period_s or PERIOD_S)
+    try:
+        outcome = weighted_plan.balance(shard_map, weights, (tolerance or TOLERANCE) / 100, move_shards)
+    except weighted_plan.NoSpaceError as error:
+        refuse(f"{error}; add a cell or disk space", "NO_SPACE")
+    for warning in outcome.warnings:
+        warn(warning)
+    before, after = (weights.totals(each) for each in (shard_map.owners, outcome.plan.owners_after))
+    measure = weights.measure
+    columns: Columns[Cell] = {
+        f"{measure.heading} BEFORE": lambda each: measure.text(before[each.cell_id]),
+        f"{measure.heading} AFTER": lambda each: measure.text(after[each.cell_id]),
+    }
+    cells = [{"cell_id": each, "before": before[each], "after": after[each]} for each in sorted(before)]
+    details = {"by": by, "cells": cells, "warnings": outcome.warnings}
+    _show_plan(settings, shard_map, outcome.plan, file, outcome.verdict, columns=columns, details=details)
+
+
+def _settled_map(client: SyncClient) -> ShardMap:
+    shard_map = sharded_map(client)
     if shard_map.moves:
         refuse("shards are moving; wait for them or abort the moves (see 'kvctl shard status')", "MOVING")
-    planned = shard_plan.balance(shard_map, move_shards)
+    return shard_map
+
+
+def _show_plan(
+    settings: Settings,
+    shard_map: ShardMap,
+    planned: Plan,
+    file: Path | None,
+    verdict: str,
+    *,
+    columns: Columns[Cell] | None = None,
+    details: Mapping[str, object] | None = None,
+    advice: str = "nothing was changed; save the plan with --file and run 'kvctl shard apply'",
+) -> None:
+    """Saves and prints a plan. `verdict` says why an empty one is empty."""
     if file is not None:
         with whole(file, packs=False) as out:
             out.write(f"{to_document(asdict(planned))}\n".encode())
@@ -77,19 +156,24 @@ def plan(settings: Settings, *, file: Path | None, move_shards: int) -> None:
             "STATE": lambda each: each.state,
             "BEFORE": lambda each: before[each.cell_id],
             "AFTER": lambda each: after[each.cell_id],
+            **(columns or {}),
+            **_region_column(shard_map),
         },
         shard_map.live_cells,
     )
+    answer = {**asdict(planned), **(details or {})}
     if not planned.moves:
-        show(settings, planned, cells, "the shards are spread evenly; there is nothing to move")
+        show(settings, answer, cells, f"{verdict}; there is nothing to move")
         return
     summary = (
         f"shards to move: {sum(each.shard_count for each in planned.moves):,}; moves: {len(planned.moves):,}"
     )
-    notes = (
-        ["nothing was changed; save the plan with --file and run 'kvctl shard apply'"] if file is None else []
-    )
-    show(settings, planned, Table(_MOVE_COLUMNS, planned.moves), "", cells, summary, notes=notes)
+    notes = [advice] if file is None else []
+    show(settings, answer, Table(_MOVE_COLUMNS, planned.moves), "", cells, summary, notes=notes)
+
+
+def _region_column(shard_map: ShardMap) -> Columns[Cell]:
+    return {"REGION": lambda each: each.region} if any(each.region for each in shard_map.cells) else {}
 
 
 @shard.command(cls=Command)
@@ -129,6 +213,7 @@ def _shards(_: click.Context, __: click.Parameter, text: str) -> range:
 @click.option(
     "--to", "destination", type=CELL_ID, required=True, metavar="CELL", help="The destination cell."
 )
+@click.option("--ignore-regions", is_flag=True, help="Move shards even if the cell is not in their region.")
 @move_shards_option
 @safety_options
 @pass_settings
@@ -137,19 +222,22 @@ def move(
     *,
     shards: range,
     destination: int,
+    ignore_regions: bool,
     move_shards: int,
     max_retries: int,
     ignore_alarms: bool,
 ) -> None:
     """Move a shard or a range of shards to a cell.
 
-    Waits for the moves, and stops as 'kvctl shard apply' does. Shards that the cell owns are skipped.
+    Waits for the moves, and stops as 'kvctl shard apply' does. Shards that the cell owns are skipped. Refuses
+    to take a labeled shard out of its region; after --ignore-regions, the next plan moves it back.
 
     \b
     kvctl shard move 17 --to 2
     kvctl shard move 512-575 --to 1
     """
-    with connect(settings) as client, Mover(settings, client, Safety(max_retries, ignore_alarms)) as mover:
+    safety = Safety(max_retries, ignore_alarms, ignore_regions)
+    with connect(settings) as client, Mover(settings, client, safety) as mover:
         shard_map = sharded_map(client)
         if find_cell(shard_map, destination).state != "open":
             refuse(f"cell {destination} is draining and receives no shards", "CELL_CHANGE_REFUSED")
@@ -157,24 +245,107 @@ def move(
             if other.destination != destination and set(other.shards) & set(shards):
                 problem = f"a move of {shards_text(other.shards)} to cell {other.destination} is in progress"
                 refuse(problem, "CELL_CHANGE_REFUSED")
+        for each in () if ignore_regions else shard_plan.outside_region(shard_map, [destination] * SHARDS):
+            if each in shards and shard_map.owners[each] != destination:
+                problem = f"{shard_plan.region_text(shard_map, each)}, and cell {destination} is not in it"
+                refuse(f"{problem}; change the label, or pass --ignore-regions", "CELL_CHANGE_REFUSED")
         mover.run(shard_plan.moves_to(shard_map.owners, dict.fromkeys(shards, destination), move_shards))
 
 
 @shard.command(cls=Command)
+@click.argument("shards", metavar="FIRST[-LAST]", callback=_shards)
+@regions.arguments
+@_file_option
+@move_shards_option
 @pass_settings
-def status(settings: Settings) -> None:
-    """Show the shards of each cell and the current moves.
+def label(
+    settings: Settings, *, shards: range, region: str | None, clear: bool, file: Path | None, move_shards: int
+) -> None:
+    """Assign shards to a region, and plan the moves that take them there.
+
+    Labeled shards move only to cells with the same label ('kvctl cell label'). The label takes effect at
+    once; the shards stay where they are until you apply this plan or any later one.
+
+    \b
+    kvctl shard label 0-511 eu -f plan.json
+    kvctl shard apply plan.json
+    kvctl shard label 0-511 --clear
+    """
+    region = regions.chosen(region, clear)
+    with connect(settings) as client:
+        _settled_map(client)
+        shard_map = client.cells.label_shards(shards.start, len(shards), region)
+    leaving = [each for each in shard_plan.outside_region(shard_map, shard_map.owners) if each in shards]
+    planned = shard_plan.relocate(shard_map, leaving, move_shards)
+    done = (
+        f"labeled {shards_text(shards)} with region {region}"
+        if region
+        else f"cleared the label of {shards_text(shards)}"
+    )
+    advice = f"{done}; to move the shards, repeat the command with --file and run 'kvctl shard apply'"
+    _show_plan(settings, shard_map, planned, file, done, advice=advice)
+
+
+@shard.command("new-id", cls=Command)
+@click.argument("region", type=TEXT)
+@click.option("--prefix", type=TEXT, default="", metavar="TEXT", help="Begin each ID with this text.")
+@click.option(
+    "-n",
+    "--count",
+    type=click.IntRange(1, 1_000_000),
+    default=1,
+    show_default=True,
+    metavar="N",
+    help="Number of IDs.",
+)
+@pass_settings
+def new_id(settings: Settings, *, region: str, prefix: str, count: int) -> None:
+    """Generate user or group IDs that belong in a region.
+
+    Each is a random UUID that hashes to a shard with that label. Nothing is created.
+
+    \b
+    kvctl shard new-id eu
+    kvctl shard new-id eu --prefix group- -n 10
+    """
+    with connect(settings) as client:
+        shard_map = sharded_map(client)
+    try:
+        ids = [shard_map.new_id(region, prefix) for _ in range(count)]
+    except ValueError as error:
+        refuse(str(error), "REGION_NOT_FOUND")
+    show_each(settings, [{"id": each, "shard": shard_of(each)} for each in ids], lambda row: str(row["id"]))
+
+
+@shard.command(cls=Command)
+@click.option("--top", type=click.IntRange(1, SHARDS), metavar="N", help="Also list the N busiest shards.")
+@click.option(
+    "--by",
+    type=click.Choice(list(shard_usage.MEASURES)),
+    default="load",
+    show_default=True,
+    help="The order of --top.",
+)
+@pass_settings
+def status(settings: Settings, *, top: int | None, by: str) -> None:
+    """Show the shards, size and load of each cell, the regions, and the current moves.
+
+    SIZE counts keys and values, and AVAILABLE is how much more a cell takes before a space alarm. COMMANDS/S
+    is the average over the last 5 minutes; PERIOD is shorter after a move or a restart.
 
     PHASE is queued, copying, frozen (the shards are paused), verified or committed. ROWS counts the rows that
     the destination has received. RETRIES counts restarts, such as after a leader change.
 
     \b
     kvctl shard status
+    kvctl shard status --top 10 --by bytes
     kvctl shard status -o json | jq '.moves | length'
     """
     with connect(settings) as client:
         shard_map = sharded_map(client)
         cells = client.cells.list()
+        usages = shard_usage.available(client, cells)
+    figures, tables = shard_usage.report(shard_map, usages, top, by)
     ranges = list(shard_plan.ranges_of(shard_map.owners))
     owners = Table(
         {
@@ -198,8 +369,16 @@ def status(settings: Settings) -> None:
     moves = [{**asdict(each), "phase": phase, "rows": rows} for each, (phase, rows) in progress.items()]
     show(
         settings,
-        {"version": shard_map.version, "ranges": ranges, "moves": moves},
+        {
+            "version": shard_map.version,
+            "ranges": ranges,
+            "moves": moves,
+            "regions": regions.report(shard_map),
+            **figures,
+        },
         owners,
+        *tables,
+        *regions.tables(shard_map),
         *(("", Table(columns, shard_map.moves)) if moves else ("no shards are moving",)),
         notes=[f"cell {each.cell.cell_id} is unreachable: {each.error}" for each in cells if each.error],
     )
@@ -263,7 +442,13 @@ def locate(settings: Settings, *, ids: tuple[str, ...]) -> None:
         moving = _move_of(shard_map, shard_of(each))
         target = None if moving is None or moving.committed else moving.destination
         rows.append(
-            {"id": each, "shard": shard_of(each), "cell_id": shard_map.cell_of(each), "moving_to": target}
+            {
+                "id": each,
+                "shard": shard_of(each),
+                "cell_id": shard_map.cell_of(each),
+                "moving_to": target,
+                "region": shard_map.region_of(each),
+            }
         )
     columns: Columns[dict[str, object]] = {
         "ID": lambda row: row["id"],
@@ -271,4 +456,6 @@ def locate(settings: Settings, *, ids: tuple[str, ...]) -> None:
         "CELL": lambda row: row["cell_id"],
         "MOVING TO": lambda row: row["moving_to"],
     }
-    show_each(settings, rows, columns)
+    show_each(
+        settings, rows, {**columns, "REGION": lambda row: row["region"]} if shard_map.regions else columns
+    )

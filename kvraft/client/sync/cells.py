@@ -18,5 +18,8 @@ class SyncCells(Blocking[Cells]):
     remove = blocking(Cells.remove)
     move = blocking(Cells.move)
     abort = blocking(Cells.abort)
+    label = blocking(Cells.label)
+    label_shards = blocking(Cells.label_shards)
+    usage = blocking(Cells.usage)
     hold = blocking(Cells.hold)
     wait_for_moves = blocking(Cells.wait_for_moves)

@@ -8,12 +8,13 @@ only after both cells have applied the commit.
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import groupby
 from typing import Any
 
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.cell_pb2 import MapCommand
-from kvraft.machine import shards
+from kvraft.machine import features, shards
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
@@ -58,6 +59,14 @@ def find_move(shard_map: ShardMap, move_id: int) -> ShardMove | None:
     return next((move for move in shard_map.moves if move.move_id == move_id), None)
 
 
+def shard_regions(shard_map: ShardMap) -> list[str]:
+    """Returns the region of each shard, which is empty if it has none."""
+    regions = [""] * SHARDS
+    for each in shard_map.regions:
+        regions[each.first_shard : each.first_shard + each.shard_count] = [each.region] * each.shard_count
+    return regions
+
+
 def create(space: UserSpace) -> None:
     """Writes the first map, in which cell 0 owns every shard."""
     first = ShardMap(version=space.revision, cells=[Cell(state=CELL_STATE_OPEN)], owners=[0] * SHARDS)
@@ -67,7 +76,7 @@ def create(space: UserSpace) -> None:
 def change(space: UserSpace, command: MapCommand) -> Failed | None:
     """Applies a change, or returns why it is refused."""
     shard_map, kind = read(space.state), command.WhichOneof("change")
-    if kind is None:
+    if kind is None or (kind in ("label_cell", "label_shards") and space.level < features.REGIONS):
         return Failed(Reason.INVALID_ARGUMENT)
     previous = space.get(shards.MAP)
     if cause := _CHANGES[kind](shard_map, getattr(command, kind), space.revision):
@@ -108,10 +117,13 @@ def _set_state(shard_map: ShardMap, given: Cell, _: int) -> str:
         if cell.state != CELL_STATE_DRAINING:
             return f"cell {cell_id} is open; drain it first"
         del cell.members[:]
+        cell.region = ""
     elif given.state == CELL_STATE_DRAINING and not any(
         each.state == CELL_STATE_OPEN and each.cell_id != cell_id for each in shard_map.cells
     ):
         return f"cell {cell_id} is the last open cell"
+    elif given.state == CELL_STATE_DRAINING and (cause := _needed_by_region(shard_map, cell)):
+        return cause
     cell.state = given.state
     return ""
 
@@ -133,6 +145,8 @@ def _begin(shard_map: ShardMap, request: MoveShardsRequest, revision: int) -> st
         return ""
     if cell.state != CELL_STATE_OPEN:
         return f"cell {destination} is not open"
+    if not request.ignore_region and (cause := _outside_region(shard_map, wanted, cell)):
+        return cause
     shard_map.moves.add(
         move_id=revision,
         first_shard=wanted.start,
@@ -177,6 +191,67 @@ def _finish(shard_map: ShardMap, move_id: int, _: int) -> str:
     return ""
 
 
+def _label_cell(shard_map: ShardMap, given: Cell, _: int) -> str:
+    cell = find_cell(shard_map, given.cell_id)
+    if cell is None or cell.state == CELL_STATE_REMOVED:
+        return f"there is no cell {given.cell_id}"
+    if cell.region == given.region:
+        return ""
+    if cause := _needed_by_region(shard_map, cell):
+        return cause
+    cell.region = given.region
+    for move in shard_map.moves:
+        if move.destination == cell.cell_id and _outside_region(shard_map, shards_of(move), cell):
+            return f"shards of another region are moving to cell {cell.cell_id}; wait for them or abort them"
+    return ""
+
+
+def _label_shards(shard_map: ShardMap, label: MapCommand.ShardLabel, _: int) -> str:
+    labeled, region = range(SHARDS)[label.first_shard : label.first_shard + label.shard_count], label.region
+    if region and not _open_in(shard_map, region):
+        return f"no open cell is in region {region}; label a cell first"
+    regions = shard_regions(shard_map)
+    for move in shard_map.moves if region else ():
+        changed = [shard for shard in shards_of(move) if shard in labeled and regions[shard] != region]
+        cell = find_cell(shard_map, move.destination)
+        if changed and cell is not None and cell.region != region:
+            return f"shard {changed[0]} is moving to cell {cell.cell_id}, which is not in region {region}"
+    regions[labeled.start : labeled.stop] = [region] * len(labeled)
+    del shard_map.regions[:]
+    first = 0
+    for name, run in groupby(regions):
+        count = len(list(run))
+        if name:
+            shard_map.regions.add(first_shard=first, shard_count=count, region=name)
+        first += count
+    return ""
+
+
+def _open_in(shard_map: ShardMap, region: str) -> list[int]:
+    return [
+        each.cell_id for each in shard_map.cells if (each.state, each.region) == (CELL_STATE_OPEN, region)
+    ]
+
+
+def _needed_by_region(shard_map: ShardMap, cell: Cell) -> str:
+    """Returns why a cell must stay open and in its region. Every labeled shard has a cell to move to."""
+    count = sum(each.shard_count for each in shard_map.regions if each.region == cell.region)
+    if count and _open_in(shard_map, cell.region) == [cell.cell_id]:
+        return (
+            f"cell {cell.cell_id} is the last open cell of region {cell.region}, which has {count:,} shards; "
+            "add a cell to the region, or change the label of the shards"
+        )
+    return ""
+
+
+def _outside_region(shard_map: ShardMap, moving: range, destination: Cell) -> str:
+    regions = shard_regions(shard_map)
+    for shard in moving:
+        if (region := regions[shard]) not in ("", destination.region):
+            return f"shard {shard} belongs in region {region}, and cell {destination.cell_id} is not in it"
+    return ""
+
+
 _CHANGES: dict[str, Callable[[ShardMap, Any, int], str]] = {
     "put_cell": _put_cell,
     "set_state": _set_state,
@@ -185,5 +260,7 @@ _CHANGES: dict[str, Callable[[ShardMap, Any, int], str]] = {
     "retry": _retry,
     "commit": _commit,
     "finish": _finish,
+    "label_cell": _label_cell,
+    "label_shards": _label_shards,
 }
 """Each edits the map, or returns why it cannot."""

@@ -19,6 +19,7 @@ leading        runs the leader's tasks
 mover          drives moves
 courier        delivers the cross-shard outbox
 urgent         delivers the entries that a client is waiting for
+usage          reports the size and load of each shard
 holds          pauses all cells for a backup
 replicator     sends shared data and revocations to the other cells, and ends orphaned sessions
 """

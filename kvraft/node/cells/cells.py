@@ -41,6 +41,7 @@ from kvraft.node.cells.remote_rows import RemoteRows
 from kvraft.node.cells.retry import Retries
 from kvraft.node.cells.single_writes import SingleWrites
 from kvraft.node.cells.tunnel import Handler
+from kvraft.node.cells.usage import Usage
 from kvraft.node.initial_members import AddressBook
 from kvraft.node.proposals import OnAnswer, size_refusal
 from kvraft.raft.configuration import Configuration
@@ -67,6 +68,7 @@ class Cells:
         """As configured."""
         self.endpoint = Endpoint(node, lambda: self.cell_id, AddressBook(Configuration(), {}))
         self.breaker = Breaker(self)
+        self.usage = Usage(node)
         self.freeze_seconds = Histogram(REQUEST_SECONDS)
         self.proxied = Counter[str]()
         """Calls to other cells for clients, by kind."""

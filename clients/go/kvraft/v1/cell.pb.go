@@ -227,7 +227,9 @@ type Cell struct {
 	Members []*CellMember `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
 	// Increases each time the cell rejoins after a restore or recovery; 0 if it never has. Nodes of
 	// an earlier incarnation are refused.
-	Incarnation   uint64 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Incarnation uint64 `protobuf:"varint,4,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	// Its region, or empty. Only the shard map and ListCells report it.
+	Region        string `protobuf:"bytes,10,opt,name=region,proto3" json:"region,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -288,6 +290,13 @@ func (x *Cell) GetIncarnation() uint64 {
 		return x.Incarnation
 	}
 	return 0
+}
+
+func (x *Cell) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
 }
 
 // A move of consecutive shards.
@@ -390,6 +399,70 @@ func (x *ShardMove) GetRetries() uint32 {
 	return 0
 }
 
+// Consecutive shards that belong in one region.
+type RegionRange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first shard.
+	FirstShard uint32 `protobuf:"varint,1,opt,name=first_shard,json=firstShard,proto3" json:"first_shard,omitempty"`
+	// Number of shards.
+	ShardCount uint32 `protobuf:"varint,2,opt,name=shard_count,json=shardCount,proto3" json:"shard_count,omitempty"`
+	// The region.
+	Region        string `protobuf:"bytes,3,opt,name=region,proto3" json:"region,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RegionRange) Reset() {
+	*x = RegionRange{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RegionRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RegionRange) ProtoMessage() {}
+
+func (x *RegionRange) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RegionRange.ProtoReflect.Descriptor instead.
+func (*RegionRange) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RegionRange) GetFirstShard() uint32 {
+	if x != nil {
+		return x.FirstShard
+	}
+	return 0
+}
+
+func (x *RegionRange) GetShardCount() uint32 {
+	if x != nil {
+		return x.ShardCount
+	}
+	return 0
+}
+
+func (x *RegionRange) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
 // Which cell owns each shard.
 type ShardMap struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -400,14 +473,16 @@ type ShardMap struct {
 	// The owning cell of each of the 1,024 shards.
 	Owners []uint32 `protobuf:"varint,3,rep,packed,name=owners,proto3" json:"owners,omitempty"`
 	// Queued and running moves.
-	Moves         []*ShardMove `protobuf:"bytes,4,rep,name=moves,proto3" json:"moves,omitempty"`
+	Moves []*ShardMove `protobuf:"bytes,4,rep,name=moves,proto3" json:"moves,omitempty"`
+	// The shards that have a region, in ascending order. Any cell may own the others.
+	Regions       []*RegionRange `protobuf:"bytes,10,rep,name=regions,proto3" json:"regions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ShardMap) Reset() {
 	*x = ShardMap{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[3]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -419,7 +494,7 @@ func (x *ShardMap) String() string {
 func (*ShardMap) ProtoMessage() {}
 
 func (x *ShardMap) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[3]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -432,7 +507,7 @@ func (x *ShardMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMap.ProtoReflect.Descriptor instead.
 func (*ShardMap) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{3}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ShardMap) GetVersion() uint64 {
@@ -463,6 +538,13 @@ func (x *ShardMap) GetMoves() []*ShardMove {
 	return nil
 }
 
+func (x *ShardMap) GetRegions() []*RegionRange {
+	if x != nil {
+		return x.Regions
+	}
+	return nil
+}
+
 // Request for GetShardMap.
 type GetShardMapRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -474,7 +556,7 @@ type GetShardMapRequest struct {
 
 func (x *GetShardMapRequest) Reset() {
 	*x = GetShardMapRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[4]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -486,7 +568,7 @@ func (x *GetShardMapRequest) String() string {
 func (*GetShardMapRequest) ProtoMessage() {}
 
 func (x *GetShardMapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[4]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -499,7 +581,7 @@ func (x *GetShardMapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardMapRequest.ProtoReflect.Descriptor instead.
 func (*GetShardMapRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{4}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetShardMapRequest) GetLinearizable() bool {
@@ -524,7 +606,7 @@ type GetShardMapResponse struct {
 
 func (x *GetShardMapResponse) Reset() {
 	*x = GetShardMapResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[5]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -536,7 +618,7 @@ func (x *GetShardMapResponse) String() string {
 func (*GetShardMapResponse) ProtoMessage() {}
 
 func (x *GetShardMapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[5]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -549,7 +631,7 @@ func (x *GetShardMapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardMapResponse.ProtoReflect.Descriptor instead.
 func (*GetShardMapResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{5}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetShardMapResponse) GetHeader() *ResponseHeader {
@@ -594,7 +676,7 @@ type MoveProgress struct {
 
 func (x *MoveProgress) Reset() {
 	*x = MoveProgress{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[6]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -606,7 +688,7 @@ func (x *MoveProgress) String() string {
 func (*MoveProgress) ProtoMessage() {}
 
 func (x *MoveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[6]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -619,7 +701,7 @@ func (x *MoveProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveProgress.ProtoReflect.Descriptor instead.
 func (*MoveProgress) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *MoveProgress) GetMoveId() uint64 {
@@ -694,7 +776,7 @@ type CellStatus struct {
 
 func (x *CellStatus) Reset() {
 	*x = CellStatus{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[7]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -706,7 +788,7 @@ func (x *CellStatus) String() string {
 func (*CellStatus) ProtoMessage() {}
 
 func (x *CellStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[7]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -719,7 +801,7 @@ func (x *CellStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CellStatus.ProtoReflect.Descriptor instead.
 func (*CellStatus) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CellStatus) GetCell() *Cell {
@@ -801,7 +883,7 @@ type ListCellsRequest struct {
 
 func (x *ListCellsRequest) Reset() {
 	*x = ListCellsRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[8]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -813,7 +895,7 @@ func (x *ListCellsRequest) String() string {
 func (*ListCellsRequest) ProtoMessage() {}
 
 func (x *ListCellsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[8]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -826,7 +908,7 @@ func (x *ListCellsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCellsRequest.ProtoReflect.Descriptor instead.
 func (*ListCellsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{8}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{9}
 }
 
 // Response from ListCells.
@@ -842,7 +924,7 @@ type ListCellsResponse struct {
 
 func (x *ListCellsResponse) Reset() {
 	*x = ListCellsResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[9]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -854,7 +936,7 @@ func (x *ListCellsResponse) String() string {
 func (*ListCellsResponse) ProtoMessage() {}
 
 func (x *ListCellsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[9]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -867,7 +949,7 @@ func (x *ListCellsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCellsResponse.ProtoReflect.Descriptor instead.
 func (*ListCellsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{9}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListCellsResponse) GetHeader() *ResponseHeader {
@@ -897,7 +979,7 @@ type AddCellRequest struct {
 
 func (x *AddCellRequest) Reset() {
 	*x = AddCellRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[10]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -909,7 +991,7 @@ func (x *AddCellRequest) String() string {
 func (*AddCellRequest) ProtoMessage() {}
 
 func (x *AddCellRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[10]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -922,7 +1004,7 @@ func (x *AddCellRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddCellRequest.ProtoReflect.Descriptor instead.
 func (*AddCellRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{10}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AddCellRequest) GetCellId() uint32 {
@@ -952,7 +1034,7 @@ type AddCellResponse struct {
 
 func (x *AddCellResponse) Reset() {
 	*x = AddCellResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[11]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -964,7 +1046,7 @@ func (x *AddCellResponse) String() string {
 func (*AddCellResponse) ProtoMessage() {}
 
 func (x *AddCellResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[11]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -977,7 +1059,7 @@ func (x *AddCellResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddCellResponse.ProtoReflect.Descriptor instead.
 func (*AddCellResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{11}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AddCellResponse) GetHeader() *ResponseHeader {
@@ -1007,7 +1089,7 @@ type DrainCellRequest struct {
 
 func (x *DrainCellRequest) Reset() {
 	*x = DrainCellRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[12]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1019,7 +1101,7 @@ func (x *DrainCellRequest) String() string {
 func (*DrainCellRequest) ProtoMessage() {}
 
 func (x *DrainCellRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[12]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1032,7 +1114,7 @@ func (x *DrainCellRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCellRequest.ProtoReflect.Descriptor instead.
 func (*DrainCellRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{12}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DrainCellRequest) GetCellId() uint32 {
@@ -1062,7 +1144,7 @@ type DrainCellResponse struct {
 
 func (x *DrainCellResponse) Reset() {
 	*x = DrainCellResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[13]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1074,7 +1156,7 @@ func (x *DrainCellResponse) String() string {
 func (*DrainCellResponse) ProtoMessage() {}
 
 func (x *DrainCellResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[13]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1087,7 +1169,7 @@ func (x *DrainCellResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCellResponse.ProtoReflect.Descriptor instead.
 func (*DrainCellResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{13}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DrainCellResponse) GetHeader() *ResponseHeader {
@@ -1115,7 +1197,7 @@ type RemoveCellRequest struct {
 
 func (x *RemoveCellRequest) Reset() {
 	*x = RemoveCellRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[14]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1127,7 +1209,7 @@ func (x *RemoveCellRequest) String() string {
 func (*RemoveCellRequest) ProtoMessage() {}
 
 func (x *RemoveCellRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[14]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1140,7 +1222,7 @@ func (x *RemoveCellRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCellRequest.ProtoReflect.Descriptor instead.
 func (*RemoveCellRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{14}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RemoveCellRequest) GetCellId() uint32 {
@@ -1163,7 +1245,7 @@ type RemoveCellResponse struct {
 
 func (x *RemoveCellResponse) Reset() {
 	*x = RemoveCellResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[15]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1175,7 +1257,7 @@ func (x *RemoveCellResponse) String() string {
 func (*RemoveCellResponse) ProtoMessage() {}
 
 func (x *RemoveCellResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[15]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1188,7 +1270,7 @@ func (x *RemoveCellResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCellResponse.ProtoReflect.Descriptor instead.
 func (*RemoveCellResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{15}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RemoveCellResponse) GetHeader() *ResponseHeader {
@@ -1213,14 +1295,16 @@ type MoveShardsRequest struct {
 	// Number of shards, 1 to 64 (default 1). They are paused together.
 	ShardCount uint32 `protobuf:"varint,2,opt,name=shard_count,json=shardCount,proto3" json:"shard_count,omitempty"`
 	// The cell that receives them. Nothing happens if it owns them or is already receiving them.
-	Destination   uint32 `protobuf:"varint,3,opt,name=destination,proto3" json:"destination,omitempty"`
+	Destination uint32 `protobuf:"varint,3,opt,name=destination,proto3" json:"destination,omitempty"`
+	// Whether to move shards that have a region even if the destination is not in it.
+	IgnoreRegion  bool `protobuf:"varint,4,opt,name=ignore_region,json=ignoreRegion,proto3" json:"ignore_region,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MoveShardsRequest) Reset() {
 	*x = MoveShardsRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[16]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1232,7 +1316,7 @@ func (x *MoveShardsRequest) String() string {
 func (*MoveShardsRequest) ProtoMessage() {}
 
 func (x *MoveShardsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[16]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1245,7 +1329,7 @@ func (x *MoveShardsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardsRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{16}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MoveShardsRequest) GetFirstShard() uint32 {
@@ -1269,6 +1353,13 @@ func (x *MoveShardsRequest) GetDestination() uint32 {
 	return 0
 }
 
+func (x *MoveShardsRequest) GetIgnoreRegion() bool {
+	if x != nil {
+		return x.IgnoreRegion
+	}
+	return false
+}
+
 // Response from MoveShards.
 type MoveShardsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1282,7 +1373,7 @@ type MoveShardsResponse struct {
 
 func (x *MoveShardsResponse) Reset() {
 	*x = MoveShardsResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[17]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1294,7 +1385,7 @@ func (x *MoveShardsResponse) String() string {
 func (*MoveShardsResponse) ProtoMessage() {}
 
 func (x *MoveShardsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[17]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1307,7 +1398,7 @@ func (x *MoveShardsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardsResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{17}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MoveShardsResponse) GetHeader() *ResponseHeader {
@@ -1335,7 +1426,7 @@ type AbortMoveRequest struct {
 
 func (x *AbortMoveRequest) Reset() {
 	*x = AbortMoveRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[18]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1347,7 +1438,7 @@ func (x *AbortMoveRequest) String() string {
 func (*AbortMoveRequest) ProtoMessage() {}
 
 func (x *AbortMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[18]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1360,7 +1451,7 @@ func (x *AbortMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortMoveRequest.ProtoReflect.Descriptor instead.
 func (*AbortMoveRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{18}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AbortMoveRequest) GetShard() uint32 {
@@ -1383,7 +1474,7 @@ type AbortMoveResponse struct {
 
 func (x *AbortMoveResponse) Reset() {
 	*x = AbortMoveResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[19]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1395,7 +1486,7 @@ func (x *AbortMoveResponse) String() string {
 func (*AbortMoveResponse) ProtoMessage() {}
 
 func (x *AbortMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[19]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1408,7 +1499,7 @@ func (x *AbortMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortMoveResponse.ProtoReflect.Descriptor instead.
 func (*AbortMoveResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{19}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AbortMoveResponse) GetHeader() *ResponseHeader {
@@ -1425,6 +1516,445 @@ func (x *AbortMoveResponse) GetShardMap() *ShardMap {
 	return nil
 }
 
+// Request for LabelCell.
+type LabelCellRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the cell.
+	CellId uint32 `protobuf:"varint,1,opt,name=cell_id,json=cellId,proto3" json:"cell_id,omitempty"`
+	// The region: up to 32 lowercase letters, digits and inner hyphens. Empty clears the label.
+	Region        string `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LabelCellRequest) Reset() {
+	*x = LabelCellRequest{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LabelCellRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LabelCellRequest) ProtoMessage() {}
+
+func (x *LabelCellRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LabelCellRequest.ProtoReflect.Descriptor instead.
+func (*LabelCellRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *LabelCellRequest) GetCellId() uint32 {
+	if x != nil {
+		return x.CellId
+	}
+	return 0
+}
+
+func (x *LabelCellRequest) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+// Response from LabelCell.
+type LabelCellResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header of the responding node.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The resulting map.
+	ShardMap      *ShardMap `protobuf:"bytes,2,opt,name=shard_map,json=shardMap,proto3" json:"shard_map,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LabelCellResponse) Reset() {
+	*x = LabelCellResponse{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LabelCellResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LabelCellResponse) ProtoMessage() {}
+
+func (x *LabelCellResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LabelCellResponse.ProtoReflect.Descriptor instead.
+func (*LabelCellResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *LabelCellResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *LabelCellResponse) GetShardMap() *ShardMap {
+	if x != nil {
+		return x.ShardMap
+	}
+	return nil
+}
+
+// Request for LabelShards.
+type LabelShardsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first shard, 0 to 1,023.
+	FirstShard uint32 `protobuf:"varint,1,opt,name=first_shard,json=firstShard,proto3" json:"first_shard,omitempty"`
+	// Number of shards (default 1).
+	ShardCount uint32 `protobuf:"varint,2,opt,name=shard_count,json=shardCount,proto3" json:"shard_count,omitempty"`
+	// The region. Empty clears the label.
+	Region        string `protobuf:"bytes,3,opt,name=region,proto3" json:"region,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LabelShardsRequest) Reset() {
+	*x = LabelShardsRequest{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LabelShardsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LabelShardsRequest) ProtoMessage() {}
+
+func (x *LabelShardsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LabelShardsRequest.ProtoReflect.Descriptor instead.
+func (*LabelShardsRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *LabelShardsRequest) GetFirstShard() uint32 {
+	if x != nil {
+		return x.FirstShard
+	}
+	return 0
+}
+
+func (x *LabelShardsRequest) GetShardCount() uint32 {
+	if x != nil {
+		return x.ShardCount
+	}
+	return 0
+}
+
+func (x *LabelShardsRequest) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+// Response from LabelShards.
+type LabelShardsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header of the responding node.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The resulting map.
+	ShardMap      *ShardMap `protobuf:"bytes,2,opt,name=shard_map,json=shardMap,proto3" json:"shard_map,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LabelShardsResponse) Reset() {
+	*x = LabelShardsResponse{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LabelShardsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LabelShardsResponse) ProtoMessage() {}
+
+func (x *LabelShardsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LabelShardsResponse.ProtoReflect.Descriptor instead.
+func (*LabelShardsResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *LabelShardsResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *LabelShardsResponse) GetShardMap() *ShardMap {
+	if x != nil {
+		return x.ShardMap
+	}
+	return nil
+}
+
+// The size and load of a shard.
+type ShardUsage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The shard.
+	Shard uint32 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	// Size of its keys and values in bytes.
+	SizeBytes uint64 `protobuf:"varint,2,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	// Its writes, and the effects delivered to it from other cells, per second.
+	CommandsPerSecond float64 `protobuf:"fixed64,3,opt,name=commands_per_second,json=commandsPerSecond,proto3" json:"commands_per_second,omitempty"`
+	// The period that the rate covers: about 5 minutes, or less if the shard has just arrived.
+	Period        *durationpb.Duration `protobuf:"bytes,4,opt,name=period,proto3" json:"period,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShardUsage) Reset() {
+	*x = ShardUsage{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardUsage) ProtoMessage() {}
+
+func (x *ShardUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardUsage.ProtoReflect.Descriptor instead.
+func (*ShardUsage) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *ShardUsage) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *ShardUsage) GetSizeBytes() uint64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *ShardUsage) GetCommandsPerSecond() float64 {
+	if x != nil {
+		return x.CommandsPerSecond
+	}
+	return 0
+}
+
+func (x *ShardUsage) GetPeriod() *durationpb.Duration {
+	if x != nil {
+		return x.Period
+	}
+	return nil
+}
+
+// Request for GetShardUsage.
+type GetShardUsageRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the cell.
+	CellId        uint32 `protobuf:"varint,1,opt,name=cell_id,json=cellId,proto3" json:"cell_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetShardUsageRequest) Reset() {
+	*x = GetShardUsageRequest{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetShardUsageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetShardUsageRequest) ProtoMessage() {}
+
+func (x *GetShardUsageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetShardUsageRequest.ProtoReflect.Descriptor instead.
+func (*GetShardUsageRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *GetShardUsageRequest) GetCellId() uint32 {
+	if x != nil {
+		return x.CellId
+	}
+	return 0
+}
+
+// Response from GetShardUsage.
+type GetShardUsageResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header of the responding node.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The shards that the cell serves, in ascending order.
+	Shards []*ShardUsage `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty"`
+	// Size of the cell's other keys and values in bytes, such as those of the key-value store.
+	OtherBytes uint64 `protobuf:"varint,3,opt,name=other_bytes,json=otherBytes,proto3" json:"other_bytes,omitempty"`
+	// Rate of its commands that belong to no shard, such as key-value writes.
+	OtherCommandsPerSecond float64 `protobuf:"fixed64,4,opt,name=other_commands_per_second,json=otherCommandsPerSecond,proto3" json:"other_commands_per_second,omitempty"`
+	// How many bytes of keys and values the measuring node can add before it raises a space alarm.
+	AvailableBytes uint64 `protobuf:"varint,5,opt,name=available_bytes,json=availableBytes,proto3" json:"available_bytes,omitempty"`
+	// Whether the sizes are too low, because data of an earlier release is still being counted.
+	IsCounting    bool `protobuf:"varint,6,opt,name=is_counting,json=isCounting,proto3" json:"is_counting,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetShardUsageResponse) Reset() {
+	*x = GetShardUsageResponse{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetShardUsageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetShardUsageResponse) ProtoMessage() {}
+
+func (x *GetShardUsageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetShardUsageResponse.ProtoReflect.Descriptor instead.
+func (*GetShardUsageResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *GetShardUsageResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *GetShardUsageResponse) GetShards() []*ShardUsage {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
+func (x *GetShardUsageResponse) GetOtherBytes() uint64 {
+	if x != nil {
+		return x.OtherBytes
+	}
+	return 0
+}
+
+func (x *GetShardUsageResponse) GetOtherCommandsPerSecond() float64 {
+	if x != nil {
+		return x.OtherCommandsPerSecond
+	}
+	return 0
+}
+
+func (x *GetShardUsageResponse) GetAvailableBytes() uint64 {
+	if x != nil {
+		return x.AvailableBytes
+	}
+	return 0
+}
+
+func (x *GetShardUsageResponse) GetIsCounting() bool {
+	if x != nil {
+		return x.IsCounting
+	}
+	return false
+}
+
 // Request for HoldCells.
 type HoldCellsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1438,7 +1968,7 @@ type HoldCellsRequest struct {
 
 func (x *HoldCellsRequest) Reset() {
 	*x = HoldCellsRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[20]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1450,7 +1980,7 @@ func (x *HoldCellsRequest) String() string {
 func (*HoldCellsRequest) ProtoMessage() {}
 
 func (x *HoldCellsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[20]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1463,7 +1993,7 @@ func (x *HoldCellsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldCellsRequest.ProtoReflect.Descriptor instead.
 func (*HoldCellsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{20}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *HoldCellsRequest) GetDuration() *durationpb.Duration {
@@ -1495,7 +2025,7 @@ type HoldCellsResponse struct {
 
 func (x *HoldCellsResponse) Reset() {
 	*x = HoldCellsResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[21]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1507,7 +2037,7 @@ func (x *HoldCellsResponse) String() string {
 func (*HoldCellsResponse) ProtoMessage() {}
 
 func (x *HoldCellsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[21]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1520,7 +2050,7 @@ func (x *HoldCellsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldCellsResponse.ProtoReflect.Descriptor instead.
 func (*HoldCellsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{21}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *HoldCellsResponse) GetHeader() *ResponseHeader {
@@ -1553,12 +2083,14 @@ const file_kvraft_v1_cell_proto_rawDesc = "" +
 	"CellMember\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12!\n" +
-	"\fpeer_address\x18\x03 \x01(\tR\vpeerAddress\"\x9e\x01\n" +
+	"\fpeer_address\x18\x03 \x01(\tR\vpeerAddress\"\xb6\x01\n" +
 	"\x04Cell\x12\x17\n" +
 	"\acell_id\x18\x01 \x01(\rR\x06cellId\x12*\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x14.kvraft.v1.CellStateR\x05state\x12/\n" +
 	"\amembers\x18\x03 \x03(\v2\x15.kvraft.v1.CellMemberR\amembers\x12 \n" +
-	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"\xd8\x01\n" +
+	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\x12\x16\n" +
+	"\x06region\x18\n" +
+	" \x01(\tR\x06region\"\xd8\x01\n" +
 	"\tShardMove\x12\x17\n" +
 	"\amove_id\x18\x01 \x01(\x04R\x06moveId\x12\x1f\n" +
 	"\vfirst_shard\x18\x02 \x01(\rR\n" +
@@ -1568,12 +2100,20 @@ const file_kvraft_v1_cell_proto_rawDesc = "" +
 	"\x06source\x18\x04 \x01(\rR\x06source\x12 \n" +
 	"\vdestination\x18\x05 \x01(\rR\vdestination\x12\x1c\n" +
 	"\tcommitted\x18\x06 \x01(\bR\tcommitted\x12\x18\n" +
-	"\aretries\x18\a \x01(\rR\aretries\"\x8f\x01\n" +
+	"\aretries\x18\a \x01(\rR\aretries\"g\n" +
+	"\vRegionRange\x12\x1f\n" +
+	"\vfirst_shard\x18\x01 \x01(\rR\n" +
+	"firstShard\x12\x1f\n" +
+	"\vshard_count\x18\x02 \x01(\rR\n" +
+	"shardCount\x12\x16\n" +
+	"\x06region\x18\x03 \x01(\tR\x06region\"\xc1\x01\n" +
 	"\bShardMap\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12%\n" +
 	"\x05cells\x18\x02 \x03(\v2\x0f.kvraft.v1.CellR\x05cells\x12\x16\n" +
 	"\x06owners\x18\x03 \x03(\rR\x06owners\x12*\n" +
-	"\x05moves\x18\x04 \x03(\v2\x14.kvraft.v1.ShardMoveR\x05moves\"8\n" +
+	"\x05moves\x18\x04 \x03(\v2\x14.kvraft.v1.ShardMoveR\x05moves\x120\n" +
+	"\aregions\x18\n" +
+	" \x03(\v2\x16.kvraft.v1.RegionRangeR\aregions\"8\n" +
 	"\x12GetShardMapRequest\x12\"\n" +
 	"\flinearizable\x18\x01 \x01(\bR\flinearizable\"\x93\x01\n" +
 	"\x13GetShardMapResponse\x121\n" +
@@ -1625,13 +2165,14 @@ const file_kvraft_v1_cell_proto_rawDesc = "" +
 	"\acell_id\x18\x01 \x01(\rR\x06cellId\"y\n" +
 	"\x12RemoveCellResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
-	"\tshard_map\x18\x02 \x01(\v2\x13.kvraft.v1.ShardMapR\bshardMap\"w\n" +
+	"\tshard_map\x18\x02 \x01(\v2\x13.kvraft.v1.ShardMapR\bshardMap\"\x9c\x01\n" +
 	"\x11MoveShardsRequest\x12\x1f\n" +
 	"\vfirst_shard\x18\x01 \x01(\rR\n" +
 	"firstShard\x12\x1f\n" +
 	"\vshard_count\x18\x02 \x01(\rR\n" +
 	"shardCount\x12 \n" +
-	"\vdestination\x18\x03 \x01(\rR\vdestination\"y\n" +
+	"\vdestination\x18\x03 \x01(\rR\vdestination\x12#\n" +
+	"\rignore_region\x18\x04 \x01(\bR\fignoreRegion\"y\n" +
 	"\x12MoveShardsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
 	"\tshard_map\x18\x02 \x01(\v2\x13.kvraft.v1.ShardMapR\bshardMap\"(\n" +
@@ -1639,7 +2180,40 @@ const file_kvraft_v1_cell_proto_rawDesc = "" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\"x\n" +
 	"\x11AbortMoveResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
-	"\tshard_map\x18\x02 \x01(\v2\x13.kvraft.v1.ShardMapR\bshardMap\"b\n" +
+	"\tshard_map\x18\x02 \x01(\v2\x13.kvraft.v1.ShardMapR\bshardMap\"C\n" +
+	"\x10LabelCellRequest\x12\x17\n" +
+	"\acell_id\x18\x01 \x01(\rR\x06cellId\x12\x16\n" +
+	"\x06region\x18\x02 \x01(\tR\x06region\"x\n" +
+	"\x11LabelCellResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
+	"\tshard_map\x18\x02 \x01(\v2\x13.kvraft.v1.ShardMapR\bshardMap\"n\n" +
+	"\x12LabelShardsRequest\x12\x1f\n" +
+	"\vfirst_shard\x18\x01 \x01(\rR\n" +
+	"firstShard\x12\x1f\n" +
+	"\vshard_count\x18\x02 \x01(\rR\n" +
+	"shardCount\x12\x16\n" +
+	"\x06region\x18\x03 \x01(\tR\x06region\"z\n" +
+	"\x13LabelShardsResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
+	"\tshard_map\x18\x02 \x01(\v2\x13.kvraft.v1.ShardMapR\bshardMap\"\xa4\x01\n" +
+	"\n" +
+	"ShardUsage\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\x02 \x01(\x04R\tsizeBytes\x12.\n" +
+	"\x13commands_per_second\x18\x03 \x01(\x01R\x11commandsPerSecond\x121\n" +
+	"\x06period\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x06period\"/\n" +
+	"\x14GetShardUsageRequest\x12\x17\n" +
+	"\acell_id\x18\x01 \x01(\rR\x06cellId\"\x9f\x02\n" +
+	"\x15GetShardUsageResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12-\n" +
+	"\x06shards\x18\x02 \x03(\v2\x15.kvraft.v1.ShardUsageR\x06shards\x12\x1f\n" +
+	"\vother_bytes\x18\x03 \x01(\x04R\n" +
+	"otherBytes\x129\n" +
+	"\x19other_commands_per_second\x18\x04 \x01(\x01R\x16otherCommandsPerSecond\x12'\n" +
+	"\x0favailable_bytes\x18\x05 \x01(\x04R\x0eavailableBytes\x12\x1f\n" +
+	"\vis_counting\x18\x06 \x01(\bR\n" +
+	"isCounting\"b\n" +
 	"\x10HoldCellsRequest\x125\n" +
 	"\bduration\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bduration\x12\x17\n" +
 	"\ahold_id\x18\x02 \x01(\x04R\x06holdId\"\x8c\x01\n" +
@@ -1658,7 +2232,7 @@ const file_kvraft_v1_cell_proto_rawDesc = "" +
 	"\x11MOVE_PHASE_FROZEN\x10\x02\x12\x18\n" +
 	"\x14MOVE_PHASE_RECEIVING\x10\x03\x12\x17\n" +
 	"\x13MOVE_PHASE_VERIFIED\x10\x04\x12\x17\n" +
-	"\x13MOVE_PHASE_CLEANING\x10\x052\xd5\x05\n" +
+	"\x13MOVE_PHASE_CLEANING\x10\x052\xf0\a\n" +
 	"\vCellService\x12Y\n" +
 	"\vGetShardMap\x12\x1d.kvraft.v1.GetShardMapRequest\x1a\x1e.kvraft.v1.GetShardMapResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12U\n" +
 	"\tListCells\x12\x1b.kvraft.v1.ListCellsRequest\x1a\x1c.kvraft.v1.ListCellsResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x01(\x02\x90\x02\x01\x12Q\n" +
@@ -1669,6 +2243,9 @@ const file_kvraft_v1_cell_proto_rawDesc = "" +
 	"\n" +
 	"MoveShards\x12\x1c.kvraft.v1.MoveShardsRequest\x1a\x1d.kvraft.v1.MoveShardsResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x02\x90\x02\x02\x12W\n" +
 	"\tAbortMove\x12\x1b.kvraft.v1.AbortMoveRequest\x1a\x1c.kvraft.v1.AbortMoveResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x02\x90\x02\x02\x12W\n" +
+	"\tLabelCell\x12\x1b.kvraft.v1.LabelCellRequest\x1a\x1c.kvraft.v1.LabelCellResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x03\x90\x02\x02\x12]\n" +
+	"\vLabelShards\x12\x1d.kvraft.v1.LabelShardsRequest\x1a\x1e.kvraft.v1.LabelShardsResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x03\x90\x02\x02\x12a\n" +
+	"\rGetShardUsage\x12\x1f.kvraft.v1.GetShardUsageRequest\x1a .kvraft.v1.GetShardUsageResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x01(\x03\x90\x02\x01\x12W\n" +
 	"\tHoldCells\x12\x1b.kvraft.v1.HoldCellsRequest\x1a\x1c.kvraft.v1.HoldCellsResponse\"\x0f\xaa\xbb\x18\b\x10\x05\x18\x01 \x02(\x02\x90\x02\x02B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
 
@@ -1685,84 +2262,106 @@ func file_kvraft_v1_cell_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_cell_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kvraft_v1_cell_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_kvraft_v1_cell_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_kvraft_v1_cell_proto_goTypes = []any{
 	(CellState)(0),                // 0: kvraft.v1.CellState
 	(MovePhase)(0),                // 1: kvraft.v1.MovePhase
 	(*CellMember)(nil),            // 2: kvraft.v1.CellMember
 	(*Cell)(nil),                  // 3: kvraft.v1.Cell
 	(*ShardMove)(nil),             // 4: kvraft.v1.ShardMove
-	(*ShardMap)(nil),              // 5: kvraft.v1.ShardMap
-	(*GetShardMapRequest)(nil),    // 6: kvraft.v1.GetShardMapRequest
-	(*GetShardMapResponse)(nil),   // 7: kvraft.v1.GetShardMapResponse
-	(*MoveProgress)(nil),          // 8: kvraft.v1.MoveProgress
-	(*CellStatus)(nil),            // 9: kvraft.v1.CellStatus
-	(*ListCellsRequest)(nil),      // 10: kvraft.v1.ListCellsRequest
-	(*ListCellsResponse)(nil),     // 11: kvraft.v1.ListCellsResponse
-	(*AddCellRequest)(nil),        // 12: kvraft.v1.AddCellRequest
-	(*AddCellResponse)(nil),       // 13: kvraft.v1.AddCellResponse
-	(*DrainCellRequest)(nil),      // 14: kvraft.v1.DrainCellRequest
-	(*DrainCellResponse)(nil),     // 15: kvraft.v1.DrainCellResponse
-	(*RemoveCellRequest)(nil),     // 16: kvraft.v1.RemoveCellRequest
-	(*RemoveCellResponse)(nil),    // 17: kvraft.v1.RemoveCellResponse
-	(*MoveShardsRequest)(nil),     // 18: kvraft.v1.MoveShardsRequest
-	(*MoveShardsResponse)(nil),    // 19: kvraft.v1.MoveShardsResponse
-	(*AbortMoveRequest)(nil),      // 20: kvraft.v1.AbortMoveRequest
-	(*AbortMoveResponse)(nil),     // 21: kvraft.v1.AbortMoveResponse
-	(*HoldCellsRequest)(nil),      // 22: kvraft.v1.HoldCellsRequest
-	(*HoldCellsResponse)(nil),     // 23: kvraft.v1.HoldCellsResponse
-	(*ResponseHeader)(nil),        // 24: kvraft.v1.ResponseHeader
-	(*timestamppb.Timestamp)(nil), // 25: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 26: google.protobuf.Duration
+	(*RegionRange)(nil),           // 5: kvraft.v1.RegionRange
+	(*ShardMap)(nil),              // 6: kvraft.v1.ShardMap
+	(*GetShardMapRequest)(nil),    // 7: kvraft.v1.GetShardMapRequest
+	(*GetShardMapResponse)(nil),   // 8: kvraft.v1.GetShardMapResponse
+	(*MoveProgress)(nil),          // 9: kvraft.v1.MoveProgress
+	(*CellStatus)(nil),            // 10: kvraft.v1.CellStatus
+	(*ListCellsRequest)(nil),      // 11: kvraft.v1.ListCellsRequest
+	(*ListCellsResponse)(nil),     // 12: kvraft.v1.ListCellsResponse
+	(*AddCellRequest)(nil),        // 13: kvraft.v1.AddCellRequest
+	(*AddCellResponse)(nil),       // 14: kvraft.v1.AddCellResponse
+	(*DrainCellRequest)(nil),      // 15: kvraft.v1.DrainCellRequest
+	(*DrainCellResponse)(nil),     // 16: kvraft.v1.DrainCellResponse
+	(*RemoveCellRequest)(nil),     // 17: kvraft.v1.RemoveCellRequest
+	(*RemoveCellResponse)(nil),    // 18: kvraft.v1.RemoveCellResponse
+	(*MoveShardsRequest)(nil),     // 19: kvraft.v1.MoveShardsRequest
+	(*MoveShardsResponse)(nil),    // 20: kvraft.v1.MoveShardsResponse
+	(*AbortMoveRequest)(nil),      // 21: kvraft.v1.AbortMoveRequest
+	(*AbortMoveResponse)(nil),     // 22: kvraft.v1.AbortMoveResponse
+	(*LabelCellRequest)(nil),      // 23: kvraft.v1.LabelCellRequest
+	(*LabelCellResponse)(nil),     // 24: kvraft.v1.LabelCellResponse
+	(*LabelShardsRequest)(nil),    // 25: kvraft.v1.LabelShardsRequest
+	(*LabelShardsResponse)(nil),   // 26: kvraft.v1.LabelShardsResponse
+	(*ShardUsage)(nil),            // 27: kvraft.v1.ShardUsage
+	(*GetShardUsageRequest)(nil),  // 28: kvraft.v1.GetShardUsageRequest
+	(*GetShardUsageResponse)(nil), // 29: kvraft.v1.GetShardUsageResponse
+	(*HoldCellsRequest)(nil),      // 30: kvraft.v1.HoldCellsRequest
+	(*HoldCellsResponse)(nil),     // 31: kvraft.v1.HoldCellsResponse
+	(*ResponseHeader)(nil),        // 32: kvraft.v1.ResponseHeader
+	(*timestamppb.Timestamp)(nil), // 33: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 34: google.protobuf.Duration
 }
 var file_kvraft_v1_cell_proto_depIdxs = []int32{
 	0,  // 0: kvraft.v1.Cell.state:type_name -> kvraft.v1.CellState
 	2,  // 1: kvraft.v1.Cell.members:type_name -> kvraft.v1.CellMember
 	3,  // 2: kvraft.v1.ShardMap.cells:type_name -> kvraft.v1.Cell
 	4,  // 3: kvraft.v1.ShardMap.moves:type_name -> kvraft.v1.ShardMove
-	24, // 4: kvraft.v1.GetShardMapResponse.header:type_name -> kvraft.v1.ResponseHeader
-	5,  // 5: kvraft.v1.GetShardMapResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	1,  // 6: kvraft.v1.MoveProgress.phase:type_name -> kvraft.v1.MovePhase
-	25, // 7: kvraft.v1.MoveProgress.phase_time:type_name -> google.protobuf.Timestamp
-	3,  // 8: kvraft.v1.CellStatus.cell:type_name -> kvraft.v1.Cell
-	25, // 9: kvraft.v1.CellStatus.time:type_name -> google.protobuf.Timestamp
-	8,  // 10: kvraft.v1.CellStatus.moves:type_name -> kvraft.v1.MoveProgress
-	24, // 11: kvraft.v1.ListCellsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	9,  // 12: kvraft.v1.ListCellsResponse.cells:type_name -> kvraft.v1.CellStatus
-	24, // 13: kvraft.v1.AddCellResponse.header:type_name -> kvraft.v1.ResponseHeader
-	5,  // 14: kvraft.v1.AddCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	24, // 15: kvraft.v1.DrainCellResponse.header:type_name -> kvraft.v1.ResponseHeader
-	5,  // 16: kvraft.v1.DrainCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	24, // 17: kvraft.v1.RemoveCellResponse.header:type_name -> kvraft.v1.ResponseHeader
-	5,  // 18: kvraft.v1.RemoveCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	24, // 19: kvraft.v1.MoveShardsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	5,  // 20: kvraft.v1.MoveShardsResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	24, // 21: kvraft.v1.AbortMoveResponse.header:type_name -> kvraft.v1.ResponseHeader
-	5,  // 22: kvraft.v1.AbortMoveResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	26, // 23: kvraft.v1.HoldCellsRequest.duration:type_name -> google.protobuf.Duration
-	24, // 24: kvraft.v1.HoldCellsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	5,  // 25: kvraft.v1.HoldCellsResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	6,  // 26: kvraft.v1.CellService.GetShardMap:input_type -> kvraft.v1.GetShardMapRequest
-	10, // 27: kvraft.v1.CellService.ListCells:input_type -> kvraft.v1.ListCellsRequest
-	12, // 28: kvraft.v1.CellService.AddCell:input_type -> kvraft.v1.AddCellRequest
-	14, // 29: kvraft.v1.CellService.DrainCell:input_type -> kvraft.v1.DrainCellRequest
-	16, // 30: kvraft.v1.CellService.RemoveCell:input_type -> kvraft.v1.RemoveCellRequest
-	18, // 31: kvraft.v1.CellService.MoveShards:input_type -> kvraft.v1.MoveShardsRequest
-	20, // 32: kvraft.v1.CellService.AbortMove:input_type -> kvraft.v1.AbortMoveRequest
-	22, // 33: kvraft.v1.CellService.HoldCells:input_type -> kvraft.v1.HoldCellsRequest
-	7,  // 34: kvraft.v1.CellService.GetShardMap:output_type -> kvraft.v1.GetShardMapResponse
-	11, // 35: kvraft.v1.CellService.ListCells:output_type -> kvraft.v1.ListCellsResponse
-	13, // 36: kvraft.v1.CellService.AddCell:output_type -> kvraft.v1.AddCellResponse
-	15, // 37: kvraft.v1.CellService.DrainCell:output_type -> kvraft.v1.DrainCellResponse
-	17, // 38: kvraft.v1.CellService.RemoveCell:output_type -> kvraft.v1.RemoveCellResponse
-	19, // 39: kvraft.v1.CellService.MoveShards:output_type -> kvraft.v1.MoveShardsResponse
-	21, // 40: kvraft.v1.CellService.AbortMove:output_type -> kvraft.v1.AbortMoveResponse
-	23, // 41: kvraft.v1.CellService.HoldCells:output_type -> kvraft.v1.HoldCellsResponse
-	34, // [34:42] is the sub-list for method output_type
-	26, // [26:34] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	5,  // 4: kvraft.v1.ShardMap.regions:type_name -> kvraft.v1.RegionRange
+	32, // 5: kvraft.v1.GetShardMapResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 6: kvraft.v1.GetShardMapResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	1,  // 7: kvraft.v1.MoveProgress.phase:type_name -> kvraft.v1.MovePhase
+	33, // 8: kvraft.v1.MoveProgress.phase_time:type_name -> google.protobuf.Timestamp
+	3,  // 9: kvraft.v1.CellStatus.cell:type_name -> kvraft.v1.Cell
+	33, // 10: kvraft.v1.CellStatus.time:type_name -> google.protobuf.Timestamp
+	9,  // 11: kvraft.v1.CellStatus.moves:type_name -> kvraft.v1.MoveProgress
+	32, // 12: kvraft.v1.ListCellsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	10, // 13: kvraft.v1.ListCellsResponse.cells:type_name -> kvraft.v1.CellStatus
+	32, // 14: kvraft.v1.AddCellResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 15: kvraft.v1.AddCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	32, // 16: kvraft.v1.DrainCellResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 17: kvraft.v1.DrainCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	32, // 18: kvraft.v1.RemoveCellResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 19: kvraft.v1.RemoveCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	32, // 20: kvraft.v1.MoveShardsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 21: kvraft.v1.MoveShardsResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	32, // 22: kvraft.v1.AbortMoveResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 23: kvraft.v1.AbortMoveResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	32, // 24: kvraft.v1.LabelCellResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 25: kvraft.v1.LabelCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	32, // 26: kvraft.v1.LabelShardsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 27: kvraft.v1.LabelShardsResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	34, // 28: kvraft.v1.ShardUsage.period:type_name -> google.protobuf.Duration
+	32, // 29: kvraft.v1.GetShardUsageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 30: kvraft.v1.GetShardUsageResponse.shards:type_name -> kvraft.v1.ShardUsage
+	34, // 31: kvraft.v1.HoldCellsRequest.duration:type_name -> google.protobuf.Duration
+	32, // 32: kvraft.v1.HoldCellsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 33: kvraft.v1.HoldCellsResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	7,  // 34: kvraft.v1.CellService.GetShardMap:input_type -> kvraft.v1.GetShardMapRequest
+	11, // 35: kvraft.v1.CellService.ListCells:input_type -> kvraft.v1.ListCellsRequest
+	13, // 36: kvraft.v1.CellService.AddCell:input_type -> kvraft.v1.AddCellRequest
+	15, // 37: kvraft.v1.CellService.DrainCell:input_type -> kvraft.v1.DrainCellRequest
+	17, // 38: kvraft.v1.CellService.RemoveCell:input_type -> kvraft.v1.RemoveCellRequest
+	19, // 39: kvraft.v1.CellService.MoveShards:input_type -> kvraft.v1.MoveShardsRequest
+	21, // 40: kvraft.v1.CellService.AbortMove:input_type -> kvraft.v1.AbortMoveRequest
+	23, // 41: kvraft.v1.CellService.LabelCell:input_type -> kvraft.v1.LabelCellRequest
+	25, // 42: kvraft.v1.CellService.LabelShards:input_type -> kvraft.v1.LabelShardsRequest
+	28, // 43: kvraft.v1.CellService.GetShardUsage:input_type -> kvraft.v1.GetShardUsageRequest
+	30, // 44: kvraft.v1.CellService.HoldCells:input_type -> kvraft.v1.HoldCellsRequest
+	8,  // 45: kvraft.v1.CellService.GetShardMap:output_type -> kvraft.v1.GetShardMapResponse
+	12, // 46: kvraft.v1.CellService.ListCells:output_type -> kvraft.v1.ListCellsResponse
+	14, // 47: kvraft.v1.CellService.AddCell:output_type -> kvraft.v1.AddCellResponse
+	16, // 48: kvraft.v1.CellService.DrainCell:output_type -> kvraft.v1.DrainCellResponse
+	18, // 49: kvraft.v1.CellService.RemoveCell:output_type -> kvraft.v1.RemoveCellResponse
+	20, // 50: kvraft.v1.CellService.MoveShards:output_type -> kvraft.v1.MoveShardsResponse
+	22, // 51: kvraft.v1.CellService.AbortMove:output_type -> kvraft.v1.AbortMoveResponse
+	24, // 52: kvraft.v1.CellService.LabelCell:output_type -> kvraft.v1.LabelCellResponse
+	26, // 53: kvraft.v1.CellService.LabelShards:output_type -> kvraft.v1.LabelShardsResponse
+	29, // 54: kvraft.v1.CellService.GetShardUsage:output_type -> kvraft.v1.GetShardUsageResponse
+	31, // 55: kvraft.v1.CellService.HoldCells:output_type -> kvraft.v1.HoldCellsResponse
+	45, // [45:56] is the sub-list for method output_type
+	34, // [34:45] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_cell_proto_init() }
@@ -1778,7 +2377,7 @@ func file_kvraft_v1_cell_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_cell_proto_rawDesc), len(file_kvraft_v1_cell_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   22,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,14 +26,17 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	CellService_GetShardMap_FullMethodName = "/kvraft.v1.CellService/GetShardMap"
-	CellService_ListCells_FullMethodName   = "/kvraft.v1.CellService/ListCells"
-	CellService_AddCell_FullMethodName     = "/kvraft.v1.CellService/AddCell"
-	CellService_DrainCell_FullMethodName   = "/kvraft.v1.CellService/DrainCell"
-	CellService_RemoveCell_FullMethodName  = "/kvraft.v1.CellService/RemoveCell"
-	CellService_MoveShards_FullMethodName  = "/kvraft.v1.CellService/MoveShards"
-	CellService_AbortMove_FullMethodName   = "/kvraft.v1.CellService/AbortMove"
-	CellService_HoldCells_FullMethodName   = "/kvraft.v1.CellService/HoldCells"
+	CellService_GetShardMap_FullMethodName   = "/kvraft.v1.CellService/GetShardMap"
+	CellService_ListCells_FullMethodName     = "/kvraft.v1.CellService/ListCells"
+	CellService_AddCell_FullMethodName       = "/kvraft.v1.CellService/AddCell"
+	CellService_DrainCell_FullMethodName     = "/kvraft.v1.CellService/DrainCell"
+	CellService_RemoveCell_FullMethodName    = "/kvraft.v1.CellService/RemoveCell"
+	CellService_MoveShards_FullMethodName    = "/kvraft.v1.CellService/MoveShards"
+	CellService_AbortMove_FullMethodName     = "/kvraft.v1.CellService/AbortMove"
+	CellService_LabelCell_FullMethodName     = "/kvraft.v1.CellService/LabelCell"
+	CellService_LabelShards_FullMethodName   = "/kvraft.v1.CellService/LabelShards"
+	CellService_GetShardUsage_FullMethodName = "/kvraft.v1.CellService/GetShardUsage"
+	CellService_HoldCells_FullMethodName     = "/kvraft.v1.CellService/HoldCells"
 )
 
 // CellServiceClient is the client API for CellService service.
@@ -61,6 +64,14 @@ type CellServiceClient interface {
 	MoveShards(ctx context.Context, in *MoveShardsRequest, opts ...grpc.CallOption) (*MoveShardsResponse, error)
 	// Cancels the move of a shard, unless it is committed. The source keeps all shards of that move.
 	AbortMove(ctx context.Context, in *AbortMoveRequest, opts ...grpc.CallOption) (*AbortMoveResponse, error)
+	// Sets or clears the region of a cell. Refused if the shards of its previous region would have no
+	// open cell. It moves no shards by itself.
+	LabelCell(ctx context.Context, in *LabelCellRequest, opts ...grpc.CallOption) (*LabelCellResponse, error)
+	// Sets or clears the region of consecutive shards, which can then move only to cells of that
+	// region. Refused if the region has no open cell. It moves no shards by itself.
+	LabelShards(ctx context.Context, in *LabelShardsRequest, opts ...grpc.CallOption) (*LabelShardsResponse, error)
+	// Returns the size and the recent command rate of each shard of a cell.
+	GetShardUsage(ctx context.Context, in *GetShardUsageRequest, opts ...grpc.CallOption) (*GetShardUsageResponse, error)
 	// Pauses moves and the delivery of cross-shard effects in every cell. Backups of the cells that
 	// begin during the pause are consistent with each other. Refused while a move is in progress.
 	HoldCells(ctx context.Context, in *HoldCellsRequest, opts ...grpc.CallOption) (*HoldCellsResponse, error)
@@ -144,6 +155,36 @@ func (c *cellServiceClient) AbortMove(ctx context.Context, in *AbortMoveRequest,
 	return out, nil
 }
 
+func (c *cellServiceClient) LabelCell(ctx context.Context, in *LabelCellRequest, opts ...grpc.CallOption) (*LabelCellResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LabelCellResponse)
+	err := c.cc.Invoke(ctx, CellService_LabelCell_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *cellServiceClient) LabelShards(ctx context.Context, in *LabelShardsRequest, opts ...grpc.CallOption) (*LabelShardsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LabelShardsResponse)
+	err := c.cc.Invoke(ctx, CellService_LabelShards_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *cellServiceClient) GetShardUsage(ctx context.Context, in *GetShardUsageRequest, opts ...grpc.CallOption) (*GetShardUsageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetShardUsageResponse)
+	err := c.cc.Invoke(ctx, CellService_GetShardUsage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *cellServiceClient) HoldCells(ctx context.Context, in *HoldCellsRequest, opts ...grpc.CallOption) (*HoldCellsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(HoldCellsResponse)
@@ -179,6 +220,14 @@ type CellServiceServer interface {
 	MoveShards(context.Context, *MoveShardsRequest) (*MoveShardsResponse, error)
 	// Cancels the move of a shard, unless it is committed. The source keeps all shards of that move.
 	AbortMove(context.Context, *AbortMoveRequest) (*AbortMoveResponse, error)
+	// Sets or clears the region of a cell. Refused if the shards of its previous region would have no
+	// open cell. It moves no shards by itself.
+	LabelCell(context.Context, *LabelCellRequest) (*LabelCellResponse, error)
+	// Sets or clears the region of consecutive shards, which can then move only to cells of that
+	// region. Refused if the region has no open cell. It moves no shards by itself.
+	LabelShards(context.Context, *LabelShardsRequest) (*LabelShardsResponse, error)
+	// Returns the size and the recent command rate of each shard of a cell.
+	GetShardUsage(context.Context, *GetShardUsageRequest) (*GetShardUsageResponse, error)
 	// Pauses moves and the delivery of cross-shard effects in every cell. Backups of the cells that
 	// begin during the pause are consistent with each other. Refused while a move is in progress.
 	HoldCells(context.Context, *HoldCellsRequest) (*HoldCellsResponse, error)
@@ -212,6 +261,15 @@ func (UnimplementedCellServiceServer) MoveShards(context.Context, *MoveShardsReq
 }
 func (UnimplementedCellServiceServer) AbortMove(context.Context, *AbortMoveRequest) (*AbortMoveResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AbortMove not implemented")
+}
+func (UnimplementedCellServiceServer) LabelCell(context.Context, *LabelCellRequest) (*LabelCellResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method LabelCell not implemented")
+}
+func (UnimplementedCellServiceServer) LabelShards(context.Context, *LabelShardsRequest) (*LabelShardsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method LabelShards not implemented")
+}
+func (UnimplementedCellServiceServer) GetShardUsage(context.Context, *GetShardUsageRequest) (*GetShardUsageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetShardUsage not implemented")
 }
 func (UnimplementedCellServiceServer) HoldCells(context.Context, *HoldCellsRequest) (*HoldCellsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method HoldCells not implemented")
@@ -363,6 +421,60 @@ func _CellService_AbortMove_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CellService_LabelCell_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LabelCellRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CellServiceServer).LabelCell(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CellService_LabelCell_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CellServiceServer).LabelCell(ctx, req.(*LabelCellRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CellService_LabelShards_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LabelShardsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CellServiceServer).LabelShards(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CellService_LabelShards_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CellServiceServer).LabelShards(ctx, req.(*LabelShardsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CellService_GetShardUsage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetShardUsageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CellServiceServer).GetShardUsage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CellService_GetShardUsage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CellServiceServer).GetShardUsage(ctx, req.(*GetShardUsageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CellService_HoldCells_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(HoldCellsRequest)
 	if err := dec(in); err != nil {
@@ -415,6 +527,18 @@ var CellService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AbortMove",
 			Handler:    _CellService_AbortMove_Handler,
+		},
+		{
+			MethodName: "LabelCell",
+			Handler:    _CellService_LabelCell_Handler,
+		},
+		{
+			MethodName: "LabelShards",
+			Handler:    _CellService_LabelShards_Handler,
+		},
+		{
+			MethodName: "GetShardUsage",
+			Handler:    _CellService_GetShardUsage_Handler,
 		},
 		{
 			MethodName: "HoldCells",
