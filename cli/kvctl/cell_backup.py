@@ -1,4 +1,7 @@
-"""A consistent backup of all cells: their backup streams begin while the cluster is held."""
+"""A consistent backup of all cells: their backup streams begin while the cluster is held.
+
+A partial backup covers only the available cells, and needs no hold.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,8 @@ import asyncio
 import os
 import secrets
 import tempfile
-from collections.abc import AsyncGenerator, Iterator
+import time
+from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -20,12 +24,14 @@ from kvctl.progress import Tell
 from kvctl.settings import Settings
 
 if TYPE_CHECKING:
-    from kvraft.client import BackupChunk, Client
+    from kvraft.client import BackupChunk, Cell, Client, SyncClient
 
     _Pages = AsyncGenerator[tuple[BackupChunk], None]
 
 HOLD_S = 10.0
 """The hold expires after this time if kvctl dies. It normally ends within milliseconds."""
+OUTAGE_S = 2.0
+"""Longer than an election, for which no cell is left out of a backup."""
 
 
 @contextmanager
@@ -53,22 +59,34 @@ def _sync(directory: Path) -> None:
             os.close(descriptor)
 
 
+def availability(client: SyncClient) -> tuple[list[Cell], list[int]]:
+    """Returns the available cells, and the IDs of those that are still unavailable after `OUTAGE_S`."""
+    deadline_s = time.monotonic() + OUTAGE_S
+    while True:
+        statuses = client.cells.list()
+        missing = [each.cell.cell_id for each in statuses if each.error]
+        if not missing or time.monotonic() >= deadline_s:
+            return [each.cell for each in statuses if not each.error], missing
+        time.sleep(OUTAGE_S / 10)
+
+
 async def save_cells(
-    settings: Settings, directory: Path, key: bytes | None, tell: Tell
+    settings: Settings, directory: Path, key: bytes | None, tell: Tell, only: Sequence[Cell] = ()
 ) -> tuple[int, list[int]]:
-    """Writes one file for each cell, and returns the ID of the hold and the cells. Raises Failure."""
+    """Writes one file for each cell, and returns the ID of the hold and the cells. With `only`, the backup is
+    partial. Raises Failure."""
     from kvraft.backup.cell_set import file_name
 
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(connect_async(settings))
         streams: dict[int, _Pages] = {}
-        for cell in (await client.cells.shard_map()).live_cells:
+        hold_id = 1 + secrets.randbelow(2**63)
+        for cell in only or (await client.cells.shard_map()).live_cells:
             own = await stack.enter_async_context(connect_async(settings, endpoints=endpoints_of(cell)))
             await own.cells.shard_map(linearizable=False)  # connect before the hold, to keep it short
-            pages = own.cluster.backup(key=key).pages()
+            pages = own.cluster.backup(key=key, partial_id=hold_id if only else 0).pages()
             streams[cell.cell_id] = await stack.enter_async_context(aclosing(pages))
-        hold_id = 1 + secrets.randbelow(2**63)
-        firsts = await _begin(client, hold_id, streams)
+        firsts = await (_firsts(streams) if only else _begin(client, hold_id, streams))
         progress = dict.fromkeys(streams, 0.0)
 
         async def save(cell_id: int, first: BackupChunk) -> None:
@@ -83,26 +101,33 @@ async def save_cells(
     return hold_id, list(streams)
 
 
-async def _begin(client: Client, hold_id: int, streams: dict[int, _Pages]) -> list[BackupChunk]:
-    """Reads the first chunk of each stream during a hold."""
-    from kvraft.client import KvraftError
+async def _firsts(streams: dict[int, _Pages]) -> list[BackupChunk]:
+    """Reads the first chunk of each stream, which opens its read snapshot."""
 
     async def first(pages: _Pages) -> BackupChunk:
         return (await anext(pages))[0]
+
+    tasks = [asyncio.create_task(first(pages)) for pages in streams.values()]
+    await _all(tasks)
+    return [task.result() for task in tasks]
+
+
+async def _begin(client: Client, hold_id: int, streams: dict[int, _Pages]) -> list[BackupChunk]:
+    """Reads the first chunk of each stream during a hold."""
+    from kvraft.client import KvraftError
 
     try:
         held = await client.cells.hold(hold_id, HOLD_S)
         if [cell.cell_id for cell in held.shard_map.live_cells] != list(streams):
             refuse("a cell was added or removed during the backup; run it again", "BACKUP_INCONSISTENT")
-        tasks = [asyncio.create_task(first(pages)) for pages in streams.values()]
-        await _all(tasks)
+        firsts = await _firsts(streams)
     except BaseException:
         with suppress(KvraftError):
             await client.cells.hold(hold_id, 0)
         raise
     if not (await client.cells.hold(hold_id, 0)).held:
         refuse(f"not every cell began its backup within {HOLD_S:g} s; run it again", "BACKUP_INCONSISTENT")
-    return [task.result() for task in tasks]
+    return firsts
 
 
 async def _all(tasks: list[asyncio.Task[BackupChunk]] | list[asyncio.Task[None]]) -> None:

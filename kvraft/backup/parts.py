@@ -23,6 +23,8 @@ class BackupCell:
     hold_id: int
     cell_ids: tuple[int, ...]
     """All cells of the cluster."""
+    partial: bool = False
+    """Whether the backup lacks some of them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,7 +56,8 @@ class Backup:
 
     @classmethod
     def of(cls, manifest: backup_pb2.BackupManifest, summary: backup_pb2.BackupSummary) -> Backup:
-        cell = BackupCell(manifest.cell.cell_id, manifest.cell.hold_id, tuple(manifest.cell.cell_ids))
+        part = manifest.cell
+        cell = BackupCell(part.cell_id, part.hold_id, tuple(part.cell_ids), part.partial)
         return cls(
             cluster_id=manifest.cluster_id,
             cluster_name=manifest.cluster_name,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Hashable, Iterable
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
@@ -64,6 +64,26 @@ class Retention:
         Let only one go for each that is made: should the clocks be wrong, no more is lost than is gained."""
         oldest = min(times, default=now)
         return oldest if now - oldest > self.longest(interval) else None
+
+    def outdated_partial(
+        self,
+        partial: Mapping[datetime, Collection[int]],
+        complete: Collection[datetime],
+        *,
+        now: datetime,
+        interval: timedelta,
+    ) -> list[datetime]:
+        """Returns the partial backups to delete, given the cells that each holds. They age among the complete
+        ones, which they never displace, and the last backup that holds a cell always stays."""
+        times = [time for time in (*partial, *complete) if time <= now]
+        aged = {*self.obsolete(times), *(time for time in times if now - time > self.longest(interval))}
+
+        def is_replaced(time: datetime, cell_id: int) -> bool:
+            return any(later in complete or cell_id in partial[later] for later in times if later > time)
+
+        return sorted(
+            time for time in aged & partial.keys() if all(is_replaced(time, each) for each in partial[time])
+        )
 
     def longest(self, interval: timedelta) -> timedelta:
         """Returns how long a backup may be kept that one is made after every `interval`."""

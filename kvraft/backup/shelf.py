@@ -3,6 +3,7 @@
     chat-20261220T031500Z.kvraft        a backup that was verified after it was written
     chat-20261220T041500Z.kvraft.part   one in the making, or what a node left that was killed
     chat-20261220T051500Z.cells/        a backup of a sharded cluster (`kvraft.backup.cell_set`)
+    chat-20261220T061500Z.partial/      one that lacks the cells that were unavailable
     chat-erasures.jsonl                 who was erased (`kvraft.backup.erasures`)
 
 Plain code that blocks, for threads.
@@ -38,6 +39,10 @@ class Shelf:
         """Returns those that are whole, by when each was begun."""
         return dict((*self._named(".kvraft"), *self._named(".cells")))
 
+    def partial_backups(self) -> dict[datetime, Path]:
+        """Returns the partial ones, by when each was begun."""
+        return dict(self._named(".partial"))
+
     def begin(self, time: datetime) -> tuple[Path, IO[bytes]]:
         """Returns the name that a backup will have, and its file, which only its owner can read. What was
         left unfinished is deleted: one node at a time does this."""
@@ -61,14 +66,19 @@ class Shelf:
             file.close()
             _part(path).unlink(missing_ok=True)
 
-    def begin_cells(self, time: datetime) -> tuple[Path, Path]:
+    def begin_cells(self, time: datetime, *, is_partial: bool = False) -> tuple[Path, Path]:
         """Like `begin`, for a sharded cluster. Also returns the directory for the files of the cells."""
-        path = self._next(time, ".cells")
+        path = self._next(time, ".partial" if is_partial else ".cells")
         _part(path).mkdir(mode=0o700)
         return path, _part(path)
 
     def keep_cells(
-        self, path: Path, hold_id: int, cell_ids: Sequence[int], key: bytes | None
+        self,
+        path: Path,
+        hold_id: int,
+        cell_ids: Sequence[int],
+        key: bytes | None,
+        missing: Sequence[int] = (),
     ) -> dict[int, Backup]:
         """Verifies the files, adds the manifest, and gives the directory its name. Raises BackupError."""
         unfinished, found = _part(path), dict[int, Backup]()
@@ -77,7 +87,7 @@ class Shelf:
                 os.fsync(written.fileno())
                 found[cell_id] = verify(written, key)
         with create(unfinished / cell_set.MANIFEST) as manifest:
-            manifest.write(cell_set.manifest_of(hold_id, found))
+            manifest.write(cell_set.manifest_of(hold_id, found, missing))
             manifest.flush()
             os.fsync(manifest.fileno())
         listed = cell_set.CellSet.read(unfinished)
@@ -103,7 +113,8 @@ class Shelf:
     def _next(self, time: datetime, ending: str) -> Path:
         for _, left in self._named(".kvraft.part"):
             left.unlink(missing_ok=True)
-        for _, left in self._named(".cells.part"):
+        # Another node may be writing the other kind.
+        for _, left in self._named(".partial.part" if ending == ".partial" else ".cells.part"):
             shutil.rmtree(left, ignore_errors=True)
         return self._directory / f"{self._cluster_name}-{time.strftime(_TIME)}{ending}"
 

@@ -132,9 +132,11 @@ class CellLinks:
         finally:
             reading.cancel()
 
-    async def backup(self, cell_id: int) -> AsyncGenerator[bytes, None]:
+    async def backup(self, cell_id: int, partial_id: int = 0) -> AsyncGenerator[bytes, None]:
         address, stub = await self.connect(cell_id)
-        call = stub.BackUp(cell_peer_pb2.BackUpRequest(envelope=self.envelope(cell_id)))
+        call = stub.BackUp(
+            cell_peer_pb2.BackUpRequest(envelope=self.envelope(cell_id), partial_id=partial_id)
+        )
         try:
             while isinstance(
                 frame := await asyncio.wait_for(call.read(), BACKUP_PART_S), cell_peer_pb2.BackUpResponse

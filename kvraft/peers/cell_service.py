@@ -34,7 +34,7 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
         node: Serving,
         cluster_name: str,
         check_commands: Callable[[Sequence[bytes], Term], None],
-        backup_parts: Callable[[], AsyncGenerator[bytes, None]],
+        backup_parts: Callable[[int], AsyncGenerator[bytes, None]],
     ) -> None:
         """`check_commands` raises RequestError for a command that must not enter the log."""
         self._node = node
@@ -104,7 +104,7 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
     async def BackUp(self, request: cell_peer_pb2.BackUpRequest, context: Any) -> None:
         async def send_parts() -> cell_peer_pb2.BackUpResponse:
             self._check_ready(needs_leader=False)
-            async with aclosing(self._backup_parts()) as parts:
+            async with aclosing(self._backup_parts(request.partial_id)) as parts:
                 async for part in parts:
                     async with asyncio.timeout(BACKUP_PART_S):  # the read snapshot pins pages meanwhile
                         await context.write(cell_peer_pb2.BackUpResponse(part=part))

@@ -126,3 +126,9 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
                 "must be the same on all nodes, and so must cell",
             )
         return raft_pb2.MeetResponse(joins=False)
+
+    async def _refuse(self, _request: Any, context: grpc.aio.ServicerContext[Any, Any]) -> Any:
+        """Answers the leader of a restored cluster, which calls its members before they have met."""
+        await context.abort(grpc.StatusCode.UNAVAILABLE, f"node {self._node_id} has no data yet")
+
+    RequestVote = AppendEntries = InstallSnapshot = Forward = _refuse

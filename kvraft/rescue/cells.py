@@ -24,6 +24,11 @@ from kvraft.storage.interfaces import StateTransaction
 def find_backup(path: Path, cell_id: int, key: bytes | None) -> tuple[Path, Backup]:
     """Returns the verified file that a cell is restored from. Raises BackupError, OSError."""
     cell_set = CellSet.read(path) if path.is_dir() else None
+    if cell_set is not None and cell_set.missing:
+        raise BackupError(
+            f"the backup is partial (missing cells: {', '.join(map(str, cell_set.missing))}), so its files "
+            "are not consistent with each other. Restore all cells from a complete backup"
+        )
     file = path if cell_set is None else cell_set.file(cell_id)
     with file.open("rb") as opened:
         backup = verify(opened, key)

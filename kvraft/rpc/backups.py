@@ -87,7 +87,7 @@ def _manifest(
 
 
 def _cell(view: StateView, clock_ms: int, partial_id: int) -> backup_pb2.BackupCell | None:
-    """Raises RequestError for a complete backup of a cell that is not held: it would match no other cell's."""
+    """Raises RequestError for a complete backup of a cell that is not held: it would match no other."""
     cell = shards.cell(view)
     if cell is None:
         return None

@@ -8,6 +8,7 @@ Modules:
     tls                certificates of the client port and the peer port
     sharding           connects the node to other cells
     scheduled_backups  periodic backups
+    partial_backups    those of the available cells, while another is down
     backup_files       writes one of them
     ops                the HTTP endpoint for metrics, probes and debugging
     tracing            OpenTelemetry spans

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncGenerator, Awaitable, Iterable
+from collections.abc import AsyncGenerator, Awaitable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing
 from datetime import datetime
 from pathlib import Path
@@ -27,6 +27,11 @@ Parts = AsyncGenerator[bytes, None]
 """Encoded `BackupResponse` messages."""
 
 
+def new_id() -> int:
+    """Returns an ID for the hold of a backup, or for a partial backup."""
+    return 1 + secrets.randbelow(2**63)
+
+
 async def save(shelf: Shelf, time: datetime, key: bytes | None, parts: Parts) -> tuple[Path, Backup]:
     """Backs up an unsharded cluster. Raises BackupError, OSError, RequestError, StorageError."""
     path, file = await asyncio.to_thread(shelf.begin, time)
@@ -44,7 +49,7 @@ async def save_cells(
 ) -> tuple[Path, dict[int, Backup]]:
     """Backs up all cells from a node of cell 0, whose own `parts` have not begun. Raises like `save`."""
     path, unfinished = await asyncio.to_thread(shelf.begin_cells, time)
-    hold_id, streams = 1 + secrets.randbelow(2**63), dict[int, Parts]()
+    hold_id, streams = new_id(), dict[int, Parts]()
     try:
         async with AsyncExitStack() as stack:
             shard_map = await holds.hold(cells, hold_id, HOLD_MS)
@@ -57,16 +62,44 @@ async def save_cells(
                 was_held = await holds.release(cells, shard_map, hold_id)
             if not was_held:
                 raise BackupError(f"not every cell began its backup within {HOLD_MS // 1_000} s")
-
-            async def save_cell(cell_id: int, first: bytes) -> None:
-                with await asyncio.to_thread(create, unfinished / cell_set.file_name(cell_id)) as file:
-                    await _write(file, key, first, streams[cell_id])
-
-            await _all(map(save_cell, streams, firsts))
+            await _write_cells(unfinished, key, firsts, streams)
         return path, await asyncio.to_thread(shelf.keep_cells, path, hold_id, list(streams), key)
     except BaseException:
         shelf.discard_cells(path)
         raise
+
+
+async def save_partial(
+    shelf: Shelf,
+    time: datetime,
+    key: bytes | None,
+    *,
+    partial_id: int,
+    streams: Mapping[int, Parts],
+    missing: Sequence[int],
+) -> Path:
+    """Backs up the cells of `streams`, which have not begun. Raises like `save`."""
+    path, unfinished = await asyncio.to_thread(shelf.begin_cells, time, is_partial=True)
+    try:
+        async with AsyncExitStack() as stack:
+            for stream in streams.values():
+                await stack.enter_async_context(aclosing(stream))
+            await _write_cells(unfinished, key, await _all(map(anext, streams.values())), streams)
+        await asyncio.to_thread(shelf.keep_cells, path, partial_id, list(streams), key, missing)
+    except BaseException:
+        shelf.discard_cells(path)
+        raise
+    return path
+
+
+async def _write_cells(
+    folder: Path, key: bytes | None, firsts: Sequence[bytes], streams: Mapping[int, Parts]
+) -> None:
+    async def write(cell_id: int, first: bytes) -> None:
+        with await asyncio.to_thread(create, folder / cell_set.file_name(cell_id)) as file:
+            await _write(file, key, first, streams[cell_id])
+
+    await _all(map(write, streams, firsts))
 
 
 async def _write(file: IO[bytes], key: bytes | None, first: bytes, rest: Parts) -> None:

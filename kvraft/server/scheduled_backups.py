@@ -9,6 +9,7 @@ Nodes may share the directory, or have one each. So every one of them deletes wh
 keeps the list of erased users there. All times are the cluster's: the clock of a node may be wrong.
 
 In a sharded cluster, the nodes of cell 0 back up all cells together. Each cell keeps its own erasure list.
+While a cell is unavailable, `partial_backups` covers the others.
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ from kvraft.node.serving import Serving
 from kvraft.rescue.restoring import rehearse
 from kvraft.rpc.backups import encoded_parts
 from kvraft.server import backup_files
+from kvraft.server.partial_backups import PartialBackups
 from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import Identity
 
@@ -71,6 +73,8 @@ class BackupSettings:
     scratch: Path
     """Where a backup is loaded once a week to see that it can be, if there is room."""
     cell: int = 0
+    partial_command: str = ""
+    """Is run with the path of each partial backup."""
 
     @classmethod
     def of(cls, config: ServerConfig) -> BackupSettings:
@@ -84,6 +88,7 @@ class BackupSettings:
             command=config.backup_command,
             scratch=config.data_dir / "rehearsal",
             cell=config.cell,
+            partial_command=config.backup_partial_command,
         )
 
 
@@ -116,6 +121,15 @@ class ScheduledBackups:
         self._ahead: set[Path] = set()
         """Backups of a time to come, which were told of."""
         self.failures = 0
+        self.partial = PartialBackups(
+            node,
+            identity,
+            Shelf(settings.directory, identity.cluster_name),
+            interval=settings.interval,
+            retention=settings.retention,
+            retry_s=self._work_ttl_s,
+        )
+        self._partial_to_hand_on: Path | None = None
 
     async def run(self) -> None:
         """Looks after them until it is cancelled."""
@@ -132,6 +146,8 @@ class ScheduledBackups:
             ("updating the erasure list", self._note_erasures),
             ("deleting old backups", self._prune),
             ("a scheduled backup", self._back_up),
+            ("a partial backup", self._back_up_partially),
+            ("deleting old partial backups", self.partial.prune),
         ):
             try:
                 await do()
@@ -163,6 +179,18 @@ class ScheduledBackups:
             await self._renew(DONE, LEASE_TTL_MS_MAX / 1_000)
         await self._write(command_pb2.Command(revoke_lease={"lease_id": AT_WORK}))
 
+    async def _back_up_partially(self) -> None:
+        if missing := await self.partial.due():
+            self._partial_to_hand_on = await self.partial.make(missing, await self._key())
+        path, command = self._partial_to_hand_on, self._settings.partial_command
+        if path is not None and command:
+            await _run([*shlex.split(command), str(path)])
+        self._partial_to_hand_on = None
+
+    async def _key(self) -> bytes | None:
+        key_file = self._settings.key_file
+        return None if key_file is None else await asyncio.to_thread(key_file.read_bytes)
+
     @property
     def _is_sharded(self) -> bool:
         return bool(self._settings.cell) or shards.cell(self._node.state) is not None
@@ -173,8 +201,7 @@ class ScheduledBackups:
 
     async def _make(self) -> None:
         """Writes a backup, reads it again, lets go of old ones, and hands it on."""
-        settings = self._settings
-        key = None if settings.key_file is None else await asyncio.to_thread(settings.key_file.read_bytes)
+        settings, key = self._settings, await self._key()
         time, parts = _time(self._node.clock_ms), encoded_parts(self._node, self._identity)
         if self._is_sharded:
             path, saved = await backup_files.save_cells(self._shelf, time, key, parts, self._node.cells)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 from pathlib import Path
 
 from tests.cli.served import run_at
@@ -10,9 +12,18 @@ from tests.cluster.cells import Cells
 from tests.cluster.harness import tls_flags
 
 
-async def kvctl(cells: Cells, *words: str | Path, exit_code: int = 0) -> str:
-    """Returns stdout, or stderr after a failure."""
+async def kvctl(cells: Cells, *words: str | Path, exit_code: int = 0, at: int = 0) -> str:
+    """Returns stdout, or stderr after a failure. `at` is the cell of the endpoints."""
     flags = tls_flags(cells[0].auth.admin_tls)
-    result = await asyncio.to_thread(run_at, cells.endpoints, *map(str, words), *flags)
+    result = await asyncio.to_thread(run_at, cells[at].endpoints, *map(str, words), *flags)
     assert result.exit_code == exit_code, result.output
+    return result.stderr if exit_code else result.stdout
+
+
+async def back_up(cells: Cells, *words: str | Path, exit_code: int = 0, at: int = 0) -> str:
+    """Runs `kvctl backup create` in its own process, because it handles signals. Returns like `kvctl`."""
+    flags = [f"--endpoints={cells[at].endpoints}", *tls_flags(cells[0].auth.admin_tls)]
+    command = [sys.executable, "-m", "kvctl", *flags, "backup", "create", *words]
+    result = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, check=False)
+    assert result.returncode == exit_code, result.stderr
     return result.stderr if exit_code else result.stdout

@@ -13,23 +13,11 @@ from click.testing import CliRunner, Result
 
 from kvraft.client import Client, DeadlineExceeded, FailedPrecondition, NotFound, Unauthenticated, Unavailable
 from kvraft.rescue.commands import restore
-from tests.cluster.cell_admin import kvctl
+from tests.cluster.cell_admin import back_up, kvctl
 from tests.cluster.cells import Cells
-from tests.cluster.harness import Cluster, eventually, run, tls_flags
+from tests.cluster.harness import Cluster, eventually
 
 pytestmark = pytest.mark.slow
-
-
-async def back_up(cells: Cells, *words: str | Path) -> None:
-    """In a process of its own, because the command handles signals."""
-    await run(
-        "kvctl",
-        f"--endpoints={cells.endpoints}",
-        *tls_flags(cells[0].auth.admin_tls),
-        "backup",
-        "create",
-        *words,
-    )
 
 
 def restore_cell(saved: Path, cell_id: int, cluster: Cluster, *flags: str) -> Result:

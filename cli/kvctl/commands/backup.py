@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -20,10 +20,11 @@ from kvctl.output import show, warn
 from kvctl.parameters import FILE, FILE_THAT_EXISTS, PATH_THAT_EXISTS
 from kvctl.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.shard_plan import ids_text
 
 if TYPE_CHECKING:
     from kvraft.backup.parts import Backup
-    from kvraft.client import SyncClient
+    from kvraft.client import Cell, SyncClient
 
 _KEY = click.option(
     "--encryption-key",
@@ -51,8 +52,13 @@ def backup() -> None:
 @backup.command(cls=Command)
 @click.argument("file", type=FILE)
 @_KEY
+@click.option(
+    "--allow-partial",
+    is_flag=True,
+    help="If a cell is unavailable, back up the others and exit with code 10.",
+)
 @pass_settings
-def create(settings: Settings, *, file: Path, encryption_key: Path | None) -> None:
+def create(settings: Settings, *, file: Path, encryption_key: Path | None, allow_partial: bool) -> None:
     """Write a backup of the whole cluster state to FILE.
 
     The backup is a snapshot at one revision and includes every previously acknowledged write. The cluster
@@ -62,22 +68,34 @@ def create(settings: Settings, *, file: Path, encryption_key: Path | None) -> No
     stdout.
 
     On a sharded cluster, FILE is a new directory with one file for each cell. The files are consistent with
-    each other. Every cell must be reachable, and no shard may be moving.
+    each other. Every cell must be reachable, and no shard may be moving. With --allow-partial, the backup
+    omits unavailable cells; each of its files can then only restore its own cell into the running cluster.
 
     \b
     kvctl backup create monday.kvraft
     kvctl backup create - | ssh vault 'cat > monday.kvraft'
     """
+    from kvctl.cell_backup import availability
+
     key = _read(encryption_key)
     with connect(settings) as client:
-        is_sharded = known_map(client).is_sharded
-        if not is_sharded:
+        if not known_map(client).is_sharded:
             _create_file(settings, client, file, key)
-    if is_sharded:
-        _create_directory(settings, file, key)
+            return
+        available, missing = availability(client) if allow_partial else ([], [])
+    if missing and not available:
+        raise Failure("no cell is available", exit_code=ExitCode.UNAVAILABLE, reason="UNAVAILABLE")
+    try:
+        _create_directory(settings, file, key, available if missing else (), missing)
+    except Failure as failure:
+        if failure.exit_code is ExitCode.UNAVAILABLE and not allow_partial:
+            warn("to back up the other cells while one is down, add --allow-partial")
+        raise
 
 
-def _create_directory(settings: Settings, path: Path, key: bytes | None) -> None:
+def _create_directory(
+    settings: Settings, path: Path, key: bytes | None, only: Sequence[Cell], missing: Sequence[int]
+) -> None:
     from kvctl.cell_backup import save_cells, whole_directory
     from kvraft.backup import cell_set
 
@@ -87,14 +105,14 @@ def _create_directory(settings: Settings, path: Path, key: bytes | None) -> None
         )
     with whole_directory(path) as unfinished, _explaining(path):
         with bar("saving", lambda: 1.0) as tell, checked():
-            hold_id, cell_ids = signals.run(save_cells(settings, unfinished, key, tell))
+            hold_id, cell_ids = signals.run(save_cells(settings, unfinished, key, tell, only))
         saved = {each: _verified(unfinished / cell_set.file_name(each), key) for each in cell_ids}
         with whole(unfinished / cell_set.MANIFEST, is_private=True) as out:
-            out.write(cell_set.manifest_of(hold_id, saved))
+            out.write(cell_set.manifest_of(hold_id, saved, missing))
         written = cell_set.CellSet.read(unfinished)
         for cell_id, found in saved.items():
             written.check(cell_id, found)
-    _show_cells(settings, saved)
+    _show_cells(settings, saved, missing)
 
 
 def _create_file(settings: Settings, client: SyncClient, file: Path, key: bytes | None) -> None:
@@ -126,7 +144,8 @@ def verify(settings: Settings, *, file: Path, encryption_key: Path | None) -> No
 
     Reads the whole file and needs no cluster. Exits with code 1 if the file is corrupt, truncated, encrypted
     with a different key, or not a backup. For the directory of a sharded cluster, also verifies that every
-    cell has a file and that all files belong to the same backup.
+    cell has a file and that all files belong to the same backup. Exits with code 10 if it is sound but
+    partial.
 
     \b
     kvctl backup verify monday.kvraft
@@ -142,7 +161,8 @@ def verify(settings: Settings, *, file: Path, encryption_key: Path | None) -> No
 def show_(settings: Settings, *, file: Path, encryption_key: Path | None) -> None:
     """Show a backup's cluster, revision and creation time.
 
-    Reads only the start and end of the file and needs no cluster.
+    Reads only the start and end of the file and needs no cluster. Exits with code 10 if the backup is
+    partial.
 
     \b
     kvctl backup show monday.kvraft
@@ -174,7 +194,7 @@ def _examine(settings: Settings, path: Path, read: Callable[[Path], Backup]) -> 
             with _explaining(file):
                 found[cell_id] = read(file)
             cell_set.check(cell_id, found[cell_id])
-    _show_cells(settings, found)
+    _show_cells(settings, found, cell_set.missing)
 
 
 def _show_file(settings: Settings, found: Backup) -> None:
@@ -183,9 +203,16 @@ def _show_file(settings: Settings, found: Backup) -> None:
         warn(f"this file holds only cell {found.cell.cell_id} of a sharded cluster; it is not a full backup")
 
 
-def _show_cells(settings: Settings, found: dict[int, Backup]) -> None:
+def _show_cells(settings: Settings, found: dict[int, Backup], missing: Sequence[int]) -> None:
     lines = [f"cell {cell_id}: {_text(each)}" for cell_id, each in found.items()]
-    show(settings, {"cells": list(found.values())}, *lines, without=("hold_id",))
+    answer = {"cells": list(found.values())} | ({"missing_cells": list(missing)} if missing else {})
+    show(settings, answer, *lines, without=("hold_id",))
+    if missing:
+        raise Failure(
+            f"the backup is partial; missing cells: {ids_text(missing)}. Keep the last backup that has them",
+            exit_code=ExitCode.PARTIAL,
+            reason="BACKUP_PARTIAL",
+        )
 
 
 def _read(encryption_key: Path | None) -> bytes | None:

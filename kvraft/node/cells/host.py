@@ -11,7 +11,7 @@ from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import shards
+from kvraft.machine import keys, shards
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.node.cells.retry import RetryHost
@@ -150,5 +150,6 @@ async def apply(host: Host, cell_id: int, *commands: CellCommand) -> None:
 
 async def read_map(host: Host) -> ShardMap:
     """Reads the map linearizably from cell 0. Raises RequestError."""
-    response = await host.read_rows(0, ReadRowsRequest(keys=[shards.MAP]))
+    # Reading a key of HOME fails while a restored cell 0 still has the map of its backup.
+    response = await host.read_rows(0, ReadRowsRequest(keys=[shards.MAP, keys.KV]))
     return ShardMap.FromString(response.rows[0].value)

@@ -36,8 +36,8 @@ class Links(Protocol):
 
     async def hand_over(self, cell_id: int, request: HandOverRequest) -> HandOverResponse: ...
 
-    def backup(self, cell_id: int) -> AsyncGenerator[bytes, None]:
-        """Yields the encoded parts of the backup of a cell that is held."""
+    def backup(self, cell_id: int, partial_id: int = 0) -> AsyncGenerator[bytes, None]:
+        """Yields the encoded parts of the backup of a cell, which must be held unless it is partial."""
         ...
 
     def failing_since_s(self, cell_id: int) -> float | None:

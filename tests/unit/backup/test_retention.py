@@ -71,3 +71,12 @@ def test_the_oldest_is_overdue_where_one_is_seldom_made() -> None:
     assert Retention(7, 0, 0).overdue(times, now=NOW, interval=DAY) == times[-1]
     assert Retention(7, 0, 0).overdue(times[:1], now=NOW, interval=DAY) is None
     assert Retention(7, 0, 0).overdue([], now=NOW, interval=DAY) is None
+
+
+def test_the_last_backup_that_holds_a_cell_outlives_the_retention_period() -> None:
+    day, keep = timedelta(days=1), Retention(last=1, daily=0, weekly=0)
+    days = [datetime(2026, 12, 1, tzinfo=UTC) + number * day for number in range(30)]
+    # Cell 1 is lost on day 1, and cell 2 on day 3.
+    partial = {days[1]: {0, 2}, days[2]: {0, 2}, days[3]: {0}, days[20]: {0}}
+    assert keep.outdated_partial(partial, [days[0]], now=days[29], interval=day) == [days[1], days[3]]
+    assert keep.outdated_partial(partial, [days[21]], now=days[21], interval=day) == list(partial)

@@ -98,3 +98,17 @@ def test_who_was_told_of_other_members_is_refused() -> None:
             await asyncio.wait((other,))
 
     asyncio.run(story())
+
+
+def test_a_node_without_data_tells_a_restored_leader_to_call_again() -> None:
+    async def story() -> None:
+        async with ports(2) as ((one, _), addresses), grpc.aio.insecure_channel(addresses[1]) as channel:
+            await one.serve(founder(1, addresses))
+            stub = raft_pb2_grpc.RaftServiceStub(channel)
+            calls = [
+                stub.RequestVote(raft_pb2.RequestVoteRequest()),
+                *(method() for method in (stub.AppendEntries, stub.InstallSnapshot, stub.Forward)),
+            ]
+            assert {await call.code() for call in calls} == {grpc.StatusCode.UNAVAILABLE}
+
+    asyncio.run(story())
