@@ -490,6 +490,12 @@ METRICS: tuple[Metric[Seen], ...] = (
     ),
     Metric(
         GAUGE,
+        "kvraft_backup_partial_timestamp_seconds",
+        "Unix time of the newest partial backup in the node's backup directory; 0 if there is none.",
+        _backups(lambda backups: 0 if backups.partial.latest is None else backups.partial.latest.timestamp()),
+    ),
+    Metric(
+        GAUGE,
         "kvraft_backup_interval_seconds",
         "The `backup_interval_ms` setting, in seconds.",
         _backups(lambda backups: backups.interval.total_seconds()),
