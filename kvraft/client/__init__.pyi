@@ -19,9 +19,11 @@ from kvraft.client.cluster import AddMemberResult
 from kvraft.client.cluster import Alarm
 from kvraft.client.cluster import AlarmKind
 from kvraft.client.cluster import FinalizeUpgradeResult
+from kvraft.client.cluster import LargestOwners
 from kvraft.client.cluster import Load
 from kvraft.client.cluster import LogHash
 from kvraft.client.cluster import Member
+from kvraft.client.cluster import OwnerSize
 from kvraft.client.cluster import Role
 from kvraft.client.cluster import Status
 from kvraft.client.cluster import UpdateMemberResult
@@ -394,6 +396,7 @@ __all__ = [
     "KeyValue",
     "KvraftError",
     "LINEARIZABLE",
+    "LargestOwners",
     "Leader",
     "Leadership",
     "Lease",
@@ -431,6 +434,7 @@ __all__ = [
     "OutOfRange",
     "OutcomeUnknown",
     "OutgoingMessage",
+    "OwnerSize",
     "PermissionDenied",
     "Prekey",
     "PrekeyBundle",

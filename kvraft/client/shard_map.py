@@ -73,6 +73,8 @@ class Cell:
     members: tuple[CellMember, ...] = ()
     region: str = ""
     """Its region label, if it has one."""
+    incarnation: int = 0
+    """Increases each time the cell rejoins after a restore or recovery."""
 
     @property
     def endpoints(self) -> tuple[str, ...]:
@@ -85,7 +87,7 @@ class Cell:
             CellMember(each.node_id, each.client_address, each.peer_address) for each in message.members
         )
         state = _STATES.get(message.state, CellState.UNKNOWN)
-        return cls(message.cell_id, state, tuple(members), message.region)
+        return cls(message.cell_id, state, tuple(members), message.region, message.incarnation)
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,6 +238,8 @@ class CellStatus:
     outbox_entries: int
     """Number of cross-shard effects that wait for delivery."""
     moves: tuple[MoveProgress, ...]
+    mismatched: bool = False
+    """Whether `error` means that the nodes respond, but do not hold the cell that the map describes."""
 
     @classmethod
     def of(cls, message: cell_pb2.CellStatus) -> CellStatus:
@@ -249,6 +253,7 @@ class CellStatus:
             message.time.ToDatetime(UTC),
             message.outbox_entries,
             tuple(map(MoveProgress.of, message.moves)),
+            message.mismatched,
         )
 
 
