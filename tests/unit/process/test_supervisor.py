@@ -41,11 +41,11 @@ def test_a_restart_is_not_tried_where_it_does_not_help() -> None:
 
 
 @needs_systemd
-@pytest.mark.parametrize("source", sorted(UNIT.parent.iterdir()), ids=lambda path: path.name)
+@pytest.mark.parametrize("source", sorted(UNIT.parent.glob("*.service")), ids=lambda path: path.name)
 def test_a_unit_is_sound_and_leaves_little_to_an_attacker(source: Path, tmp_path: Path) -> None:
     assert "ProcSubset=" not in source.read_text(), "process metrics need /proc/stat"
     unit = tmp_path / source.name
-    unit.write_text(source.read_text().replace("/opt/kvraft/bin/kvraft", shutil.which("true") or "/bin/true"))
+    unit.write_text(re.sub(r"/opt/kvraft/bin/\w+", shutil.which("true") or "/bin/true", source.read_text()))
     verified = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", unit], capture_output=True, text=True, check=False
     )
