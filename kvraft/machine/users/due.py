@@ -18,7 +18,7 @@ from kvraft.machine import features, work
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history_rows, quota_sweep
+from kvraft.machine.users.history import history_rows, log_sweep
 from kvraft.machine.users.messages import deduplication, scheduled
 from kvraft.machine.users.queues import dead_letters, due_index, missed, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue, set_expiry
@@ -37,22 +37,23 @@ _Missed = dict[missed.Conversation, int]
 """The conversations that a device must read again, and the revision after which."""
 
 
-def exists(state: StateReader, clock_ms: int) -> bool:
-    """Returns whether anything is due."""
+def exists(state: StateReader, clock_ms: int, level: int = 0) -> bool:
+    """Returns whether anything is due. The conversion of older rows counts only at its feature `level`."""
     first = next(due_index.until(state, clock_ms), None)
     return (
         first is not None
         or deduplication.has_forgettable(state, clock_ms)
         or revocations.has_expired(state, clock_ms)
         or timers.has_due(state, clock_ms)
-        or quota_sweep.is_pending(state)
+        or log_sweep.is_pending(state, level)
     )
 
 
 def work_ahead(space: UserSpace) -> int:
     """Returns the work to announce before `do` (`registry.Steps`)."""
     found = islice(due_index.until(space.state, space.clock_ms), work.UNPAUSED_QUEUES_MAX + 1)
-    return work.ahead_for_queues(sum(1 for _ in found))
+    has_background = timers.has_due_in_background(space.state, space.clock_ms)
+    return work.ahead_for_queues(sum(1 for _ in found)) + has_background * timers.BACKGROUND_WORK_MAX
 
 
 def do(space: UserSpace) -> Iterator[int]:
@@ -65,7 +66,7 @@ def do(space: UserSpace) -> Iterator[int]:
         yield _SCAN_WORK
     deduplication.forget(space, SENT_AT_ONCE_MAX)
     revocations.sweep(space)
-    quota_sweep.step(space)
+    log_sweep.step(space)
     yield from timers.fire(space)
 
 

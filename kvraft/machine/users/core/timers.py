@@ -4,6 +4,9 @@
 
 The row itself records its deadline, so the index belongs to no slot and can be rebuilt. The leader proposes
 an `expire` command when the first deadline has passed (`due`).
+
+A *background* timer has the highest bit of its deadline set. Such timers have their own share of a command,
+so a backlog of them delays no other timer.
 """
 
 from __future__ import annotations
@@ -22,7 +25,10 @@ ALL = (_SPACE, prefix_end(_SPACE))
 
 WORK_MAX = 6_000
 """No further timer fires in a command once it has cost this much."""
+BACKGROUND_WORK_MAX = 16_000
+"""The same for background timers. With two commands a second, they take about a tenth of a core at most."""
 _TIMERS_MAX = 1_000
+_BACKGROUND = 1 << 63
 
 Handler = Callable[[UserSpace, bytes], None]
 """Receives the row key of a timer that has just been deleted, and may set a new one. It does a bounded
@@ -40,6 +46,11 @@ def fires(kind: bytes) -> Callable[[Handler], Handler]:
         return handler
 
     return add
+
+
+def in_background(due_ms: int) -> int:
+    """Returns the deadline of a background timer."""
+    return _BACKGROUND + due_ms
 
 
 def key(due_ms: int, kind: bytes, row_key: bytes) -> bytes:
@@ -63,11 +74,13 @@ def delete(space: UserSpace, due_ms: int, kind: bytes, row_key: bytes) -> None:
 
 
 def _due(state: StateReader, clock_ms: int) -> Iterator[tuple[bytes, bytes]]:
-    return shards.served(state).scan(_SPACE, _SPACE + (clock_ms + 1).to_bytes(8))
+    """Yields the timers up to a deadline that are of its class."""
+    start = _SPACE + (clock_ms & _BACKGROUND).to_bytes(8)
+    return shards.served(state).scan(start, _SPACE + (clock_ms + 1).to_bytes(8))
 
 
 def first_due_ms(state: StateReader, clock_ms: int) -> int | None:
-    """Returns the earliest deadline that has passed, if any."""
+    """Returns the earliest deadline that has passed, if any. It ignores background timers."""
     for timer, _ in _due(state, clock_ms):
         return parts(timer)[0]
     return None
@@ -75,13 +88,24 @@ def first_due_ms(state: StateReader, clock_ms: int) -> int | None:
 
 def has_due(state: StateReader, clock_ms: int) -> bool:
     """Returns whether a deadline has passed."""
-    return first_due_ms(state, clock_ms) is not None
+    return first_due_ms(state, clock_ms) is not None or has_due_in_background(state, clock_ms)
+
+
+def has_due_in_background(state: StateReader, clock_ms: int) -> bool:
+    """Returns whether the deadline of a background timer has passed."""
+    return next(_due(state, in_background(clock_ms)), None) is not None
 
 
 def fire(space: UserSpace) -> Iterator[int]:
     """Fires the timers that are due, earliest first, in steps (`registry.Steps`)."""
-    work_max = space.work + WORK_MAX
-    for timer, row in list(islice(_due(space.state, space.clock_ms), _TIMERS_MAX)):
+    yield from _fire(space, space.clock_ms, space.work + WORK_MAX)
+    work_max = space.work + BACKGROUND_WORK_MAX
+    while space.work < work_max and has_due_in_background(space.state, space.clock_ms):
+        yield from _fire(space, in_background(space.clock_ms), work_max)
+
+
+def _fire(space: UserSpace, clock_ms: int, work_max: int) -> Iterator[int]:
+    for timer, row in list(islice(_due(space.state, clock_ms), _TIMERS_MAX)):
         if space.work >= work_max:
             return
         if space.get(timer) is not None:  # an earlier handler may have cancelled it

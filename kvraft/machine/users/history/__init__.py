@@ -1,10 +1,13 @@
 """Conversation history.
 
 history_rows, history      the row layout, and appending
+entries                    all reads and writes of entries
+entry_blocks, packing      the format of packed entries; packing them in the background
 conversations, retention   reading as one user; deletion by age, count and disappear time
 unread                     the stored unread counts of direct conversations
 revisions, versions        edits and deletions; earlier versions for those who left or block
 removals, gaps, threads    removing entries and empty threads
-sizes, eviction            byte quotas; `quota_sweep` applies changed ones
+sizes, eviction            byte quotas
+log_sweep                  applies changed quotas and packing to idle logs
 history_check              invariant checks
 """

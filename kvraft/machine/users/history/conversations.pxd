@@ -1,8 +1,8 @@
 cimport cython
 
 from kvraft.machine.protowire cimport Reader, Writer
-from kvraft.machine.users.history cimport history_rows, unread
-from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread, decode_entry, decode_thread
+from kvraft.machine.users.history cimport entries, history_rows, unread
+from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread, decode_thread
 
 @cython.final
 cdef class Conversation:

@@ -8,9 +8,8 @@ from itertools import islice
 
 from kvraft.machine.protowire import Reader, Writer
 from kvraft.machine.users.core import conversation_rows, keys, placement
-from kvraft.machine.users.history import gaps, history_rows, unread, versions
+from kvraft.machine.users.history import entries, gaps, history_rows, unread, versions
 from kvraft.machine.users.history.history_rows import (
-    ENTRY,
     MARKER,
     SILENT,
     SPAN,
@@ -18,7 +17,6 @@ from kvraft.machine.users.history.history_rows import (
     Place,
     Span,
     Thread,
-    decode_entry,
     decode_thread,
 )
 from kvraft.storage.interfaces import StateReader
@@ -62,8 +60,7 @@ class Conversation:
             return
         for span in self._spans(after, through, reverse=reverse):
             first, last = max(after, span.after_revision), min(through, span.last_revision)
-            for row in self.state.scan(*self.log_place.between(ENTRY, first, last), reverse=reverse):
-                yield decode_entry(row[0], row[1])
+            yield from entries.scan(self.state, self.log_place, first, last, reverse=reverse)
 
     def last_entry(self, after: int, through: int) -> Entry | None:
         """Returns the last of `entries` as it is stored, which may be a version that the user must not see.
@@ -72,7 +69,7 @@ class Conversation:
         through = min(through, view.last_revision)
         if through <= max(after, self.floor_revision()):
             return None
-        found = find_entry(self.state, self.log_place, through) if through > view.after_revision else None
+        found = entries.find(self.state, self.log_place, through) if through > view.after_revision else None
         return next(self._stored(after, through, reverse=True), None) if found is None else found
 
     def _spans(self, after: int, through: int, *, reverse: bool) -> Iterator[Span]:
@@ -142,7 +139,7 @@ class Conversation:
 
     def summary(self) -> history_pb2.Conversation:
         """Returns the conversation as it is listed."""
-        last = find_entry(self.state, self.log_place, self.view.last_revision)
+        last = entries.find(self.state, self.log_place, self.view.last_revision)
         if last is None and self.log.vanished:
             last = self.last_entry(0, self.view.last_revision)
         peer_id, group_id = conversation_rows.ids_of(self.place.name)
@@ -217,9 +214,7 @@ def _without_log(state: StateReader, place: Place) -> Conversation | None:
 
 def find_entry(state: StateReader, log: Place, revision: int) -> Entry | None:
     """Returns an entry of a log, whoever can see it."""
-    row_key = log.key(ENTRY, revision)
-    row = state.get(row_key)
-    return None if row is None else decode_entry(row_key, row)
+    return entries.find(state, log, revision)
 
 
 def by_activity(state: StateReader, user_id: str, before: bytes = b"") -> Iterator[tuple[bytes, Place]]:

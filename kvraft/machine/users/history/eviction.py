@@ -10,7 +10,7 @@ from itertools import islice
 
 from kvraft.machine.users.core import timers
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import quota_sweep, removals, sizes, threads
+from kvraft.machine.users.history import log_sweep, removals, sizes, threads
 from kvraft.machine.users.history.history_rows import (
     BLOCK_BYTES,
     COUNTED,
@@ -32,7 +32,7 @@ def enforce(space: UserSpace, place: Place, *, has_grown: bool, is_delivered: bo
     if space.is_preview:  # the effect itself may choose another victim, and this one would come back
         return
     noted = [place] if is_delivered else []
-    quota_sweep.note_write(space)
+    log_sweep.note_write(space)
     quota, work_max = sizes.quota_of(space.state, place), space.work + WORK_MAX
     while quota and (victim := _victim(space, place, quota, has_grown=has_grown)) is not None:
         log, previous = threads.load(space, victim)
@@ -72,9 +72,9 @@ def _victim(space: UserSpace, place: Place, quota: int, *, has_grown: bool) -> P
 def _free_block(space: UserSpace, place: Place, log: Thread) -> bool:
     """Removes entries until the log is charged less. Returns whether any is left."""
     blocks = log.blocks()
-    while (found := removals.oldest(space, place, log)) is not None:
+    while (entry := removals.oldest(space, place, log)) is not None:
         if log.blocks() < blocks:
             return True
-        removals.remove_oldest(space, place, log, *found)
+        removals.remove_oldest(space, place, log, entry)
         space.touched.evicted += 1
     return False

@@ -12,10 +12,18 @@ from kvraft.machine import features
 from kvraft.machine.users.core import effects, journal, keys, previews, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversations, eviction, removals, retention, sizes, threads, unread
+from kvraft.machine.users.history import (
+    conversations,
+    entries,
+    eviction,
+    removals,
+    retention,
+    sizes,
+    threads,
+    unread,
+)
 from kvraft.machine.users.history.history_rows import (
     COUNTED,
-    ENTRY,
     EVENT,
     GROUP,
     MESSAGE,
@@ -26,7 +34,6 @@ from kvraft.machine.users.history.history_rows import (
     Place,
     Thread,
     current_span,
-    decode_entry,
     decode_thread,
     direct,
     encode_entry,
@@ -207,8 +214,8 @@ def _append(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
         timers.put(space, log.due_ms, TIMER, place.thread())
         if space.level >= features.FAIR_SHARES:
             log.sized_from, size_bytes = COUNTED, size_bytes + sizes.THREAD_BYTES
-    is_numbered = True
-    if revision > log.last_revision:
+    is_numbered, is_last = True, revision > log.last_revision
+    if is_last:
         log.last_revision = revision
     else:  # the user's own message, which one of the peer has overtaken
         log.trimmed_revision = min(log.trimmed_revision, revision - 1)
@@ -218,8 +225,11 @@ def _append(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
             number -= _renumber_after(space, place, log, revision)
     log.last_number += is_numbered
     log.unnumbered += not is_numbered
-    row = encode_entry(number, effect.clock_ms, kind, effect.message.encoded, is_numbered)
-    space.put(place.key(ENTRY, revision), row, None)
+    message = effect.message.encoded
+    if is_last:
+        entries.append(space, place, revision, encode_entry(number, effect.clock_ms, kind, message))
+    else:
+        entries.insert(space, place, Entry(revision, number, effect.clock_ms, kind, message, is_numbered))
     if kind != MESSAGE:
         space.put(place.key(SILENT, number), keys.NO_ROW, None)
     if log.is_sized(revision):
@@ -227,7 +237,7 @@ def _append(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
     if disappear_ms := effect.message.disappear_ms:
         space.put(place.disappearing(disappear_ms, revision), keys.NO_ROW, None)
         if disappear_ms < log.due_ms:
-            # An earlier timer could hide an uncounted log from `quota_sweep`.
+            # An earlier timer could hide an uncounted log from `log_sweep`.
             threads.reschedule(
                 space, place, log, disappear_ms if log.sized_from == COUNTED else space.clock_ms
             )
@@ -237,17 +247,17 @@ def _append(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
 
 
 def _number_before(space: UserSpace, place: Place, log: Thread, revision: int) -> int:
-    for row in space.state.scan(*place.between(ENTRY, log.trimmed_revision, revision), reverse=True):
-        return decode_entry(*row).number
+    for entry in entries.scan(space.state, place, log.trimmed_revision, revision, reverse=True):
+        return entry.number
     return log.floor_number
 
 
 def _renumber_after(space: UserSpace, place: Place, log: Thread, revision: int) -> int:
     """Raises the numbers of the entries after a revision by one. Returns how many there are."""
-    later = list(space.state.scan(*place.between(ENTRY, revision, log.last_revision), reverse=True))
-    for row_key, row in later:
-        entry = decode_entry(row_key, row)
-        space.put(row_key, encode_entry(entry.number + 1, entry.accept_ms, entry.kind, entry.message), row)
+    later = list(entries.scan(space.state, place, revision, log.last_revision, reverse=True))
+    for entry in later:
+        renumbered = Entry(entry.revision, entry.number + 1, entry.accept_ms, entry.kind, entry.message)
+        entries.replace(space, place, renumbered)
         if entry.kind != MESSAGE:
             space.delete(place.key(SILENT, entry.number), keys.NO_ROW)
             space.put(place.key(SILENT, entry.number + 1), keys.NO_ROW, None)

@@ -12,7 +12,7 @@ from kvraft.machine.users.core.invariants import (
     UNREADABLE_ROW,
     Report,
 )
-from kvraft.machine.users.history import gaps, history_rows, sizes, unread, versions
+from kvraft.machine.users.history import entries, gaps, history_rows, sizes, unread, versions
 from kvraft.machine.users.history.history_rows import (
     DISAPPEARING,
     ENTRY,
@@ -36,6 +36,11 @@ def deadline(row: bytes) -> int:
     return history_rows.decode_thread(row).due_ms
 
 
+def packing_deadline(row: bytes) -> int:
+    """Returns the deadline of its background timer."""
+    return history_rows.decode_thread(row).packing_ms
+
+
 class HistoryCheck:
     """Receives the rows of one owner in key order."""
 
@@ -55,7 +60,7 @@ class HistoryCheck:
         """The same for their sizes, by pool."""
         self._counts = Counter[bytes]()
         """Of the current thread, by tag: rows that its entries need, less those seen."""
-        self._size_bytes = self._vanished = 0
+        self._size_bytes = self._vanished = self._last_revision = 0
 
     def row(self, rest: bytes, row: bytes) -> None:
         """Checks a row whose key continues with `rest` after the owner's prefix."""
@@ -96,7 +101,7 @@ class HistoryCheck:
         if self._place is not None and self._thread and not self._place.name.startswith(GROUP):
             self._finish_log(self._place, self._thread)
         self._place, self._last_number, self._silent, self._unnumbered = None, 0, 0, 0
-        self._size_bytes = self._vanished = 0
+        self._size_bytes = self._vanished = self._last_revision = 0
         self._counts.clear()
 
     def _finish_log(self, place: Place, log: Thread) -> None:
@@ -116,6 +121,9 @@ class HistoryCheck:
         state = self._report.state
         if state.get(timers.key(thread.due_ms, history_rows.TIMER, place.thread())) is None:
             self._found(MISPLACED_INDEX, place, "has no retention timer")
+        packing_timer = timers.key(thread.packing_ms, history_rows.PACKING_TIMER, place.thread())
+        if thread.packing_ms and state.get(packing_timer) is None:
+            self._found(MISPLACED_INDEX, place, "has no packing timer")
         if place.name and state.get(place.activity(thread.listed_revision())) is None:
             self._found(MISPLACED_INDEX, place, "is missing from the conversation list")
         if place.name.startswith(history_rows.DIRECT):
@@ -130,12 +138,11 @@ class HistoryCheck:
             if thread.size_bytes and None in map(state.get, indexes):
                 self._found(MISPLACED_INDEX, place, "is not charged to its user")
         if not place.name.startswith(GROUP):
-            last_key = place.key(ENTRY, thread.last_revision)
-            last = state.get(last_key)
+            last = entries.find(state, place, thread.last_revision)
             if last is None:
                 is_right = state.get(place.key(GAP, thread.last_number)) is not None
             else:
-                is_right = history_rows.decode_entry(last_key, last).number == thread.last_number
+                is_right = last.number == thread.last_number
             if not is_right:
                 self._found(COUNTER_LAW, place, f"its last entry is not number {thread.last_number}")
 
@@ -147,7 +154,7 @@ class HistoryCheck:
             if head is None:
                 self._found(DANGLING_REFERENCE, place, "does not exist, but still has rows")
         if tag == ENTRY:
-            self._entry(place, history_rows.decode_entry(row_key, row))
+            self._entries(place, keys.seq_of_row(row_key), entries.of_row(place, row_key, row))
         elif tag == SILENT:
             self._silent -= 1
         elif tag == SPAN:
@@ -159,6 +166,14 @@ class HistoryCheck:
             self._counts[tag] -= 1
         elif tag not in (MARKER, MEMBERSHIPS, MISSED):
             self._found(UNREADABLE_ROW, place, f"row {row_key.hex()} has an unknown kind")
+
+    def _entries(self, place: Place, key_revision: int, found: list[history_rows.Entry]) -> None:
+        revisions = [self._last_revision, *(each.revision for each in found)]
+        self._last_revision = key_revision
+        if revisions != sorted(set(revisions)) or revisions[-1] != key_revision:
+            self._found(MISPLACED_INDEX, place, f"has entries out of order before revision {key_revision}")
+        for entry in found:
+            self._entry(place, entry)
 
     def _entry(self, place: Place, entry: history_rows.Entry) -> None:
         self._silent += entry.kind != history_rows.MESSAGE and entry.is_numbered

@@ -6,7 +6,8 @@ cdef Py_ssize_t _ENTRY_BYTES, _THREAD_BYTES
 cdef class Thread:
     cdef public object last_number, last_revision, due_ms, trimmed_revision, seen_number, read_revision
     cdef public object floor_number, cleared_revision, after_number, after_revision, active_revision, unnumbered
-    cdef public object unread, messages_from, size_bytes, sized_from, is_known, rank_revision, vanished
+    cdef public object unread, messages_from, size_bytes, sized_from, is_known, rank_revision
+    cdef public object packed_revision, packing_ms, vanished
 
     cpdef listed_revision(self)
     cpdef floor_revision(self)
@@ -30,6 +31,7 @@ cpdef Entry decode_entry(bytes row_key, bytes row)
 cdef class Place:
     cdef public bytes owner, name
 
+    cpdef bytes owner_id(self)
     cpdef bytes thread(self)
     cpdef bytes activity(self, revision)
     cpdef bytes prefix(self, bytes tag)

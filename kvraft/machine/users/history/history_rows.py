@@ -8,7 +8,7 @@ one `Thread` row is both its log and its view. A group has one log, and each mem
     04 <S> 01 <user> 00 t <name>                a `Thread`; the name is u <peer> or g <group>
     04 <S> 01 <user> 00 h <name> 00             its rows, followed by
                                     d <time> <revision>     an entry that disappears
-                                    e <revision>    an entry of the log
+                                    e <revision>    an entry of the log, or a block that ends with it
                                     g <number>      a run of entries that have disappeared (`gaps`)
                                     m               a view's ended memberships (`versions`)
                                     o <revision>    when a view missed the edits of an entry
@@ -30,9 +30,9 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, timers
 
-TIMER = b"h"
+TIMER, PACKING_TIMER = b"h", b"k"
 DIRECT, GROUP = b"u", b"g"
 ACTIVITY, THREAD, ROWS, UNREAD = b"a", b"t", b"h", b"u"
 USAGE, RANKS = b"ub", b"ur"
@@ -47,10 +47,12 @@ COUNTED = 1
 
 MESSAGE, EVENT, DELETED = range(3)
 """Kinds of entries."""
+BLOCK = 3
+"""In place of the kind: the row has several entries (`entry_blocks`)."""
 _UNNUMBERED, _HAS_VERSIONS = 0x80, 0x40
 
 # Little-endian, with the fields that are usually 0 last: trailing zeros are omitted.
-_THREAD = struct.Struct("<16Q?QQ")
+_THREAD = struct.Struct("<16Q?4Q")
 _THREAD_BYTES = _THREAD.size
 _ENTRY = struct.Struct("<QQB")
 _ENTRY_BYTES = _ENTRY.size
@@ -96,6 +98,10 @@ class Thread:
     """Direct conversation: whether its peer is not a stranger."""
     rank_revision: int = 0
     """Direct conversation: when it took its position in the index by size."""
+    packed_revision: int = 0
+    """Log: `packing` has examined the entries up to this revision."""
+    packing_ms: int = 0
+    """Log: the deadline of its background timer, or 0."""
     vanished: int = 0
     """Log: the total length of its `gaps`."""
 
@@ -140,6 +146,8 @@ class Thread:
             self.sized_from,
             self.is_known,
             self.rank_revision,
+            self.packed_revision,
+            self.packing_ms,
             self.vanished,
         ).rstrip(b"\0")
 
@@ -149,11 +157,11 @@ def decode_thread(row: bytes) -> Thread:
     # fmt: off
     (
         last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late, unread, plain,
-        size, sized, known, ranked, vanished,
+        size, sized, known, ranked, packed, packing, vanished,
     ) = _THREAD.unpack(row.ljust(_THREAD_BYTES, b"\0"))
     return Thread(
         last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late, unread, plain,
-        size, sized, known, ranked, vanished,
+        size, sized, known, ranked, packed, packing, vanished,
     )
     # fmt: on
 
@@ -223,6 +231,10 @@ class Place:
     owner: bytes
     name: bytes
 
+    def owner_id(self) -> bytes:
+        """Returns the encoded ID of the user or group."""
+        return self.owner[4:-1]
+
     def thread(self) -> bytes:
         """Returns the key of the `Thread` row."""
         return self.owner + THREAD + self.name
@@ -282,15 +294,28 @@ def view_of(user_id: str, peer_id: str, group_id: str) -> Place:
     return group_view(user_id, group_id) if group_id else direct(user_id, peer_id)
 
 
-def is_entry(row_key: bytes) -> bool:
-    """Returns whether any row of the state is an entry of a log."""
+def log_of_entries(row_key: bytes) -> Place | None:
+    """Given any row of the state, returns the log whose entries it holds, if any."""
     if not row_key.startswith(keys.OWNED[0]) or row_key[3] not in (
         keys.RowKind.USER,
         keys.RowKind.GROUP_HISTORY,
     ):
-        return False
-    rest = row_key[len(keys.owner_prefix(row_key)) :]
-    return rest.startswith(ROWS) and rest.partition(b"\0")[2].startswith(ENTRY)
+        return None
+    owner = keys.owner_prefix(row_key)
+    name, _, rest = row_key[len(owner) :].partition(b"\0")
+    return Place(owner, name[1:]) if name.startswith(ROWS) and rest.startswith(ENTRY) else None
+
+
+def is_entry(row_key: bytes) -> bool:
+    """Returns whether any row of the state holds entries of a log."""
+    return log_of_entries(row_key) is not None
+
+
+def timers_of(thread_key: bytes, row: bytes) -> list[bytes]:
+    """Returns the keys of the timers of a `Thread` row."""
+    thread = decode_thread(row)
+    packing = [timers.key(thread.packing_ms, PACKING_TIMER, thread_key)] if thread.packing_ms else []
+    return [timers.key(thread.due_ms, TIMER, thread_key), *packing]
 
 
 def place_of(thread_key: bytes) -> Place:

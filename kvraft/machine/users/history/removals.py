@@ -5,19 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import islice
 
-from kvraft.machine import features, work
+from kvraft.machine import features
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import gaps, sizes, unread, versions
+from kvraft.machine.users.history import entries, gaps, sizes, unread, versions
 from kvraft.machine.users.history.history_rows import (
     DISAPPEARING,
-    ENTRY,
     MESSAGE,
     SILENT,
     Entry,
     Place,
     Thread,
-    decode_entry,
 )
 from kvraft.v1.message_pb2 import Message
 
@@ -44,16 +42,14 @@ def report(space: UserSpace, log: Place, revision: int, message: bytes) -> None:
             notify(space, keys.owner_of_row(log.owner), revision, decoded)
 
 
-def oldest(space: UserSpace, place: Place, log: Thread) -> tuple[Entry, bytes] | None:
-    """Returns the first entry of a log, decoded and encoded."""
-    for row_key, row in space.state.scan(*place.between(ENTRY, log.trimmed_revision, log.last_revision)):
-        return decode_entry(row_key, row), row
-    return None
+def oldest(space: UserSpace, place: Place, log: Thread) -> Entry | None:
+    """Returns the first entry of a log."""
+    return next(entries.scan(space.state, place, log.trimmed_revision, log.last_revision), None)
 
 
-def remove_oldest(space: UserSpace, place: Place, log: Thread, entry: Entry, row: bytes) -> None:
+def remove_oldest(space: UserSpace, place: Place, log: Thread, entry: Entry) -> None:
     """Removes the result of `oldest`. The caller writes `log`."""
-    _remove(space, place, log, entry, row)
+    _remove(space, place, log, entry)
     log.trimmed_revision, log.floor_number = entry.revision, max(log.floor_number, entry.number)
     gaps.drop(space, place, log, entry.number)
 
@@ -64,15 +60,13 @@ def remove_disappeared(space: UserSpace, place: Place, log: Thread, entries_max:
     start, end = place.all(DISAPPEARING)
     due = list(islice(space.state.scan(start, place.key(DISAPPEARING, space.clock_ms + 1)), entries_max))
     for index_key, _ in due:
-        row_key = place.key(ENTRY, keys.seq_of_row(index_key))
-        row = space.get(row_key)
-        assert row is not None, f"entry {row_key.hex()} is indexed by its disappear time, but missing"
-        entry = decode_entry(row_key, row)
+        entry = entries.find(space.state, place, keys.seq_of_row(index_key))
+        assert entry is not None, f"the entry of index row {index_key.hex()} is missing"
         # The floor of a direct conversation stays, because a late entry below it would be dropped.
-        if not place.name and oldest(space, place, log) == (entry, row):
-            remove_oldest(space, place, log, entry, row)
+        if not place.name and oldest(space, place, log) == entry:
+            remove_oldest(space, place, log, entry)
         else:
-            _remove(space, place, log, entry, row)
+            _remove(space, place, log, entry)
             if entry.is_numbered:
                 gaps.add(space, place, log, entry.number)
     for index_key, _ in space.state.scan(due[-1][0] if due else start, end):
@@ -80,9 +74,9 @@ def remove_disappeared(space: UserSpace, place: Place, log: Thread, entries_max:
     return 0
 
 
-def _remove(space: UserSpace, place: Place, log: Thread, entry: Entry, row: bytes) -> None:
-    space.looked_at += work.of_row(row)
-    space.delete(place.key(ENTRY, entry.revision), row)
+def _remove(space: UserSpace, place: Place, log: Thread, entry: Entry) -> None:
+    space.looked_at += entries.work_of(entry)
+    entries.remove(space, place, entry.revision)
     log.unnumbered -= not entry.is_numbered
     if entry.kind != MESSAGE and entry.is_numbered:
         space.delete(place.key(SILENT, entry.number), keys.NO_ROW)

@@ -16,7 +16,15 @@ from kvraft.machine import features
 from kvraft.machine.users.core import effects, journal, keys, placement, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import eviction, gaps, history_rows, removals, sizes, threads
+from kvraft.machine.users.history import (
+    entries,
+    eviction,
+    gaps,
+    history_rows,
+    removals,
+    sizes,
+    threads,
+)
 from kvraft.machine.users.history.history_rows import (
     COUNTED,
     ENTRY,
@@ -73,8 +81,7 @@ def trim(space: UserSpace, place: Place, log: Thread, limits: Limits, entries_ma
     """Deletes up to `entries_max` entries that exceed the limits. Returns when the next one does, or 0 if the
     log is empty."""
     age_ms, count = limits
-    while (found := removals.oldest(space, place, log)) is not None:
-        entry = found[0]
+    while (entry := removals.oldest(space, place, log)) is not None:
         remaining = log.last_number - entry.number + entry.is_numbered + log.unnumbered
         if log.vanished:
             remaining -= log.vanished - sum(gaps.lengths(space.state, place, 0, entry.number))
@@ -82,7 +89,7 @@ def trim(space: UserSpace, place: Place, log: Thread, limits: Limits, entries_ma
         expire_ms = space.clock_ms if is_surplus else entry.accept_ms + age_ms
         if expire_ms > space.clock_ms or not entries_max:
             return max(expire_ms, space.clock_ms)
-        removals.remove_oldest(space, place, log, *found)
+        removals.remove_oldest(space, place, log, entry)
         entries_max -= 1
     return 0
 
@@ -111,13 +118,14 @@ def catch_up(space: UserSpace, place: Place) -> None:
 def cancel_timers(space: UserSpace, user_id: str) -> Iterator[int]:
     """Cancels the timers of a user who is being erased, and reports their entries as removed, in steps."""
     for row_key, row in queues.rows_in_steps(space.state, *keys.of_user_range(user_id, history_rows.THREAD)):
-        timers.delete(space, history_rows.decode_thread(row).due_ms, TIMER, row_key)
+        for timer in history_rows.timers_of(row_key, row):
+            space.delete(timer, keys.NO_ROW)
         yield 0
         place = history_rows.place_of(row_key)
         for each in queues.rows_in_steps(space.state, *place.all(ENTRY)):
-            entry = history_rows.decode_entry(*each)
-            removals.report(space, place, entry.revision, entry.message)
-            yield 1
+            for entry in entries.of_row(place, *each):
+                removals.report(space, place, entry.revision, entry.message)
+                yield 1
 
 
 @timers.fires(TIMER)

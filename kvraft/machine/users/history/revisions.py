@@ -6,7 +6,7 @@ from kvraft.machine import features
 from kvraft.machine.users.core import journal, keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import (
-    conversations,
+    entries,
     eviction,
     history,
     history_rows,
@@ -26,7 +26,7 @@ def sent_entry(
     state: StateReader, log: Place, revision: int, sender_id: str, message_id: str
 ) -> history_rows.Entry | None:
     """Returns the entry of a log at a revision, if it is this message."""
-    entry = conversations.find_entry(state, log, revision)
+    entry = entries.find(state, log, revision)
     if entry is None or entry.kind == history_rows.EVENT:
         return None
     message = message_pb2.Message.FromString(entry.message)
@@ -58,8 +58,7 @@ def change_entry(space: UserSpace, log: Place, event: message_pb2.Message) -> No
         if entry.is_numbered:
             space.put(log.key(history_rows.SILENT, entry.number), keys.NO_ROW, None)
     entry.message = message.SerializeToString(deterministic=True)
-    row_key = log.key(history_rows.ENTRY, entry.revision)
-    space.put(row_key, entry.encode(), space.get(row_key))
+    entries.replace(space, log, entry)
     if log.name:
         journal.add_entry(space, log.owner, log.name, entry.revision)
     _resize(space, log, entry.revision, sizes.of_entry(space.state, log, entry) - size_bytes)

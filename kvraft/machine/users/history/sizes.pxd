@@ -1,7 +1,7 @@
 cimport cython
 
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread, decode_entry
+from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread
 
 cpdef list usage(state, bytes owner)
 cpdef quota_of(state, Place place)

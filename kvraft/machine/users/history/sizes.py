@@ -13,21 +13,18 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 
-from kvraft.machine import sweeps
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import keys, quotas
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import versions
+from kvraft.machine.users.history import entries, versions
 from kvraft.machine.users.history.history_rows import (
     BLOCK_BYTES,
     COUNTED,
-    ENTRY,
     RANKS,
     USAGE,
     Entry,
     Place,
     Thread,
-    decode_entry,
 )
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.message_pb2 import Message
@@ -139,13 +136,15 @@ def count_older(space: UserSpace, place: Place, log: Thread) -> None:
     """Counts the next entries of a log that is not counted completely. The caller writes `log`."""
     size_bytes = 0 if log.sized_from else THREAD_BYTES
     through = log.sized_from - 1 if log.sized_from else log.last_revision
-    rows = space.state.scan(*place.between(ENTRY, log.trimmed_revision, through), reverse=True)
-    taken, cost = sweeps.take(rows, _COUNTING_WORK)
-    entries = [decode_entry(*each) for each in taken]
-    log.sized_from = COUNTED if next(rows, None) is None else entries[-1].revision
+    older = entries.scan(space.state, place, log.trimmed_revision, through, reverse=True)
+    taken, cost = list[Entry](), 0
+    while cost < _COUNTING_WORK and (entry := next(older, None)) is not None:
+        taken.append(entry)
+        cost += entries.work_of(entry)
+    log.sized_from = COUNTED if next(older, None) is None else taken[-1].revision
     space.looked_at += 2 * cost
     user_id = keys.owner_of_row(place.owner)
-    senders = (Message.FromString(each.message).sender_id for each in entries)
+    senders = (Message.FromString(each.message).sender_id for each in taken)
     if place.name and not log.is_known and user_id in senders:
         make_known(space, place, log)
-    add(space, place, log, size_bytes + sum(of_entry(space.state, place, each) for each in entries))
+    add(space, place, log, size_bytes + sum(of_entry(space.state, place, each) for each in taken))

@@ -23,7 +23,7 @@ from kvraft.machine.users.core.registry import Steps, command, reading
 from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures
-from kvraft.machine.users.history import history_rows, retention, revisions
+from kvraft.machine.users.history import entries, history_rows, retention, revisions
 from kvraft.machine.users.media import media_shares
 from kvraft.machine.users.messages import copies, deduplication, device_payloads, permissions
 from kvraft.machine.users.messages.deduplication import Lifetime
@@ -65,9 +65,8 @@ def _reads(request: Request) -> Callable[[StateReader], object] | None:
     if request.group_id:
         return None
     log = history_rows.direct(request.sender_id, request.user_id)
-    return reading(
-        log.owner, log.key(history_rows.ENTRY, request.revision), incarnations.key(request.sender_id)
-    )
+    rows = reading(log.owner, incarnations.key(request.sender_id))
+    return lambda state: (rows(state), request.revision and entries.find(state, log, request.revision))
 
 
 def _deletion_awaits(state: StateReader, request: message_pb2.DeleteMessageRequest) -> list[str]:

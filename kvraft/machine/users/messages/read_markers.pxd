@@ -5,7 +5,7 @@ from kvraft.machine.users.accounts cimport blocks
 from kvraft.machine.users.core cimport effects, journal
 from kvraft.machine.users.core.effects cimport Effect, Route
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.history cimport conversations, history_rows, unread
+from kvraft.machine.users.history cimport conversations, entries, history_rows, unread
 from kvraft.machine.users.history.conversations cimport Conversation
 from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread
 

@@ -20,7 +20,7 @@ from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.rows import devices_and_blocks
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversations, history_rows, unread
+from kvraft.machine.users.history import conversations, entries, history_rows, unread
 from kvraft.machine.users.history.conversations import Conversation
 from kvraft.machine.users.history.history_rows import Entry, Place, Thread
 from kvraft.machine.users.queues import collapse_keys
@@ -223,12 +223,12 @@ def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iter
             return None
         log, blocked = history_rows.group_log(group_id), set(marker.blocked_ids)
         spans = marker.spans
-        entries = (
+        read = (
             _in_spans(space, log, spans)
             if spans
             else _newest_first(space, log, marker.after_revision, through)
         )
-        senders = _senders(space, entries, reader_id)
+        senders = _senders(space, read, reader_id)
         user_ids = [
             each
             for each, entry in senders
@@ -255,12 +255,11 @@ def _in_spans(space: UserSpace, log: Place, spans: Sequence[int]) -> Iterator[En
 
 def _newest_first(space: UserSpace, log: Place, after: int, through: int) -> Iterable[Entry]:
     """Returns the entries of a group with `after` < revision <= `through`. A single one needs no scan."""
-    before = conversations.find_entry(space.state, log, after)
-    last = conversations.find_entry(space.state, log, through)
+    before = entries.find(space.state, log, after)
+    last = entries.find(space.state, log, through)
     if before is not None and last is not None and last.number == before.number + 1:
         return [last]
-    rows = space.state.scan(*log.between(history_rows.ENTRY, after, through), reverse=True)
-    return (history_rows.decode_entry(row_key, row) for row_key, row in rows)
+    return entries.scan(space.state, log, after, through, reverse=True)
 
 
 def _is_member(space: UserSpace, group_id: str, user_id: str, revision: int) -> bool:
@@ -281,10 +280,10 @@ def _sender_of(entry: Entry) -> str:
     return message_pb2.Message.FromString(entry.message).sender_id
 
 
-def _senders(space: UserSpace, entries: Iterable[Entry], reader_id: str) -> Iterator[tuple[str, Entry]]:
+def _senders(space: UserSpace, read: Iterable[Entry], reader_id: str) -> Iterator[tuple[str, Entry]]:
     """Yields each other user who sent one of the first entries, with the first such entry."""
     seen = {reader_id}
-    for entry in islice(entries, READ_RECEIPT_MESSAGES_MAX):
+    for entry in islice(read, READ_RECEIPT_MESSAGES_MAX):
         space.looked_at += work.of_row(entry.message)
         sender_id = _sender_of(entry)
         if entry.kind == history_rows.MESSAGE and sender_id not in seen:

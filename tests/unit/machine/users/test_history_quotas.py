@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvraft.machine.users.core import keys
-from kvraft.machine.users.history import conversations, eviction, history_rows, quota_sweep, sizes
+from kvraft.machine.users.history import conversations, eviction, history_rows, log_sweep, sizes
 from kvraft.v1 import contact_pb2
 from tests.unit.machine.users.history_store import GROUP, HistoryStore
 
@@ -118,7 +118,7 @@ def test_a_message_that_exceeds_the_quota_is_delivered_and_not_kept(store, to) -
 
 @pytest.mark.parametrize("level", [2, 3])
 def test_a_new_or_lower_quota_reaches_idle_history_in_steps(store, level, monkeypatch) -> None:
-    monkeypatch.setattr(quota_sweep, "TIMERS_AT_ONCE", 2)
+    monkeypatch.setattr(log_sweep, "TIMERS_AT_ONCE", 2)
     monkeypatch.setattr(eviction, "WORK_MAX", 100)
     monkeypatch.setattr(sizes, "_COUNTING_WORK", 20)
     store.level = level

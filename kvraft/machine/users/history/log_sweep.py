@@ -1,4 +1,4 @@
-"""Applies changed quotas to logs that nobody writes to.
+"""Applies changed quotas to logs that nobody writes to, and has those from below feature level 3 packed.
 
 Every log has a timer. A cell walks its timer index in bounded steps, and wakes the logs that are not counted
 or whose owner exceeds a quota. It starts over when the quotas change or shards have moved.
@@ -10,7 +10,7 @@ import struct
 from hashlib import blake2b
 from itertools import islice
 
-from kvraft.machine import sweeps
+from kvraft.machine import features, sweeps
 from kvraft.machine.users.core import placement, quotas, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import sizes, threads
@@ -26,7 +26,7 @@ from kvraft.machine.users.history.history_rows import (
 from kvraft.storage.interfaces import StateReader
 
 TIMERS_AT_ONCE = 500
-_SWEEP = "quotas"
+_SWEEP = "logs"
 """Its position is the quotas, a digest of the shard table, and a timer's key."""
 _QUOTAS = struct.Struct(">QQ")
 
@@ -36,10 +36,10 @@ def _quotas(state: StateReader) -> bytes:
     return _QUOTAS.pack(limits.user_history_bytes, limits.group_history_bytes)
 
 
-def _position(state: StateReader) -> tuple[bytes, bytes] | None:
+def _position(state: StateReader, level: int) -> tuple[bytes, bytes] | None:
     """Returns what the sweep applies and the key at which it continues, or None if it has nothing to do."""
     limits = _quotas(state)
-    if not any(limits) or placement.is_moving(state):
+    if (level < features.PACKED_HISTORY and not any(limits)) or placement.is_moving(state):
         return None
     subject = limits + blake2b(placement.table(state) or b"", digest_size=8).digest()
     stored = sweeps.place(state, _SWEEP, b"")
@@ -47,9 +47,9 @@ def _position(state: StateReader) -> tuple[bytes, bytes] | None:
     return (subject, start) if start < timers.ALL[1] else None
 
 
-def is_pending(state: StateReader) -> bool:
+def is_pending(state: StateReader, level: int) -> bool:
     """Returns whether `step` has work."""
-    return _position(state) is not None
+    return _position(state, level) is not None
 
 
 def note_write(space: UserSpace) -> None:
@@ -61,7 +61,7 @@ def note_write(space: UserSpace) -> None:
 
 def step(space: UserSpace) -> None:
     """Examines the next timers."""
-    if (position := _position(space.state)) is None:
+    if (position := _position(space.state, space.level)) is None:
         return
     subject, start = position
     found = list(islice(placement.served(space.state).scan(start, timers.ALL[1]), TIMERS_AT_ONCE))
