@@ -63,12 +63,19 @@ class Expiry:
         self._grace_until_ms = 0
 
     def look(
-        self, replica: Proposer, now_ms: int, stamp_ms: int, *, leaps: bool, answers_before: int = 0
+        self,
+        replica: Proposer,
+        now_ms: int,
+        stamp_ms: int,
+        *,
+        leaps: bool,
+        answers_before: int = 0,
+        level: int = 0,
     ) -> None:
         """Proposes the end of what is past its time, if this node leads and its last proposal was answered.
         `stamp_ms` is what a leader would stamp a batch with now; if that `leaps`, an entry that may end
         nothing tells the others, who say how long leases live. `answers_before`: the revision before which
-        answers about users are to go; 0: they may stay."""
+        answers about users are to go; 0: they may stay. `level`: the feature level of the next entry."""
         self.due_ms = now_ms + LOOK_INTERVAL_MS
         if self._led_ms is None or now_ms - self._led_ms > STALL_MS:
             self._grace_until_ms = now_ms + GRACE_MS
@@ -85,7 +92,7 @@ class Expiry:
             gateways = list(islice(gateway_leases.due(replica.state, clock_ms), CANDIDATES_MAX))
         idle = self._idle_clients(replica.state, now_ms, clock_ms)
         user_data = (
-            due.exists(replica.machine.reader(replica.state), clock_ms)
+            due.exists(replica.machine.reader(replica.state), clock_ms, level)
             or keyed_answers.has_forgettable(replica.state, clock_ms)
             or shard_answers.has_forgettable(replica.state, clock_ms)
         )

@@ -349,6 +349,7 @@ class Replica:
                 stamp_ms or 0,
                 leaps=self._clock.leaps,
                 answers_before=self.upkeep.erasures.unanswered(self.state, self.time_ms(now_ms)),
+                level=self.store.applied.configuration.level,
             )
         self.deliveries.look(now_ms, has_company=take_requests and self.proposals.has_waiting)
         if take_requests and self._leading.has_requests(now_ms):
