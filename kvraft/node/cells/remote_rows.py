@@ -2,7 +2,8 @@
 
 The read runs against a reader that notes each row that it lacks and reports it as absent. Those rows are
 fetched, one call for each cell, and the read runs again until it lacks nothing. Rows of different cells or
-rounds are not from one revision.
+rounds are not from one revision, but the scans of one shard are fetched again together: a row may have moved
+from one range to another, as when history is packed.
 
 An optional read does not fail on an unavailable cell. The rows of its shards stay absent, and the read finds
 those shards in `unavailable`.
@@ -41,6 +42,8 @@ class RemoteRows:
         self._pages: dict[_Range, ReadRowsResponse.Page] = {}
         self._missing_keys: dict[bytes, None] = {}
         self._missing_ranges: dict[_Range, int] = {}
+        self._scanned: dict[_Range, int] = {}
+        """How many rows the last run has read of each fetched range."""
         self.used: dict[bytes, bytes] = {}
         """The fetched rows that the last run has read."""
         self.shards_read: set[int | None] = set()
@@ -84,6 +87,7 @@ class RemoteRows:
     def _try(self, read: Callable[[StateReader], T]) -> tuple[list[T], ReadRowsRequest]:
         """Returns the result of one run if it lacks nothing, and what it lacks."""
         self._missing_keys, self._missing_ranges, self.used, self.shards_read = {}, {}, {}, set()
+        self._scanned = {}
         results = []
         try:
             results.append(read(self))
@@ -91,6 +95,10 @@ class RemoteRows:
             if not self._missing_keys and not self._missing_ranges:
                 raise
         missing = ReadRowsRequest(keys=self._missing_keys)
+        incomplete = {shards.location(start) for start, _, _ in self._missing_ranges}
+        for wanted, count in self._scanned.items():
+            if shards.location(wanted[0]) in incomplete:
+                self._missing_ranges.setdefault(wanted, min(max(count + 1, _FIRST_LIMIT), _LIMIT_MAX))
         for (start, end, reverse), limit in self._missing_ranges.items():
             missing.ranges.add(start=start, end=end, reverse=reverse, limit=limit)
         return ([] if missing.keys or missing.ranges else results), missing
@@ -123,7 +131,9 @@ class RemoteRows:
             return
         wanted = start, end or b"", reverse
         page = self._pages.get(wanted)
-        for row in () if page is None else page.rows:
+        self._scanned.setdefault(wanted, 0)
+        for count, row in enumerate(() if page is None else page.rows, 1):
+            self._scanned[wanted] = max(self._scanned[wanted], count)
             self.used[row.key] = row.value
             yield row.key, row.value
         if page is None or page.more:
