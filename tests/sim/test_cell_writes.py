@@ -138,6 +138,26 @@ def test_a_key_cannot_be_used_for_another_request(second: str) -> None:
     on_three_cells(story)
 
 
+def test_an_idempotency_key_is_checked_within_the_region() -> None:
+    def register(user_id: str, number: int) -> Command:
+        device = {"user_id": user_id, "device_id": "tablet"}
+        return Command(user_data={"register_device": device}, idempotency_key=b"%16d" % number)
+
+    async def story(site: Site) -> None:
+        for cell_id in (1, 2):
+            label = Command(cell={"change_map": {"label_cell": {"cell_id": cell_id, "region": "eu"}}})
+            assert succeeded(await site.node(0).propose(0, label.SerializeToString(), grows_state=False))
+        await asyncio.sleep(2)  # virtual time, in which the map reaches the cells
+        before = len(site.world.cells[0].log)
+        for number in range(20):
+            assert succeeded(await site.write(1, register(site.user(1), number)))
+            reused = await site.write(2, register(site.user(2), number))
+            assert reused.result == Failed(Reason.IDEMPOTENCY_KEY_REUSED)
+        assert not any(b"claim " in data for data, _ in site.world.cells[0].log[before:])
+
+    on_three_cells(story)
+
+
 async def fill_feeds(site: Site) -> None:
     for user_id in (site.user(cell_id, number) for cell_id in range(CELLS) for number in range(2)):
         token = {"provider": "apns", "token": user_id}

@@ -7,6 +7,7 @@ which its result is stored in the owner's shard. Both records move with the shar
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Sequence
 
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
@@ -17,6 +18,7 @@ from kvraft.machine.machine import read_memory
 from kvraft.machine.results import Answer, Failed
 from kvraft.node.cells.host import Host
 from kvraft.storage.interfaces import StateReader
+from kvraft.v1.cell_pb2 import ShardMap
 
 
 def has_id(request: Command) -> bool:
@@ -60,16 +62,28 @@ def may_predate_sharding(state: StateReader, request: Command) -> bool:
     )
 
 
-async def claim_key(host: Host, request: Command, data: bytes, grows_state: bool) -> Answer | None:
+async def claim_key(
+    host: Host, request: Command, data: bytes, shard: int, grows_state: bool
+) -> Answer | None:
     """Returns the refusal of a request, encoded as `data`, whose idempotency key another request has used.
 
-    The shard of that other request is unknown, so the key itself chooses a cell. That cell stores the
-    request's fingerprint under the key, with a command that does nothing. If it is unavailable, the key is
-    not checked."""
+    The shard of that other request is unknown, so the key itself chooses a cell, in the region of this
+    request's `shard`. That cell stores the request's fingerprint under the key, with a command that does
+    nothing. If it is unavailable, the key is not checked."""
     key = b"claim " + shard_key(request, 0)
     fingerprint = keyed_answers.fingerprint_of(data, request.idempotency_key)
     claim = Command(unregister_client={"client_id": 0}, shard_key=fingerprint).SerializeToString()
     claim += Command(idempotency_key=key).SerializeToString()  # last, as in every request
-    cell_id = host.shard_map().owners[shard_of(key.hex())]
+    owners = _owners_near(host.shard_map(), shard)
+    cell_id = owners[shard_of(key.hex()) % len(owners)]
     answer = await host.optional(cell_id, lambda: host.propose(cell_id, claim, grows_state=grows_state))
     return answer if answer is not None and answer.result == Failed(Reason.IDEMPOTENCY_KEY_REUSED) else None
+
+
+def _owners_near(shard_map: ShardMap, shard: int) -> Sequence[int]:
+    """Returns the owner of each shard that is served in the same region as this one."""
+    regions = {cell.cell_id: cell.region for cell in shard_map.cells}
+    own = 0 if shard == shards.HOME else shard_map.owners[shard]
+    if len(set(regions.values())) == 1:
+        return shard_map.owners
+    return [each for each in shard_map.owners if regions[each] == regions[own]] or [own]

@@ -206,7 +206,10 @@ class Write:
 
     async def _begin(self) -> None:
         if self._claims_key():
-            refusal = await request_ids.claim_key(self._host, self._request, self._data, self._grows_state)
+            shard = self._parts[0].shard
+            refusal = await request_ids.claim_key(
+                self._host, self._request, self._data, shard, self._grows_state
+            )
             if refusal is not None:
                 self._respond(refusal)
                 return
