@@ -201,6 +201,12 @@ QUEUES ?= 10000
 restore-drill: install ## Back up a cluster under load, destroy it, restore it and verify it (KEYS=100000 QUEUES=10000)
 	@$(BIN)/python -m tests.cluster.restore_drill $(KEYS) $(QUEUES)
 
+ROUND_TRIP_MS ?= 80
+
+.PHONY: region-drill
+region-drill: install ## Measure logins and chats in a region far from cell 0 (Linux; ROUND_TRIP_MS=80)
+	@$(BIN)/python -m tests.cluster.region_drill $(ROUND_TRIP_MS)
+
 $(VENV)/.installed-fuzz: $(VENV)/.installed
 	@$(PIP_INSTALL) '.[fuzz]'
 	@touch $@
