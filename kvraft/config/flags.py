@@ -70,7 +70,11 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "time, not durability.",
         "segment_bytes": "Size of a log segment file in bytes.",
         "erasure_delay_ms": "Delay in milliseconds between erasing a user and the file rewrite that "
-        "removes the user's bytes from disk.",
+        "removes the user's bytes from disk. If unset, it is 30 minutes, or as long as rewrites need to stay "
+        "within 5% of the node's time.",
+        "erasure_deadline_ms": "Time in milliseconds within which an erased user's bytes leave the disk, "
+        "even if rewrites then exceed 5% of the node's time. A node that misses it raises an alarm. It "
+        "counts from the end of `erasure_delay_ms`, if that is set.",
     },
     "Watch history": {
         "history_revisions_max": "Maximum revisions retained for watches. The first history limit reached "

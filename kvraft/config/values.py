@@ -216,6 +216,7 @@ KEYS: Mapping[str, ValueKind] = {
     "flush_interval_ms": _whole_number(100, 600_000, _MILLISECONDS),
     "segment_bytes": _whole_number(64 << 10, 1 << 30, _BYTES + ", a multiple of 4096", multiple_of=4_096),
     "erasure_delay_ms": _whole_number(0, 1 << 40, _MILLISECONDS),
+    "erasure_deadline_ms": _whole_number(1_000, 30 * 86_400_000, _MILLISECONDS),
     "log_retained_bytes": _whole_number(0, 1 << 50, _BYTES),
     "client_connections_max": _whole_number(1, 1_000_000, ""),
     "transport": _one_of(get_args(TransportSetting), "NAME"),

@@ -258,6 +258,7 @@ class _Server:
                 flush_interval_ms=config.flush_interval_ms,
                 memory_bytes_max=config.memory_bytes_max,
                 erasure_delay_ms=config.erasure_delay_ms,
+                erasure_deadline_ms=config.erasure_deadline_ms,
                 log_retained_bytes=config.log_retained_bytes,
                 history_revisions_max=config.history_revisions_max,
                 history_bytes_max=config.history_bytes_max,
