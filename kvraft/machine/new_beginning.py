@@ -16,67 +16,85 @@ that never was:
 - The media store is read-only until it is adopted: the old cluster may still be using it.
 - Every subscription of the change feed reports a gap.
 - Registered clients are forgotten with their answers: a number may have been answered that is not in here.
+
+A cell that goes back alone stays in its cluster, as a new *incarnation*. It keeps its tokens and its media
+store, and takes the revocations from the other cells when it rejoins them (`cells.rejoining`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
+from kvraft.internal.v1.cell_pb2 import RestoreRow
 from kvraft.machine import features, keys, lease_commands, shards
-from kvraft.machine.cells import inbox
-from kvraft.machine.machine import Machine
+from kvraft.machine.cells import inbox, moves, numbering, restores
+from kvraft.machine.machine import Machine, read_memory
 from kvraft.machine.space import KvSpace
-from kvraft.machine.users.accounts import prekeys
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import keys as user_keys
-from kvraft.machine.users.core.rows import find_user, users_after
+from kvraft.machine.users.core.rows import users_after
 from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.machine.users.media import media
 from kvraft.machine.users.queues import sequences
-from kvraft.machine.users.queues.queue_rows import QueueRow
 from kvraft.storage.interfaces import StateTransaction
 
 
 def begin_anew(state: StateTransaction, revision: int, now_ms: int) -> None:
     """Makes a state the first one of another cluster, which starts at `revision` and at the latest feature
     level."""
-    machine = Machine(state)
-    machine.skip_to(revision)
+    users = _space_at(state, revision, now_ms)
+    revocations.after_restore(users)
+    media.after_restore(users)
+    _forget_lost_time(users)
+    for user_id in users_after(shards.served(state, shards.COMPLETE), ""):
+        numbering.register_devices(users, user_id)
+
+
+def begin_incarnation(state: StateTransaction, revision: int, now_ms: int) -> None:
+    """Makes the older state of one cell its next incarnation, which starts at `revision`, in a cluster whose
+    other cells keep running. Commands may be applied before `await_rejoin` completes it."""
+    cell, (state_revision, state_ms) = shards.cell(state), read_memory(state)
+    assert cell is not None, "only a cell has incarnations"
+    restore = RestoreRow(cell_id=cell.cell_id, incarnation=revision, restore_ms=now_ms, is_waiting=True)
+    restore.state_revision, restore.state_ms = state_revision, state_ms
+    if (earlier := restores.own(state)).is_waiting:
+        restore.state_revision, restore.state_ms = earlier.state_revision, earlier.state_ms
+    users = _space_at(state, revision, now_ms)
+    restores.put_own(users, restore)
+    restores.put_incarnation(users, cell.cell_id, revision)
+    if (hold := state.get(shards.HOLD)) is not None:
+        state.delete(shards.HOLD, hold)
+    moves.after_restore(users)
+    users.shards = table = _replace_status(state, shards.FROZEN, shards.OWNED)
+    for shard in range(shards.HOME):
+        for _ in numbering.advance_shard(users, shard, restore) if table[shard] == shards.OWNED else ():
+            pass
+    _forget_lost_time(users)
+
+
+def await_rejoin(state: StateTransaction) -> None:
+    """Freezes all that a new incarnation holds, until its leader has rejoined the cluster."""
+    _replace_status(state, shards.OWNED, shards.FROZEN)
+
+
+def _replace_status(state: StateTransaction, old: int, new: int) -> bytes:
+    previous = state.get(shards.TABLE) or b""
+    table = previous[: shards.FEED].replace(bytes((old,)), bytes((new,))) + previous[shards.FEED :]
+    state.put(shards.TABLE, table, previous)
+    return table
+
+
+def _space_at(state: StateTransaction, revision: int, now_ms: int) -> UserSpace:
+    Machine(state).skip_to(revision)
     users = UserSpace(KvSpace(state, revision), now_ms, Touched(), features.LATEST)
     users.shards = state.get(shards.TABLE)
     sequences.raise_floor(users, revision)
-    revocations.after_restore(users)
-    media.after_restore(users)
+    return users
+
+
+def _forget_lost_time(users: UserSpace) -> None:
+    """Ends what may have ended, or have been answered, after this state."""
     inbox.after_restore(users)
     recording.after_restore(users)
     lease_commands.end_all(users)
-    for row_key, row in _clients(state):
-        state.delete(row_key, row)
-    for user_id in users_after(shards.served(state, shards.COMPLETE), ""):
-        _register_devices(users, user_id)
-
-
-def _clients(state: StateTransaction) -> Iterator[tuple[bytes, bytes]]:
     for space in (keys.CLIENTS, keys.ANSWERS):
-        yield from list(state.scan(*space))
-
-
-def _register_devices(space: UserSpace, user_id: str) -> None:
-    found = find_user(space.state, user_id)
-    assert found is not None, user_id
-    user, previous = found
-    user.device_set_revision = space.revision
-    for device in user.devices:
-        device.create_revision = space.revision
-        prekeys.forget_one_time(space, user_id, device.device_id)
-        _skip_sequences(space, user_keys.queue_key(user_id, device.device_id))
-    space.put(user_keys.user_key(user_id), user.SerializeToString(deterministic=True), previous)
-
-
-def _skip_sequences(space: UserSpace, queue_key: bytes) -> None:
-    previous = space.get(queue_key)
-    if previous is not None:
-        row = QueueRow.decode(previous)
-        row.skip_through(space.revision)
-        space.put(queue_key, row.encode(), previous)
+        for row_key, row in list(users.state.scan(*space)):
+            users.state.delete(row_key, row)

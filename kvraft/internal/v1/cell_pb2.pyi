@@ -50,7 +50,7 @@ class MoveRow(_message.Message):
     def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., phase: _Optional[_Union[_cell_pb2.MovePhase, str]] = ..., phase_ms: _Optional[int] = ..., chunks: _Optional[int] = ..., rows: _Optional[int] = ..., digest: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ..., sweep_key: _Optional[bytes] = ...) -> None: ...
 
 class CellCommand(_message.Message):
-    __slots__ = ("join", "change_map", "copy_map", "copy_auth", "merge_revocations", "shard", "deliver", "confirm", "end_sessions", "hold", "copy_erasure_notice", "earlier_keys")
+    __slots__ = ("join", "change_map", "copy_map", "copy_auth", "merge_revocations", "shard", "deliver", "confirm", "end_sessions", "hold", "copy_erasure_notice", "earlier_keys", "restored", "erase_again", "resume", "repair", "repaired")
     JOIN_FIELD_NUMBER: _ClassVar[int]
     CHANGE_MAP_FIELD_NUMBER: _ClassVar[int]
     COPY_MAP_FIELD_NUMBER: _ClassVar[int]
@@ -63,6 +63,11 @@ class CellCommand(_message.Message):
     HOLD_FIELD_NUMBER: _ClassVar[int]
     COPY_ERASURE_NOTICE_FIELD_NUMBER: _ClassVar[int]
     EARLIER_KEYS_FIELD_NUMBER: _ClassVar[int]
+    RESTORED_FIELD_NUMBER: _ClassVar[int]
+    ERASE_AGAIN_FIELD_NUMBER: _ClassVar[int]
+    RESUME_FIELD_NUMBER: _ClassVar[int]
+    REPAIR_FIELD_NUMBER: _ClassVar[int]
+    REPAIRED_FIELD_NUMBER: _ClassVar[int]
     join: CellRow
     change_map: MapCommand
     copy_map: _cell_pb2.ShardMap
@@ -75,7 +80,151 @@ class CellCommand(_message.Message):
     hold: HoldCommand
     copy_erasure_notice: ErasureNotice
     earlier_keys: bytes
-    def __init__(self, join: _Optional[_Union[CellRow, _Mapping]] = ..., change_map: _Optional[_Union[MapCommand, _Mapping]] = ..., copy_map: _Optional[_Union[_cell_pb2.ShardMap, _Mapping]] = ..., copy_auth: _Optional[_Union[RowsCommand, _Mapping]] = ..., merge_revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., shard: _Optional[_Union[ShardCommand, _Mapping]] = ..., deliver: _Optional[_Union[OutboxEntry, _Mapping]] = ..., confirm: _Optional[_Union[OutboxEntry, _Mapping]] = ..., end_sessions: _Optional[_Union[EndSessionsCommand, _Mapping]] = ..., hold: _Optional[_Union[HoldCommand, _Mapping]] = ..., copy_erasure_notice: _Optional[_Union[ErasureNotice, _Mapping]] = ..., earlier_keys: _Optional[bytes] = ...) -> None: ...
+    restored: _cell_pb2.Cell
+    erase_again: EraseAgainCommand
+    resume: ResumeCommand
+    repair: Reference
+    repaired: RepairProgress
+    def __init__(self, join: _Optional[_Union[CellRow, _Mapping]] = ..., change_map: _Optional[_Union[MapCommand, _Mapping]] = ..., copy_map: _Optional[_Union[_cell_pb2.ShardMap, _Mapping]] = ..., copy_auth: _Optional[_Union[RowsCommand, _Mapping]] = ..., merge_revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., shard: _Optional[_Union[ShardCommand, _Mapping]] = ..., deliver: _Optional[_Union[OutboxEntry, _Mapping]] = ..., confirm: _Optional[_Union[OutboxEntry, _Mapping]] = ..., end_sessions: _Optional[_Union[EndSessionsCommand, _Mapping]] = ..., hold: _Optional[_Union[HoldCommand, _Mapping]] = ..., copy_erasure_notice: _Optional[_Union[ErasureNotice, _Mapping]] = ..., earlier_keys: _Optional[bytes] = ..., restored: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., erase_again: _Optional[_Union[EraseAgainCommand, _Mapping]] = ..., resume: _Optional[_Union[ResumeCommand, _Mapping]] = ..., repair: _Optional[_Union[Reference, _Mapping]] = ..., repaired: _Optional[_Union[RepairProgress, _Mapping]] = ...) -> None: ...
+
+class RestoreRow(_message.Message):
+    __slots__ = ("cell_id", "incarnation", "state_revision", "state_ms", "restore_ms", "is_waiting", "losses", "empty_shards", "released_shards", "erased_users")
+    class Loss(_message.Message):
+        __slots__ = ("cell_id", "is_counted", "received_effects", "sent_effects")
+        CELL_ID_FIELD_NUMBER: _ClassVar[int]
+        IS_COUNTED_FIELD_NUMBER: _ClassVar[int]
+        RECEIVED_EFFECTS_FIELD_NUMBER: _ClassVar[int]
+        SENT_EFFECTS_FIELD_NUMBER: _ClassVar[int]
+        cell_id: int
+        is_counted: bool
+        received_effects: int
+        sent_effects: int
+        def __init__(self, cell_id: _Optional[int] = ..., is_counted: _Optional[bool] = ..., received_effects: _Optional[int] = ..., sent_effects: _Optional[int] = ...) -> None: ...
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    STATE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    STATE_MS_FIELD_NUMBER: _ClassVar[int]
+    RESTORE_MS_FIELD_NUMBER: _ClassVar[int]
+    IS_WAITING_FIELD_NUMBER: _ClassVar[int]
+    LOSSES_FIELD_NUMBER: _ClassVar[int]
+    EMPTY_SHARDS_FIELD_NUMBER: _ClassVar[int]
+    RELEASED_SHARDS_FIELD_NUMBER: _ClassVar[int]
+    ERASED_USERS_FIELD_NUMBER: _ClassVar[int]
+    cell_id: int
+    incarnation: int
+    state_revision: int
+    state_ms: int
+    restore_ms: int
+    is_waiting: bool
+    losses: _containers.RepeatedCompositeFieldContainer[RestoreRow.Loss]
+    empty_shards: _containers.RepeatedScalarFieldContainer[int]
+    released_shards: _containers.RepeatedScalarFieldContainer[int]
+    erased_users: int
+    def __init__(self, cell_id: _Optional[int] = ..., incarnation: _Optional[int] = ..., state_revision: _Optional[int] = ..., state_ms: _Optional[int] = ..., restore_ms: _Optional[int] = ..., is_waiting: _Optional[bool] = ..., losses: _Optional[_Iterable[_Union[RestoreRow.Loss, _Mapping]]] = ..., empty_shards: _Optional[_Iterable[int]] = ..., released_shards: _Optional[_Iterable[int]] = ..., erased_users: _Optional[int] = ...) -> None: ...
+
+class ShardRestoreRow(_message.Message):
+    __slots__ = ("repaired_generation", "lost_after", "incarnation", "restore_ms")
+    REPAIRED_GENERATION_FIELD_NUMBER: _ClassVar[int]
+    LOST_AFTER_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    RESTORE_MS_FIELD_NUMBER: _ClassVar[int]
+    repaired_generation: int
+    lost_after: int
+    incarnation: int
+    restore_ms: int
+    def __init__(self, repaired_generation: _Optional[int] = ..., lost_after: _Optional[int] = ..., incarnation: _Optional[int] = ..., restore_ms: _Optional[int] = ...) -> None: ...
+
+class EraseAgainCommand(_message.Message):
+    __slots__ = ("user_ids",)
+    USER_IDS_FIELD_NUMBER: _ClassVar[int]
+    user_ids: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, user_ids: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class ResumeCommand(_message.Message):
+    __slots__ = ("shard_map", "losses", "revision")
+    SHARD_MAP_FIELD_NUMBER: _ClassVar[int]
+    LOSSES_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    shard_map: _cell_pb2.ShardMap
+    losses: _containers.RepeatedCompositeFieldContainer[RestoreRow.Loss]
+    revision: int
+    def __init__(self, shard_map: _Optional[_Union[_cell_pb2.ShardMap, _Mapping]] = ..., losses: _Optional[_Iterable[_Union[RestoreRow.Loss, _Mapping]]] = ..., revision: _Optional[int] = ...) -> None: ...
+
+class Reference(_message.Message):
+    __slots__ = ("member", "token", "channel", "direct")
+    class Member(_message.Message):
+        __slots__ = ("group_id", "user_id", "listed_revision")
+        GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+        USER_ID_FIELD_NUMBER: _ClassVar[int]
+        LISTED_REVISION_FIELD_NUMBER: _ClassVar[int]
+        group_id: str
+        user_id: str
+        listed_revision: int
+        def __init__(self, group_id: _Optional[str] = ..., user_id: _Optional[str] = ..., listed_revision: _Optional[int] = ...) -> None: ...
+    class Direct(_message.Message):
+        __slots__ = ("user_id", "peer_id", "read_revision")
+        USER_ID_FIELD_NUMBER: _ClassVar[int]
+        PEER_ID_FIELD_NUMBER: _ClassVar[int]
+        READ_REVISION_FIELD_NUMBER: _ClassVar[int]
+        user_id: str
+        peer_id: str
+        read_revision: int
+        def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., read_revision: _Optional[int] = ...) -> None: ...
+    class Token(_message.Message):
+        __slots__ = ("user_id", "device_id", "kind")
+        USER_ID_FIELD_NUMBER: _ClassVar[int]
+        DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+        KIND_FIELD_NUMBER: _ClassVar[int]
+        user_id: str
+        device_id: str
+        kind: int
+        def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., kind: _Optional[int] = ...) -> None: ...
+    class Channel(_message.Message):
+        __slots__ = ("source", "destination")
+        SOURCE_FIELD_NUMBER: _ClassVar[int]
+        DESTINATION_FIELD_NUMBER: _ClassVar[int]
+        source: int
+        destination: int
+        def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ...) -> None: ...
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    CHANNEL_FIELD_NUMBER: _ClassVar[int]
+    DIRECT_FIELD_NUMBER: _ClassVar[int]
+    member: Reference.Member
+    token: Reference.Token
+    channel: Reference.Channel
+    direct: Reference.Direct
+    def __init__(self, member: _Optional[_Union[Reference.Member, _Mapping]] = ..., token: _Optional[_Union[Reference.Token, _Mapping]] = ..., channel: _Optional[_Union[Reference.Channel, _Mapping]] = ..., direct: _Optional[_Union[Reference.Direct, _Mapping]] = ...) -> None: ...
+
+class RepairCount(_message.Message):
+    __slots__ = ("kind", "count")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    count: int
+    def __init__(self, kind: _Optional[str] = ..., count: _Optional[int] = ...) -> None: ...
+
+class RepairProgress(_message.Message):
+    __slots__ = ("generation", "shards", "repairs", "is_done")
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_FIELD_NUMBER: _ClassVar[int]
+    REPAIRS_FIELD_NUMBER: _ClassVar[int]
+    IS_DONE_FIELD_NUMBER: _ClassVar[int]
+    generation: int
+    shards: _containers.RepeatedScalarFieldContainer[int]
+    repairs: _containers.RepeatedCompositeFieldContainer[RepairCount]
+    is_done: bool
+    def __init__(self, generation: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., repairs: _Optional[_Iterable[_Union[RepairCount, _Mapping]]] = ..., is_done: _Optional[bool] = ...) -> None: ...
+
+class RestoreReport(_message.Message):
+    __slots__ = ("restore", "repairs", "repairing_cells")
+    RESTORE_FIELD_NUMBER: _ClassVar[int]
+    REPAIRS_FIELD_NUMBER: _ClassVar[int]
+    REPAIRING_CELLS_FIELD_NUMBER: _ClassVar[int]
+    restore: RestoreRow
+    repairs: _containers.RepeatedCompositeFieldContainer[RepairCount]
+    repairing_cells: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, restore: _Optional[_Union[RestoreRow, _Mapping]] = ..., repairs: _Optional[_Iterable[_Union[RepairCount, _Mapping]]] = ..., repairing_cells: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ErasureNotice(_message.Message):
     __slots__ = ("revision", "erase_ms")
@@ -203,21 +352,45 @@ class ShardCommand(_message.Message):
     def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., step: _Optional[_Union[ShardCommand.Step, str]] = ..., rows: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., chunk: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ..., bodies: _Optional[_Iterable[_Union[ShardCommand.Body, _Mapping]]] = ...) -> None: ...
 
 class OutboxEntry(_message.Message):
-    __slots__ = ("source", "destination", "seq", "effect", "is_urgent")
+    __slots__ = ("source", "destination", "seq", "effect", "is_urgent", "previous_seq")
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     DESTINATION_FIELD_NUMBER: _ClassVar[int]
     SEQ_FIELD_NUMBER: _ClassVar[int]
     EFFECT_FIELD_NUMBER: _ClassVar[int]
     IS_URGENT_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_SEQ_FIELD_NUMBER: _ClassVar[int]
     source: int
     destination: int
     seq: int
     effect: Effect
     is_urgent: bool
-    def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ..., is_urgent: _Optional[bool] = ...) -> None: ...
+    previous_seq: int
+    def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ..., is_urgent: _Optional[bool] = ..., previous_seq: _Optional[int] = ...) -> None: ...
 
 class Effect(_message.Message):
-    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "erasure", "log_floor_request", "log_floor", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens", "group_changed")
+    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "erasure", "log_floor_request", "log_floor", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens", "group_changed", "membership", "flush")
+    class Membership(_message.Message):
+        __slots__ = ("group_id", "join_revision", "joined", "last", "read", "floor_revision")
+        class Position(_message.Message):
+            __slots__ = ("number", "revision")
+            NUMBER_FIELD_NUMBER: _ClassVar[int]
+            REVISION_FIELD_NUMBER: _ClassVar[int]
+            number: int
+            revision: int
+            def __init__(self, number: _Optional[int] = ..., revision: _Optional[int] = ...) -> None: ...
+        GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+        JOIN_REVISION_FIELD_NUMBER: _ClassVar[int]
+        JOINED_FIELD_NUMBER: _ClassVar[int]
+        LAST_FIELD_NUMBER: _ClassVar[int]
+        READ_FIELD_NUMBER: _ClassVar[int]
+        FLOOR_REVISION_FIELD_NUMBER: _ClassVar[int]
+        group_id: str
+        join_revision: int
+        joined: Effect.Membership.Position
+        last: Effect.Membership.Position
+        read: Effect.Membership.Position
+        floor_revision: int
+        def __init__(self, group_id: _Optional[str] = ..., join_revision: _Optional[int] = ..., joined: _Optional[_Union[Effect.Membership.Position, _Mapping]] = ..., last: _Optional[_Union[Effect.Membership.Position, _Mapping]] = ..., read: _Optional[_Union[Effect.Membership.Position, _Mapping]] = ..., floor_revision: _Optional[int] = ...) -> None: ...
     class MediaCopies(_message.Message):
         __slots__ = ("message", "revision", "user_ids", "group_id", "accept_ms", "logs")
         MESSAGE_FIELD_NUMBER: _ClassVar[int]
@@ -391,6 +564,8 @@ class Effect(_message.Message):
     RELEASE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     CLAIM_OLD_TOKENS_FIELD_NUMBER: _ClassVar[int]
     GROUP_CHANGED_FIELD_NUMBER: _ClassVar[int]
+    MEMBERSHIP_FIELD_NUMBER: _ClassVar[int]
+    FLUSH_FIELD_NUMBER: _ClassVar[int]
     owner_ids: _containers.RepeatedScalarFieldContainer[str]
     revision: int
     clock_ms: int
@@ -426,4 +601,6 @@ class Effect(_message.Message):
     release_token: Effect.TokenClaim
     claim_old_tokens: bool
     group_changed: str
-    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., erasure: _Optional[bool] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ..., group_changed: _Optional[str] = ...) -> None: ...
+    membership: Effect.Membership
+    flush: bool
+    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., erasure: _Optional[bool] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ..., group_changed: _Optional[str] = ..., membership: _Optional[_Union[Effect.Membership, _Mapping]] = ..., flush: _Optional[bool] = ...) -> None: ...

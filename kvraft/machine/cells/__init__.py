@@ -15,5 +15,9 @@ Ownership is checked when a command is applied, so a node with a stale shard map
     residue         schedules the removal of other cells' users from the files
     tracker         records the changes to a shard while it is copied
     load            the recent rate of commands of each shard
+    restores        the incarnations of the cells that were restored alone
+    numbering       advances the counters of a restored shard
+    rejoining       the commands by which a restored cell rejoins its cluster
+    references      compares and repairs the rows that refer to other shards
     copies          copies of the map, the auth rows and the revocations of cell 0
 """

@@ -9,7 +9,18 @@ from itertools import islice
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import CellCommand, CellRow, EndSessionsCommand, HoldCommand, OutboxEntry
 from kvraft.machine import features, keys, lease_commands, shards
-from kvraft.machine.cells import copies, directory, earlier_keys, inbox, moves, residue, routing
+from kvraft.machine.cells import (
+    copies,
+    directory,
+    earlier_keys,
+    inbox,
+    moves,
+    references,
+    rejoining,
+    residue,
+    restores,
+    routing,
+)
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import DoneResult, Failed
 from kvraft.machine.users.accounts import sessions
@@ -52,6 +63,8 @@ def apply(space: UserSpace, command: CellCommand) -> Generator[int, None, DoneRe
                 return directory.refused(HELD)
             failed = routing.refusal(table, shards.HOME, False) or directory.change(space, command.change_map)
         case "shard":
+            if command.shard.step != command.shard.STEP_SWEEP and restores.is_waiting(space.state):
+                return directory.refused(rejoining.WAITING)
             failed = moves.apply(space, command.shard)
         case "copy_map":
             copies.copy_map(space, command.copy_map)
@@ -67,9 +80,28 @@ def apply(space: UserSpace, command: CellCommand) -> Generator[int, None, DoneRe
             _end_sessions(space, command.end_sessions)
         case "hold":
             failed = _hold(space, command.hold)
+        case "restored" | "erase_again" | "resume" | "repair" | "repaired":
+            failed = yield from _after_restore(space, command)
         case _:
             raise UnknownCommandError(f"unknown cell command kind {kind}")
     return failed or DoneResult()
+
+
+def _after_restore(space: UserSpace, command: CellCommand) -> Generator[int, None, Failed | None]:
+    if space.level < features.CELL_RESTORE:
+        return directory.refused(f"restoring one cell needs feature level {features.CELL_RESTORE}")
+    match command.WhichOneof("command"):
+        case "restored":
+            return (yield from rejoining.record(space, command.restored))
+        case "resume":
+            return (yield from rejoining.resume(space, command.resume))
+        case "repair":
+            return references.repair(space, command.repair)
+        case "erase_again":
+            yield from rejoining.erase_again(space, command.erase_again)
+        case _:
+            restores.record_progress(space, command.repaired)
+    return None
 
 
 def _confirm(space: UserSpace, entry: OutboxEntry) -> None:

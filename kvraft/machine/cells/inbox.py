@@ -2,6 +2,9 @@
 
     04 <first slot of the destination> 06 <from 2>      a `Position`
 
+An entry is next if the one that precedes it in its source's outbox is applied. That rule also resumes a
+channel after either end was restored: what the source no longer holds will never come.
+
 An *urgent* entry is one that a client waits for. If a backup or an earlier entry keeps it from being applied,
 it is *received* instead, and applied later as usual. A received entry either takes effect early, if that
 cannot make a backup inconsistent, or becomes a preview (`users.core.previews`).
@@ -12,6 +15,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from itertools import chain
 
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
@@ -19,7 +23,7 @@ from kvraft.machine import features, work
 from kvraft.machine.cells import residue, routing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
-from kvraft.machine.users.core import effects, outbox, previews
+from kvraft.machine.users.core import effects, outbox, placement, previews
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.messages import copies
 from kvraft.storage.interfaces import StateReader
@@ -58,9 +62,11 @@ def _store(space: UserSpace, source: int, destination: int, at: Position) -> Non
 def deliver(space: UserSpace, entry: OutboxEntry, *, is_paused: bool) -> Iterator[int] | Failed:
     """Returns the steps that apply or receive an entry, or a failure if it must be sent again later."""
     at = position(space.state, entry.source, entry.destination)
-    if not is_paused and entry.seq <= at.applied + 1:
+    names_previous = entry.HasField("previous_seq") and space.level >= features.CELL_RESTORE
+    previous = entry.previous_seq if names_previous else entry.seq - 1
+    if not is_paused and previous <= at.applied:
         return _steps(space, entry, at, is_applied=True) if entry.seq > at.applied else iter(())
-    if entry.is_urgent and space.level >= features.URGENT_DELIVERY and entry.seq <= at.received + 1:
+    if entry.is_urgent and space.level >= features.URGENT_DELIVERY and previous <= at.received:
         return _steps(space, entry, at, is_applied=False) if entry.seq > at.received else iter(())
     return routing.MOVING
 
@@ -72,8 +78,27 @@ def _steps(space: UserSpace, entry: OutboxEntry, at: Position, *, is_applied: bo
     else:
         is_unbounded = effect.WhichOneof("effect") in ("erased", "cancellation")
         yield work.ENDLESS if is_unbounded else work.ahead_for_queues(queues)
-    for arrival_revision, each in _advance(space, entry, at, is_applied):
+    due = _advance(space, entry, at, is_applied)
+    if is_applied and entry.seq > at.applied + 1:
+        due = chain(_skip(space, entry, at), due)
+    for arrival_revision, each in due:
         yield from effects.receive(space, each, arrival_revision)
+
+
+def _skip(space: UserSpace, entry: OutboxEntry, at: Position) -> list[tuple[int, Effect]]:
+    """Passes over the entries that a restore has lost. Returns those of which users have seen previews."""
+    if entry.destination != effects.HOME:
+        row = placement.restore_row(space.state, entry.destination)
+        if placement.is_unrepaired(row) and entry.effect.revision <= row.lost_after:
+            row.lost_after = entry.effect.revision - 1  # the source's revisions were behind this cell's
+            placement.put_restore_row(space, entry.destination, row)
+    has_previews = at.received > at.applied and entry.destination != effects.HOME
+    return previews.take_before(space, entry) if has_previews else []
+
+
+@effects.handler("flush", always_posted=True)
+def _flush(_space: UserSpace, _owners: object, _effect: effects.Effect) -> None:
+    """Its sequence number is all that matters."""
 
 
 def _advance(

@@ -242,8 +242,21 @@ def _adopt(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
     return _serve(space, row)
 
 
-def _give_up(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
+def give_up(space: UserSpace, row: MoveRow, _: ShardCommand | None = None) -> str:
+    """Has this cell's copy of the shards swept."""
     return _store(space, row, MOVE_PHASE_CLEANING)
+
+
+def after_restore(space: UserSpace) -> None:
+    """Ends every attempt up to the current revision. The complete copies stay until the map is known."""
+    for row in list(scan(space.state)):
+        if row.phase in (MOVE_PHASE_RECEIVING, MOVE_PHASE_CLEANING):
+            give_up(space, row)
+        else:
+            _end(space, row, shards.OWNED)
+    for shard in range(shards.HOME):
+        last_key = shards.LAST_MOVE + shard.to_bytes(2)
+        space.put(last_key, space.revision.to_bytes(8), space.get(last_key))
 
 
 def _resume(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
@@ -273,14 +286,14 @@ _STEPS: dict[tuple[int, int], Callable[[UserSpace, MoveRow, ShardCommand], str |
     (ShardCommand.STEP_LOCALIZE, MOVE_PHASE_COPYING): _localize,
     (ShardCommand.STEP_LOCALIZE, MOVE_PHASE_FROZEN): _localize,
     (ShardCommand.STEP_FREEZE, MOVE_PHASE_COPYING): _freeze,
-    (ShardCommand.STEP_RELEASE, MOVE_PHASE_FROZEN): _give_up,
+    (ShardCommand.STEP_RELEASE, MOVE_PHASE_FROZEN): give_up,
     (ShardCommand.STEP_CANCEL, MOVE_PHASE_COPYING): _resume,
     (ShardCommand.STEP_CANCEL, MOVE_PHASE_FROZEN): _resume,
     (ShardCommand.STEP_IMPORT, MOVE_PHASE_RECEIVING): _import,
     (ShardCommand.STEP_VERIFY, MOVE_PHASE_RECEIVING): _verify,
     (ShardCommand.STEP_ADOPT, MOVE_PHASE_VERIFIED): _adopt,
-    (ShardCommand.STEP_CANCEL, MOVE_PHASE_RECEIVING): _give_up,
-    (ShardCommand.STEP_CANCEL, MOVE_PHASE_VERIFIED): _give_up,
+    (ShardCommand.STEP_CANCEL, MOVE_PHASE_RECEIVING): give_up,
+    (ShardCommand.STEP_CANCEL, MOVE_PHASE_VERIFIED): give_up,
     (ShardCommand.STEP_SWEEP, MOVE_PHASE_CLEANING): _sweep,
 }
 _REPEATED = {

@@ -20,6 +20,8 @@ mover          drives moves
 courier        delivers the cross-shard outbox
 urgent         delivers the entries that a client is waiting for
 usage          reports the size and load of each shard
+rejoin         brings a restored cell back into its cluster, and reports its loss
+references     compares references between cells, for checks and for repairs
 holds          pauses all cells for a backup
 replicator     sends shared data and revocations to the other cells, and ends orphaned sessions
 """

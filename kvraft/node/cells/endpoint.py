@@ -121,7 +121,7 @@ class Endpoint:
         status.feature_level = node.feature_level
         status.time.FromMilliseconds(node.time_ms())
         channels = (outbox.find(state, *each) for each in islice(outbox.waiting(state), CHANNELS_COUNTED_MAX))
-        status.outbox_entries = sum(each.last - each.confirmed for each in channels)
+        status.outbox_entries = sum(each.count() for each in channels)
         for row in moves.scan(state):
             move = row.move
             status.moves.add(

@@ -11,8 +11,8 @@ from typing import Any, Protocol
 import structlog
 
 from kvraft.api.errors import RequestError
-from kvraft.machine.cells import directory
-from kvraft.node.cells import mover, replicator
+from kvraft.machine.cells import directory, restores
+from kvraft.node.cells import mover, references, rejoin, replicator
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.local_node import LocalNode
@@ -38,11 +38,16 @@ class CellNode(LocalNode, Protocol):
 async def run(node: CellNode) -> None:
     """Runs until it is cancelled. Raises what stops the node."""
     cells = node.cells
-    tasks: dict[tuple[int, str], asyncio.Task[None]] = {}
+    tasks: dict[tuple[int, int, str], asyncio.Task[None]] = {}
     try:
         while True:
             is_leading = cells.is_sharded and node.knows_all_committed and node.refusal is None
-            wanted = {(node.term, name): make for name, make in _tasks(cells).items()} if is_leading else {}
+            wanted = {}
+            if (
+                is_leading
+            ):  # after a restore of any cell, the tasks start again and forget what they have sent
+                generation = restores.generation(cells.state)
+                wanted = {(node.term, generation, name): make for name, make in _tasks(cells).items()}
             for key, task in list(tasks.items()):
                 if task.done():
                     task.result()
@@ -50,7 +55,7 @@ async def run(node: CellNode) -> None:
                     tasks.pop(key).cancel()
             for key, make in wanted.items():
                 if key not in tasks:
-                    tasks[key] = asyncio.create_task(make(key[1]))
+                    tasks[key] = asyncio.create_task(make(key[-1]))
             await asyncio.sleep(LOOK_S if cells.is_sharded or cells.cell_id else 2 * LOOK_S)
     finally:
         for task in tasks.values():
@@ -58,9 +63,16 @@ async def run(node: CellNode) -> None:
 
 
 def _tasks(cells: Cells) -> dict[str, Callable[[str], Coroutine[Any, Any, None]]]:
+    state = cells.state
     tasks: dict[str, Callable[[str], Coroutine[Any, Any, None]]] = {
+        "moving shards in": partial(_repeat, cells, partial(mover.clean_up, cells), None)
+    }
+    if restores.is_waiting(state):
+        return tasks | {"rejoining the cluster": partial(_repeat, cells, partial(rejoin.rejoin, cells), None)}
+    if restores.generation(state):
+        tasks["repairing references"] = partial(_repeat, cells, references.Repair(cells).step, None)
+    tasks |= {
         "moving shards out": partial(_repeat, cells, partial(mover.send_shards, cells), None),
-        "moving shards in": partial(_repeat, cells, partial(mover.clean_up, cells), None),
         "checking leases": partial(_repeat, cells, replicator.LeaseWatch(cells).poll, LEASES_S),
     }
     if cells.cell_id == 0:
@@ -75,6 +87,9 @@ def _tasks(cells: Cells) -> dict[str, Callable[[str], Coroutine[Any, Any, None]]
             tasks[f"sending revocations to cell {cell_id}"] = partial(
                 _repeat, cells, send, None, retry_s_max=_REVOCATION_RETRY_S_MAX
             )
+        if cell_id != cells.cell_id and restores.incarnation_of(state, cells.cell_id):
+            announce = rejoin.Announcement(cells, cell_id).send
+            tasks[f"announcing the restore to cell {cell_id}"] = partial(_repeat, cells, announce, None)
         if cells.cell_id == 0:
             update = partial(replicator.update_members, cells, cell_id)
             tasks[f"listing the members of cell {cell_id}"] = partial(_repeat, cells, update, MEMBERS_S)
@@ -105,7 +120,8 @@ async def _repeat(
                 logged_s = cells.now_s()
                 _log.warning("a cell task keeps failing", task=name, error=str(error))
             # Frozen shards wait for this task, so only a failure that persists slows it down.
-            await asyncio.sleep(_RETRY_S_MIN if cells.has_frozen_shards else min(retry_s, retry_s_max))
+            is_urgent = cells.has_frozen_shards and not restores.is_waiting(cells.state)
+            await asyncio.sleep(_RETRY_S_MIN if is_urgent else min(retry_s, retry_s_max))
             retry_s = min(2 * retry_s, _RETRY_S_MAX)
             continue
         if has_more:

@@ -70,7 +70,7 @@ def _channels(node: Node) -> list[tuple[int, int]]:
 
 def _outbox_entries(node: Node) -> Value:
     channels = (outbox.find(node.state, *each) for each in _channels(node))
-    return sum(channel.last - channel.confirmed for channel in channels)
+    return sum(channel.count() for channel in channels)
 
 
 def _outbox_age(node: Node) -> Value:

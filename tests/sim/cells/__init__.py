@@ -10,6 +10,8 @@ ownership     invariants of ownership, moves and the outbox, after every log ent
 mail          invariants of requests, queues and history
 sessions      invariants of leases, sessions and their watches
 at_rest       invariants once the faults have stopped
+rollbacks     destroys one cell and restores an older state of it
+restoring     a run with such faults, and its invariants
 simulation    one run
 mutants       known bugs that a run must detect
 """

@@ -78,7 +78,7 @@ def check(world: World, mail: Mail) -> None:
             raise Violation(f"8: {name} does not know of the last erasure")
         check_state(cell)
     for cell in world.cells:
-        _check_replay(cell)
+        check_replay(cell)
     mail.check_at_rest()
     _check_members(merged)
     _check_history(merged, mail)
@@ -94,8 +94,9 @@ def check_state(cell: Cell) -> None:
         raise Violation(f"8: the rows of cell {cell.cell_id} are inconsistent: {state_check.findings}")
 
 
-def _check_replay(cell: Cell) -> None:
-    state = Rows()
+def check_replay(cell: Cell) -> None:
+    """Applies a cell's log again, with pauses. Raises Violation."""
+    state = cell.first.view()
     machine = Machine(state)
     for data, term in cell.log:
         machine.allowance = _REPLAY_ALLOWANCE

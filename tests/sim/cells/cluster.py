@@ -86,6 +86,8 @@ class World:
         self.erasure_delay_ms = 2_000 if seed % 3 == 0 else DAY_MS
         self.observers = []
         """Each has `begin(cell, command)`, `write(key, row, previous)` and `end(answer)` for every entry."""
+        self.replaced: list[Cell] = []
+        """Earlier incarnations that run again, and get some of the calls to their cell."""
         self.cells = [Cell(self, cell_id) for cell_id in range(cells or chance.choice((3, 4)))]
 
     def note(self, event: str, detail: object = "") -> None:
@@ -123,8 +125,10 @@ class World:
 class Cell:
     """A Raft group, reduced to its committed log. The leader applies each entry first."""
 
-    def __init__(self, world: World, cell_id: int) -> None:
+    def __init__(self, world: World, cell_id: int, first: Rows | None = None) -> None:
+        """`first`: the state with which a restored cell begins."""
         self.world = world
+        self.first = first or Rows()
         self.cell_id = cell_id
         self.log: list[tuple[bytes, int]] = []
         self.term = 1
@@ -214,7 +218,7 @@ class Node:
     def __init__(self, cell: Cell, node_id: int) -> None:
         self.world, self.cell, self.node_id = cell.world, cell, node_id
         self.feature_level = cell.world.level
-        self.state = Rows()
+        self.state = cell.first.view()
         self.index = 0
         self.isolated_until_s = 0.0
         """Until then it reaches only other cells, and does not learn of an election in its own."""
@@ -227,7 +231,7 @@ class Node:
     def _start(self) -> None:
         self.machine = Machine(self.state)
         self.cells = SimulatedCells(self)
-        self.cells.cell_id, self.cells.links = self.cell.cell_id, Links(self.world, self.cell.cell_id)
+        self.cells.cell_id, self.cells.links = self.cell.cell_id, Links(self)
         self._erasures = Erasures(self.world.erasure_delay_ms)
         self._tasks = [self.world.spawn(leading.run(self)), self.world.spawn(self._expire())]
 

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine.cells import restores
 from kvraft.machine.results import Answer
 from kvraft.node.cells.request_ids import has_id
 from kvraft.node.cells.router import has_moved
@@ -34,8 +35,8 @@ def _is_refused(result) -> bool:
 class Links:
     """Implements `kvraft.node.cells.links.Links` for one node."""
 
-    def __init__(self, world, cell_id: int) -> None:
-        self._world, self._cell_id = world, cell_id
+    def __init__(self, node) -> None:
+        self._node, self._world, self._cell_id = node, node.world, node.cell.cell_id
         self._failing_since_s: dict[int, float] = {}
 
     async def propose(self, cell_id: int, command: bytes, **options: object) -> Answer:
@@ -102,9 +103,15 @@ class Links:
     ) -> None:
         """`hides_refusal`: a copy of the request may still be applied, so "not applied" would be false."""
         world = self._world
+        incarnations = [restores.incarnation_of(self._node.state, each) for each in (self._cell_id, cell_id)]
         await asyncio.sleep(self._delay_s("delayed call"))
+        old_nodes = [node for cell in world.replaced if cell.cell_id == cell_id for node in cell.nodes[:1]]
+        node = world.chance.choice(world.cells[cell_id].nodes + old_nodes)
         try:
-            result = await method(world.chance.choice(world.cells[cell_id].nodes).cells.endpoint)
+            if restores.fencing_error(node.state, self._cell_id, *incarnations):
+                world.note("call fenced")
+                raise errors.no_leader(0)
+            result = await method(node.cells.endpoint)
         except RequestError as error:
             result = error
         await asyncio.sleep(self._delay_s("delayed reply"))

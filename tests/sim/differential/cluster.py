@@ -88,8 +88,12 @@ class Client:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self._handlers = {node: _handlers(node) for cell in world.cells for node in cell.nodes}
         self._keys = count()
+        self.reconnect()
+
+    def reconnect(self) -> None:
+        """Finds the nodes again, after a cell was replaced."""
+        self._handlers = {node: _handlers(node) for cell in self._world.cells for node in cell.nodes}
 
     async def write(self, request: Message) -> Message | str:
         """Writes through any node."""

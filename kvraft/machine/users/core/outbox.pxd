@@ -7,6 +7,9 @@ cdef list _PREFIXES
 @cython.final
 cdef class Channel:
     cdef public object last, confirmed, size_bytes
+    cdef public bytes gaps
+
+    cpdef count(self)
 
 cdef Channel _channel(row)
 cdef bytes _key(source, destination)

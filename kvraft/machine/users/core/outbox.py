@@ -5,10 +5,14 @@ no renegotiation. F is the first slot of the source shard.
 
     04 <F> 05 <to 2>            a `Channel`
     04 <F> 05 <to 2> <seq>      an `Effect`
+    04 <F> 05 fffe              after a restore, the `Channel` with which a new channel begins
     04 <F> 05 ffff <id>         a message that several effects share; behind it, r: how many do
 
 An effect on a shard of the same cell is applied at once, as in an unsharded cluster, unless its channel holds
 entries: it must not overtake them.
+
+After a restore, a shard's channels continue above every number that it may have used (`renumber`). An entry
+therefore names the one before it, unless that is the preceding number.
 """
 
 from __future__ import annotations
@@ -16,7 +20,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
-from itertools import islice
+from itertools import islice, takewhile
 
 from kvraft.api.limits import OUTBOX_BYTES_MAX, OUTBOX_ENTRIES_MAX
 from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
@@ -30,28 +34,68 @@ APPLIED_BYTES = 8
 """The size of an inbox row whose channel has no received entries."""
 _PREFIXES = [shards.OWNERS + shards.first_slot(shard) for shard in range(shards.HOME)]
 ENTRIES_MAX, BYTES_MAX = OUTBOX_ENTRIES_MAX, OUTBOX_BYTES_MAX
-_BODIES = 0xFFFF
+_BODIES, _TEMPLATE = 0xFFFF, 0xFFFE
 _CHANNEL_KEY_BYTES = 6
 _CHANNEL = struct.Struct(">QQQ")
+_CHANNEL_BYTES = _CHANNEL.size
+_GAP = struct.Struct(">QQ")
 _CONFIRMED_AT_ONCE_MAX = 2_000
+_COUNT_MODULUS, _REVISIONS_PER_STEP = 1 << 24, 1 << 13
+"""A restore adds a multiple of the modulus to a sequence number, so two numbers still tell how many entries
+lie between them. With revisions below 2**53, the result fits 64 bits."""
 
 
 @dataclass
 class Channel:
-    """The entries after `confirmed` through `last` are stored."""
+    """The entries after `confirmed` through `last` are stored, except for the numbers in `gaps`."""
 
     last: int
     confirmed: int
     size_bytes: int
+    gaps: bytes
+    """Pairs of numbers, after and through which a restore has skipped. An entry precedes each gap."""
+
+    def count(self) -> int:
+        """Returns the number of stored entries."""
+        count = self.last - self.confirmed
+        if self.gaps:
+            for after, through in _GAP.iter_unpack(self.gaps):
+                count -= through - after
+        return count
+
+    def restored_last(self) -> int:
+        """Returns `last` as `renumber` left it, if nothing has been confirmed since."""
+        return int.from_bytes(self.gaps[-8:]) or self.confirmed
 
 
 def _channel(row: bytes | None) -> Channel:
-    last, confirmed, size_bytes = (0, 0, 0) if row is None else _CHANNEL.unpack(row)
-    return Channel(last, confirmed, size_bytes)
+    if row is None:
+        return Channel(0, 0, 0, b"")
+    last, confirmed, size_bytes = _CHANNEL.unpack_from(row)
+    return Channel(last, confirmed, size_bytes, row[_CHANNEL_BYTES:])
+
+
+def _numbers(channel: Channel, after: int = 0) -> Iterator[int]:
+    """Yields the sequence numbers of the stored entries after a number."""
+    after = max(after, channel.confirmed)
+    for last, through in _GAP.iter_unpack(channel.gaps):
+        yield from range(after + 1, last + 1)
+        after = max(after, through)
+    yield from range(after + 1, channel.last + 1)
 
 
 def _key(source: int, destination: int) -> bytes:
     return _PREFIXES[source] + KIND + destination.to_bytes(2)
+
+
+def channel_range(source: int, destinations: range) -> tuple[bytes, bytes]:
+    """Returns the range of a shard's channels to consecutive shards, with their entries."""
+    return _key(source, destinations.start), _key(source, destinations.stop)
+
+
+def confirmed_of(row: bytes) -> int:
+    """Returns `Channel.confirmed` of a row."""
+    return _channel(row).confirmed
 
 
 def inbox_key(source: int, destination: int) -> bytes:
@@ -98,7 +142,7 @@ def is_direct(space: UserSpace, source: int, destination: int) -> bool:
 def is_full(state: StateReader, source: int, destination: int) -> bool:
     """Returns whether a channel is at its limit."""
     channel = find(state, source, destination)
-    return channel.last - channel.confirmed >= ENTRIES_MAX or channel.size_bytes >= BYTES_MAX
+    return channel.count() >= ENTRIES_MAX or channel.size_bytes >= BYTES_MAX
 
 
 def share_message(space: UserSpace, source: int, effect: Effect, channels: int) -> None:
@@ -113,12 +157,12 @@ def post(space: UserSpace, source: int, destination: int, effect: Effect) -> Non
     space.touched.posted[destination] = None
     row, key = effect.SerializeToString(deterministic=True), _key(source, destination)
     previous = space.get(key)
-    channel = _channel(previous)
+    channel = _channel(previous or space.get(_key(source, _TEMPLATE)))
     space.put(key + (channel.last + 1).to_bytes(8), row, None)
     size_bytes = channel.size_bytes + len(row)
     if effect.body_id:
         size_bytes += len(space.get(_body_key(source, effect.body_id)) or b"")
-    space.put(key, _CHANNEL.pack(channel.last + 1, channel.confirmed, size_bytes), previous)
+    space.put(key, _CHANNEL.pack(channel.last + 1, channel.confirmed, size_bytes) + channel.gaps, previous)
     if channel.last == channel.confirmed:
         space.put(_index_key(source, destination), b"", None)
 
@@ -154,12 +198,14 @@ def confirm(space: UserSpace, source: int, destination: int, through: int) -> in
     key = _key(source, destination)
     previous = space.get(key)
     channel = _channel(previous)
-    last, confirmed, size_bytes = channel.last, channel.confirmed, channel.size_bytes
-    through = min(through, last, confirmed + _CONFIRMED_AT_ONCE_MAX)
-    if through <= confirmed:
+    last, gaps, size_bytes = channel.last, channel.gaps, channel.size_bytes
+    numbers = list(islice(takewhile(through.__ge__, _numbers(channel)), _CONFIRMED_AT_ONCE_MAX))
+    if not numbers:
         return 0
-    posted_ms = 0
-    for seq in range(confirmed + 1, through + 1):
+    posted_ms, through = 0, numbers[-1]
+    while gaps and _GAP.unpack_from(gaps)[0] <= through:
+        through, gaps = max(through, _GAP.unpack_from(gaps)[1]), gaps[_GAP.size :]
+    for seq in numbers:
         row = space.get(key + seq.to_bytes(8))
         assert row is not None, f"entry {seq} of channel {source} to {destination} is missing"
         space.delete(key + seq.to_bytes(8), row)
@@ -168,10 +214,44 @@ def confirm(space: UserSpace, source: int, destination: int, through: int) -> in
         posted_ms = posted_ms or effect.clock_ms
         if effect.body_id:
             size_bytes -= _release_body(space, _body_key(source, effect.body_id))
-    space.put(key, _CHANNEL.pack(last, through, size_bytes), previous)
+    space.put(key, _CHANNEL.pack(last, through, size_bytes) + gaps, previous)
     if through == last:
         space.delete(_index_key(source, destination), b"")
     return posted_ms
+
+
+def renumber(space: UserSpace, source: int, incarnation: int) -> None:
+    """Makes the later entries of a shard's channels follow all those of earlier incarnations. The stored
+    entries keep their numbers, by which their destinations know whether they have applied them."""
+    floor = (incarnation // _REVISIONS_PER_STEP + 1) * _COUNT_MODULUS
+    start, end = channel_range(source, range(shards.HOME + 1))
+    while (found := next(space.state.scan(start, end), None)) is not None:
+        channel, start = _channel(found[1]), prefix_end(found[0])
+        last = max(channel.last, floor + channel.last % _COUNT_MODULUS)
+        if channel.last == channel.confirmed:
+            row = _CHANNEL.pack(last, last, 0)
+        else:
+            gaps = channel.gaps
+            if gaps[-8:] == channel.last.to_bytes(8):
+                gaps = gaps[:-8] + last.to_bytes(8)
+            else:
+                gaps += _GAP.pack(channel.last, last)
+            row = _CHANNEL.pack(last, channel.confirmed, channel.size_bytes) + gaps
+        space.put(found[0], row, found[1])
+    template = _key(source, _TEMPLATE)
+    space.put(template, _CHANNEL.pack(floor, floor, 0), space.get(template))
+
+
+def first_number(state: StateReader, source: int) -> int:
+    """Returns the number after which a shard's new channels begin."""
+    return _channel(state.get(_key(source, _TEMPLATE))).last
+
+
+def count_between(after: int, through: int) -> int:
+    """Returns how many entries of a channel follow one sequence number up to another, or 0 if that is
+    the earlier one. Either may be from before a restore."""
+    count = (through - after) % _COUNT_MODULUS
+    return count if count < _COUNT_MODULUS // 2 else 0
 
 
 def waiting(state: StateReader, destinations: range = range(shards.HOME + 1)) -> Iterator[tuple[int, int]]:
@@ -193,8 +273,11 @@ def entries(
     """Yields the first entries of a channel after a sequence number, with their messages. If `state` reads
     another cell, those that are confirmed in the meantime are left out."""
     channel = find(state, source, destination)
-    for seq in range(max(after, channel.confirmed) + 1, channel.last + 1)[:count]:
-        entry = OutboxEntry(source=source, destination=destination, seq=seq)
+    previous = {through: last for last, through in _GAP.iter_unpack(channel.gaps)} | {channel.confirmed: 0}
+    for seq in islice(_numbers(channel, after), count):
+        entry = OutboxEntry(
+            source=source, destination=destination, seq=seq, previous_seq=previous.get(seq - 1)
+        )
         entry.effect.ParseFromString(state.get(_key(source, destination) + seq.to_bytes(8)) or b"")
         if entry.effect.body_id:
             entry.effect.message = state.get(_body_key(source, entry.effect.body_id)) or b""

@@ -1,9 +1,28 @@
-"""What features may ask about sharding. In an unsharded cluster, everything is served."""
+"""What features may ask about sharding. In an unsharded cluster, everything is served.
+
+04 <first slot of a shard> 06 fffc      its `ShardRestoreRow`, once any cell has been restored alone
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from kvraft.api.shards import SHARDS, SLOTS_PER_SHARD, shard_of
-from kvraft.machine.shards import MAP, SEQUENCE_FLOOR, SERVED, TABLE, first_slot, is_moving, of_row, served
+from kvraft.internal.v1.cell_pb2 import ShardRestoreRow
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.shards import (
+    MAP,
+    OWNERS,
+    SEQUENCE_FLOOR,
+    SERVED,
+    TABLE,
+    first_slot,
+    is_moving,
+    of_row,
+    range_of,
+    served,
+)
+from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import ShardMap
@@ -21,6 +40,7 @@ __all__ = [
 ]
 
 ALL_SHARDS = range(SHARDS)
+_OWNER_KINDS = (keys.RowKind.USER, keys.RowKind.GROUP, keys.RowKind.GROUP_HISTORY)
 
 
 def serves(space: UserSpace, owner_id: str) -> bool:
@@ -56,3 +76,34 @@ def slots_of(shards: range) -> range:
 def table(state: StateReader) -> bytes | None:
     """Returns the status of each shard in this cell, or None if the cluster is not sharded."""
     return state.get(TABLE)
+
+
+def owners(state: StateReader, shard: int) -> Iterator[bytes]:
+    """Yields the key prefix of each user, group and group history of a shard. The state may change
+    meanwhile."""
+    start, end = range_of(OWNERS, range(shard, shard + 1))
+    while (found := next(state.scan(start, end), None)) is not None:
+        if keys.kind_of_row(found[0]) in _OWNER_KINDS:
+            yield (prefix := keys.owner_prefix(found[0]))
+        else:
+            prefix = found[0][:4]  # the slot and the kind
+        start = prefix_end(prefix)
+
+
+def _restore_key(shard: int) -> bytes:
+    return OWNERS + first_slot(shard) + b"\x06\xff\xfc"
+
+
+def restore_row(state: StateReader, shard: int) -> ShardRestoreRow:
+    """Returns what a shard knows of restores."""
+    return ShardRestoreRow.FromString(state.get(_restore_key(shard)) or b"")
+
+
+def put_restore_row(space: UserSpace, shard: int, row: ShardRestoreRow) -> None:
+    """Writes that row."""
+    space.put(_restore_key(shard), row.SerializeToString(deterministic=True), space.get(_restore_key(shard)))
+
+
+def is_unrepaired(row: ShardRestoreRow) -> bool:
+    """Returns whether a shard was restored, and its references have not been repaired since."""
+    return row.repaired_generation < row.incarnation

@@ -74,6 +74,17 @@ def take(space: UserSpace, entry: OutboxEntry) -> Iterator[tuple[int, Effect]]:
             yield _decode(row)
 
 
+def take_before(space: UserSpace, entry: OutboxEntry) -> list[tuple[int, Effect]]:
+    """Like `take`, for all earlier entries of the same channel, in their order."""
+    prefix, source, found = _shard_prefix(entry.destination), entry.source.to_bytes(2), []
+    for row_key, row in list(space.state.scan(prefix, prefix_end(prefix))):
+        position = row_key[len(prefix) :].partition(b"\0")[2]
+        if position.startswith(source) and int.from_bytes(position[2:]) < entry.seq:
+            space.delete(row_key, row)
+            found.append((position, row))
+    return [_decode(row) for _, row in sorted(found)]
+
+
 def _decode(row: bytes) -> tuple[int, Effect]:
     return int.from_bytes(row[:8]), Effect.FromString(row[8:])
 

@@ -1,2 +1,2 @@
 """The commands of groups (`group_commands`), their effects on members (`memberships`), former members
-(`departures`), their scheduled messages (`schedules`), and `group_check`."""
+(`departures`), their scheduled messages (`schedules`), `repairs` after a restore, and `group_check`."""

@@ -91,6 +91,12 @@ def is_listed(state: StateReader, group_id: str, user_id: str) -> bool:
     return state.get(_group_key(group_id, user_id)) is not None
 
 
+def last_join_revision(state: StateReader, group_id: str, user_id: str) -> int:
+    """Returns when a user's last ended membership began according to the group, or 0."""
+    ended = decode_memberships(state.get(_group_key(group_id, user_id)))
+    return ended[-1].join_revision if ended else 0
+
+
 def was_member(state: StateReader, group_id: str, user_id: str, revision: int) -> bool:
     """Returns whether one of a user's ended memberships includes a revision."""
     return _covers(state.get(_group_key(group_id, user_id)), revision)
@@ -146,6 +152,12 @@ def take_from_user(space: UserSpace, user_id: str, group_id: str) -> int:
 def has_left(state: StateReader, user_id: str, group_id: str) -> bool:
     """Returns whether a user is recorded as a former member."""
     return state.get(_user_key(user_id, group_id)) is not None
+
+
+def left_join_revision(state: StateReader, user_id: str, group_id: str) -> int:
+    """Like `last_join_revision`, according to the user."""
+    row = state.get(_user_key(user_id, group_id))
+    return 0 if row is None else int(_PAIR.unpack(row)[1])
 
 
 def of_user(state: StateReader, user_id: str) -> Iterator[tuple[str, int]]:

@@ -104,16 +104,21 @@ def invite(space: UserSpace, group_id: str, user_ids: Iterable[str], actor_id: s
 @effects.handler("joined", for_users=True)
 def _joined(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
     for user_id in (*effect.erased_ids, *user_ids):
-        found, row_key = find_user(space.state, user_id), keys.user_group_key(user_id, effect.body)
-        if found is None or user_id in effect.erased_ids:
+        if space.get(keys.user_key(user_id)) is None or user_id in effect.erased_ids:
             yield from end_for_erased(space, user_id, effect.body, effect.revision)
-            continue
-        user, previous = found
-        listed = space.get(row_key)
-        user.groups += listed is None
-        put_user(space, user_id, user, previous)
-        space.put(row_key, effect.revision.to_bytes(8), listed)
-        _note_membership(space, user_id, effect.body)
+        else:
+            add_to_list(space, user_id, effect.body, effect.revision)
+
+
+def add_to_list(space: UserSpace, user_id: str, group_id: str, join_revision: int) -> None:
+    """Adds a group to the list of a user who exists."""
+    found, row_key = find_user(space.state, user_id), keys.user_group_key(user_id, group_id)
+    assert found is not None, user_id
+    (user, previous), listed = found, space.get(row_key)
+    user.groups += listed is None
+    put_user(space, user_id, user, previous)
+    space.put(row_key, join_revision.to_bytes(8), listed)
+    _note_membership(space, user_id, group_id)
 
 
 def _note_membership(space: UserSpace, user_id: str, group_id: str) -> None:

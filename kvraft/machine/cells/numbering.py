@@ -1,0 +1,59 @@
+"""Moves the counters of a shard that has gone back in time above every value that others may have seen."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kvraft.internal.v1.cell_pb2 import RestoreRow, ShardRestoreRow
+from kvraft.machine.users.accounts import prekeys
+from kvraft.machine.users.core import keys, outbox, placement
+from kvraft.machine.users.core.rows import find_user, put_user
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.groups import repairs
+from kvraft.machine.users.queues import missed
+from kvraft.machine.users.queues.open_queue import OpenQueue
+from kvraft.machine.users.queues.queue_rows import QueueRow
+
+
+def advance_shard(space: UserSpace, shard: int, restore: RestoreRow) -> Iterator[int]:
+    """Advances the channels, queues and group histories of a shard, and tells its devices to synchronize."""
+    outbox.renumber(space, shard, restore.incarnation)
+    lost = ShardRestoreRow(
+        lost_after=restore.state_revision, incarnation=restore.incarnation, restore_ms=restore.restore_ms
+    )
+    if placement.is_unrepaired(earlier := placement.restore_row(space.state, shard)):
+        lost.lost_after = earlier.lost_after  # the backup was taken before that loss was repaired
+    placement.put_restore_row(space, shard, lost)
+    for row_key in placement.owners(space.state, shard):
+        owner_id, kind = keys.owner_of_row(row_key), keys.kind_of_row(row_key)
+        if kind is keys.RowKind.GROUP_HISTORY:
+            repairs.skip_numbers(space, owner_id)
+        elif kind is keys.RowKind.USER:
+            for device_id in register_devices(space, owner_id):
+                queue = OpenQueue(space, owner_id, device_id)
+                queue.ask_to_synchronize(missed.ANY, restore.state_revision)
+                queue.close()
+        yield 0
+
+
+def register_devices(space: UserSpace, user_id: str) -> list[str]:
+    """Makes a user's devices count as registered now, and numbers their next messages above the current
+    revision. Returns their IDs."""
+    found = find_user(space.state, user_id)
+    assert found is not None, user_id
+    user, previous = found
+    user.device_set_revision = space.revision
+    for device in user.devices:
+        device.create_revision = space.revision
+        prekeys.forget_one_time(space, user_id, device.device_id)
+        _skip_sequences(space, keys.queue_key(user_id, device.device_id))
+    put_user(space, user_id, user, previous)
+    return [device.device_id for device in user.devices]
+
+
+def _skip_sequences(space: UserSpace, queue_key: bytes) -> None:
+    previous = space.get(queue_key)
+    if previous is not None:
+        row = QueueRow.decode(previous)
+        row.skip_through(space.revision)
+        space.put(queue_key, row.encode(), previous)

@@ -1,0 +1,205 @@
+"""The rows of a shard that must agree with rows of other shards, which only a restore of one cell can break.
+
+`compare` reads both ends without a common revision, so an effect in flight also looks like a difference.
+`kvraft.node.cells.references` tells the two apart. A repair is safe either way.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from kvraft.api.shards import SHARDS, shard_of
+from kvraft.internal.v1.cell_pb2 import Reference
+from kvraft.machine.cells import inbox, routing
+from kvraft.machine.results import Failed
+from kvraft.machine.users.core import effects, group_rows, journal, keys, outbox, placement
+from kvraft.machine.users.core.invariants import COUNTER_LAW, DANGLING_REFERENCE, Finding, queue_subject
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.groups import repairs
+from kvraft.machine.users.history import conversations, history_rows, unread
+from kvraft.machine.users.history.history_rows import DIRECT, THREAD, Place
+from kvraft.machine.users.push import push_tokens, token_claims
+from kvraft.machine.users.queues import push_feed
+from kvraft.storage.interfaces import StateReader
+
+MEMBERSHIPS, VIEWS, MARKERS = "memberships", "history views", "read markers"
+TOKENS, PREVIEWS = "push tokens", "previews"
+"""The kinds of repairs."""
+
+
+class Difference(NamedTuple):
+    """A disagreement between the ends of a reference. It is equal to another while neither end changes."""
+
+    kind: str
+    """That of its repair; empty if it has none."""
+    finding: Finding
+    repair: Reference
+
+
+def of_shard(state: StateReader, shard: int, *, is_complete: bool) -> Iterator[Reference | None]:
+    """Yields the references of a shard, and None for each owner. The state may change meanwhile. Without
+    `is_complete`, it omits those that have no repair."""
+    for row_key, row in list(state.scan(outbox.inbox_key(0, shard), outbox.inbox_key(SHARDS, shard))):
+        if is_complete or len(row) > outbox.APPLIED_BYTES:
+            yield Reference(channel={"source": int.from_bytes(row_key[-2:]), "destination": shard})
+    is_unrepaired = placement.is_unrepaired(placement.restore_row(state, shard))
+    for prefix in placement.owners(state, shard):
+        yield None
+        owner_id, kind = keys.owner_of_row(prefix), keys.kind_of_row(prefix)
+        if kind is keys.RowKind.GROUP:
+            for user_id in group_rows.member_ids(state, owner_id):
+                yield Reference(member={"group_id": owner_id, "user_id": user_id})
+        elif kind is keys.RowKind.USER:
+            yield from _of_user(state, owner_id, is_unrepaired)
+
+
+def _of_user(state: StateReader, user_id: str, is_unrepaired: bool) -> Iterator[Reference]:
+    for group_id in list(group_rows.of_user(state, user_id)):
+        yield Reference(member={"group_id": group_id, "user_id": user_id})
+    for device_id, row in list(push_feed.of_user(state, user_id)):
+        for kind in push_tokens.KINDS:
+            if push_feed.token_of(row, kind).token:
+                yield Reference(token={"user_id": user_id, "device_id": device_id, "kind": kind})
+    start, end = keys.of_user_range(user_id, THREAD + DIRECT)
+    prefix = start
+    while is_unrepaired and (found := next(state.scan(start, end), None)) is not None:
+        start = found[0] + b"\0"
+        yield Reference(direct={"user_id": user_id, "peer_id": keys.last_part(found[0], prefix)})
+
+
+def ends(state: StateReader, reference: Reference) -> tuple[int, int]:
+    """Returns the shard that applies the repair of a reference, and the other shard."""
+    match reference.WhichOneof("kind"):
+        case "member":
+            return shard_of(reference.member.group_id), shard_of(reference.member.user_id)
+        case "direct":
+            return shard_of(reference.direct.user_id), shard_of(reference.direct.peer_id)
+        case "token":
+            claim = _claim(state, reference.token)
+            return shard_of(reference.token.user_id), 0 if claim is None else shard_of(claim.token.hex())
+        case _:
+            return reference.channel.source, reference.channel.destination
+
+
+def compare(state: StateReader, reference: Reference, shard: int) -> Difference | None:
+    """Compares the ends of one of the references of `shard`. `state` reads all cells."""
+    match reference.WhichOneof("kind"):
+        case "member":
+            return _compare_member(state, reference.member, shard)
+        case "direct":
+            user_id, peer_id = reference.direct.user_id, reference.direct.peer_id
+            if marker := _lost_marker(
+                state, history_rows.direct(user_id, peer_id), history_rows.direct(peer_id, user_id)
+            ):
+                finding = Finding(
+                    COUNTER_LAW, f"user {user_id}", f"has lost the read marker {marker} for {peer_id!r}"
+                )
+                repair = Reference(direct={"user_id": user_id, "peer_id": peer_id, "read_revision": marker})
+                return Difference(MARKERS, finding, repair)
+            return None
+        case "token":
+            return _compare_token(state, reference)
+        case _:
+            return _compare_channel(state, reference)
+
+
+def _compare_member(state: StateReader, reference: Reference.Member, shard: int) -> Difference | None:
+    group_id, user_id = reference.group_id, reference.user_id
+    member = group_rows.member(state, group_id, user_id)
+    joined = 0 if member is None else member.join_revision
+    listed = int.from_bytes(state.get(keys.user_group_key(user_id, group_id)) or b"")
+    repair = Reference(member={"group_id": group_id, "user_id": user_id, "listed_revision": listed})
+    if joined != listed:
+        if shard != shard_of(user_id if listed else group_id):
+            return None  # the other shard reports it
+        since = [f"since revision {each}" if each else "not at all" for each in (joined, listed)]
+        detail = f"has {user_id!r} as a member {since[0]}, and is in their list {since[1]}"
+        return Difference(MEMBERSHIPS, Finding(DANGLING_REFERENCE, f"group {group_id}", detail), repair)
+    if (
+        not joined
+        or shard != shard_of(user_id)
+        or not placement.is_unrepaired(placement.restore_row(state, shard))
+    ):
+        return None
+    subject = f"user {user_id}"
+    if repairs.lacks_entries(state, user_id, group_id, joined):
+        return Difference(
+            VIEWS, Finding(COUNTER_LAW, subject, f"has lost history of group {group_id!r}"), repair
+        )
+    view = history_rows.group_view(user_id, group_id)
+    if marker := _lost_marker(state, view, view.log()):
+        detail = f"has lost the read marker {marker} for group {group_id!r}"
+        return Difference(MARKERS, Finding(COUNTER_LAW, subject, detail), repair)
+    return None
+
+
+def _lost_marker(state: StateReader, view: Place, log: Place) -> int:
+    """Returns the marker that another log has for the user of a view, if the view has unread entries up to
+    it. Otherwise returns 0."""
+    own = history_rows.decode_thread(state.get(view.thread()) or b"")
+    if own.read_revision >= own.last_revision:
+        return 0
+    marker = int.from_bytes(state.get(log.marker(keys.owner_of_row(view.owner))) or b"")
+    return marker if marker > own.read_revision else 0
+
+
+def _claim(state: StateReader, token: Reference.Token) -> token_claims.Claim | None:
+    row = push_feed.find(state, token.user_id, token.device_id)
+    if row is None or not push_feed.token_of(row, token.kind).token:
+        return None
+    claim = token_claims.of(row, token.user_id, token.device_id, token.kind)
+    return claim if claim.version else None  # otherwise `old_tokens` has yet to claim it
+
+
+def _compare_token(state: StateReader, reference: Reference) -> Difference | None:
+    held = _claim(state, reference.token)
+    if held is None or token_claims.find(state, held.token) == held:
+        return None
+    subject = queue_subject(reference.token.user_id, reference.token.device_id)
+    detail = f"is not recorded as the holder of the push token of its registration {held.version}"
+    return Difference(TOKENS, Finding(DANGLING_REFERENCE, subject, detail), reference)
+
+
+def _compare_channel(state: StateReader, reference: Reference) -> Difference | None:
+    source, destination = reference.channel.source, reference.channel.destination
+    at, channel = inbox.position(state, source, destination), outbox.find(state, source, destination)
+    subject = f"channel from shard {source} to shard {destination}"
+    if at.received > at.applied and not channel.count():
+        detail = f"has received entry {at.received}, which its source has lost"
+        return Difference(PREVIEWS, Finding(DANGLING_REFERENCE, subject, detail), reference)
+    if at.applied > channel.last and at.applied > outbox.first_number(state, source):
+        detail = f"has applied entry {at.applied}, and will discard new entries up to that number"
+        return Difference("", Finding(COUNTER_LAW, subject, detail), reference)
+    return None
+
+
+def repair(space: UserSpace, reference: Reference) -> Failed | None:
+    """Applies the `Difference.repair` of a reference."""
+    assert space.shards is not None
+    source, destination = ends(space.state, reference)
+    if failed := routing.refusal(space.shards, source, False):
+        return failed
+    match reference.WhichOneof("kind"):
+        case "member":
+            repairs.repair(space, reference.member)
+        case "direct":
+            _restore_marker(space, reference.direct)
+        case "token":
+            if (held := _claim(space.state, reference.token)) is not None:
+                token_claims.claim(space, reference.token.user_id, held)  # the later registration wins
+        case _:
+            effects.send(space, source, [destination], effects.Effect(space, "flush", True))
+    return None
+
+
+def _restore_marker(space: UserSpace, direct: Reference.Direct) -> None:
+    place = history_rows.direct(direct.user_id, direct.peer_id)
+    if (conversation := conversations.find(space.state, place)) is None:
+        return
+    view, unread_before = conversation.view, conversation.view.unread
+    if conversation.read_through(direct.read_revision) is not None:
+        change, view.unread = view.unread - unread_before, unread_before
+        unread.add(space, place, view, change)
+        space.put(place.thread(), view.encode(), space.get(place.thread()))
+        journal.add(space, place.owner, place.name, journal.SUMMARY)

@@ -1,0 +1,309 @@
+"""Brings a cell that was restored alone back into its cluster, on its leader, and reports what it has lost.
+
+The cell announces its incarnation, takes the rows of which the other cells have newer copies, counts its
+loss and resumes (`kvraft.machine.cells.rejoining`). Every step is idempotent, so a new leader starts over.
+Cell 0 must hear from every cell to rebuild the map. Any other cell needs only cell 0.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator, Mapping
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.api.shards import shard_of
+from kvraft.internal.v1.cell_pb2 import (
+    CellCommand,
+    MoveRow,
+    RepairProgress,
+    RestoreReport,
+    RestoreRow,
+    StateRow,
+)
+from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
+from kvraft.machine import features, shards
+from kvraft.machine.cells import copies, directory, inbox, rejoining, restores
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.core import keys, outbox
+from kvraft.machine.users.core.rows import users_after
+from kvraft.node.cells.cells import Cells
+from kvraft.node.cells.host import Host, apply, read_map
+from kvraft.node.cells.replicator import REVOCATIONS_MAX
+from kvraft.node.cells.retry import Retries
+from kvraft.v1.cell_pb2 import MOVE_PHASE_FROZEN, MOVE_PHASE_VERIFIED, Cell, ShardMap
+
+USERS_AT_ONCE = 1_000
+_RANGES_AT_ONCE, _CHANNEL_ROWS_AT_ONCE = 32, 128
+
+_Range = tuple[bytes, bytes]
+
+
+class Peer(NamedTuple):
+    """The ownership rows of a cell at one revision."""
+
+    revision: int
+    is_waiting: bool
+    table: bytes
+    shard_map: ShardMap
+    moves: list[MoveRow]
+
+
+class Announcement:
+    """Tells one cell of this cell's incarnation. It may have been down at the rejoin, or be added later."""
+
+    def __init__(self, host: Host, cell_id: int) -> None:
+        self._host, self._cell_id = host, cell_id
+        self._is_sent = False
+
+    async def send(self) -> bool:
+        """Always returns False. Raises RequestError."""
+        host = self._host
+        if not self._is_sent:
+            if (await host.describe(self._cell_id)).feature_level < features.CELL_RESTORE:
+                raise _refused(f"cell {self._cell_id} is below feature level {features.CELL_RESTORE}")
+            await apply(host, self._cell_id, CellCommand(restored=await _own_cell(host)))
+            self._is_sent = True
+        return False
+
+
+def _refused(cause: str) -> RequestError:
+    return RequestError.of(Reason.CELL_CHANGE_REFUSED, cause)
+
+
+async def _own_cell(host: Host) -> Cell:
+    cell = (await host.describe(host.cell_id)).cell
+    cell.incarnation = restores.incarnation_of(host.state, host.cell_id)
+    return cell
+
+
+async def rejoin(cells: Cells) -> bool:
+    """Makes one attempt to resume a waiting cell. Always returns False. Raises RequestError."""
+    if not restores.is_waiting(cells.state):
+        return False
+    own, shard_map = await _own_cell(cells), cells.shard_map()
+    if cells.cell_id:
+        await Announcement(cells, 0).send()
+        shard_map = await read_map(cells)
+        if (directory.find_cell(shard_map, own.cell_id) or Cell()).incarnation != own.incarnation:
+            raise _refused(f"the shard map does not have this incarnation of cell {own.cell_id}")
+        cells.learn(shard_map)
+    peers = await _visit_peers(cells)
+    if not cells.cell_id:
+        shard_map = rebuild_map(own, peers | {0: await _read_peer(cells, 0)})
+    await _erase_again(cells, shard_map)
+    losses = [
+        await _count_loss(cells, shard_map, cell.cell_id, peers.get(cell.cell_id))
+        for cell in directory.live_cells(shard_map)
+        if cell.cell_id != cells.cell_id
+    ]
+    revision = max((peer.revision for peer in peers.values()), default=0)
+    await apply(
+        cells,
+        cells.cell_id,
+        CellCommand(resume={"shard_map": shard_map, "losses": losses, "revision": revision}),
+    )
+    return False
+
+
+async def _visit_peers(cells: Cells) -> dict[int, Peer]:
+    """Announces the incarnation to the other cells and copies their rows. Returns those that responded."""
+    peers, failures = dict[int, Peer](), dict[int, RequestError]()
+
+    async def visit(cell_id: int) -> None:
+        try:
+            await Announcement(cells, cell_id).send()
+            peer = await _read_peer(cells, cell_id)
+            cells.learn(peer.shard_map)
+            await _copy_rows(cells, cell_id)
+            peers[cell_id] = peer
+        except RequestError as error:
+            failures[cell_id] = error
+
+    def others() -> set[int]:
+        return {cell.cell_id for cell in directory.live_cells(cells.shard_map())} - {cells.cell_id}
+
+    while unvisited := sorted(others().difference(peers, failures)):  # a newer map may list more
+        await asyncio.gather(*map(visit, unvisited))
+    for cell_id in sorted(others().intersection(failures)):
+        if 0 in (cell_id, cells.cell_id):
+            raise failures[cell_id]
+    return {cell_id: peers[cell_id] for cell_id in sorted(others().intersection(peers))}
+
+
+async def _read_peer(host: Host, cell_id: int) -> Peer:
+    every_move = {"start": shards.MOVES, "end": prefix_end(shards.MOVES), "limit": shards.HOME}
+    request = ReadRowsRequest(keys=[restores.OWN, shards.TABLE, shards.MAP], ranges=[every_move])
+    response = await host.read_rows(cell_id, request)
+    restore, table, shard_map = (row.value for row in response.rows)
+    moves = [MoveRow.FromString(row.value) for row in response.pages[0].rows]
+    is_waiting = RestoreRow.FromString(restore).is_waiting
+    return Peer(response.revision, is_waiting, table, ShardMap.FromString(shard_map), moves)
+
+
+async def _pages(host: Host, cell_id: int, rows: _Range, limit: int) -> AsyncIterator[list[StateRow]]:
+    start, end = rows
+    while True:
+        request = ReadRowsRequest(ranges=[{"start": start, "end": end, "limit": limit}])
+        (page,) = (await host.read_rows(cell_id, request)).pages
+        if page.rows:
+            yield list(page.rows)
+        if not page.more:
+            return
+        start = page.rows[-1].key + b"\0"
+
+
+async def _copy_rows(host: Host, cell_id: int) -> None:
+    """Takes a cell's auth rows, incarnations and revocations, as far as they are newer."""
+
+    async def auth_row() -> bytes:
+        return (await host.read_rows(cell_id, ReadRowsRequest(keys=[keys.AUTH]))).rows[0].value
+
+    if (before := await auth_row()) != (host.state.get(keys.AUTH) or b""):
+        rows = [row async for page in _pages(host, cell_id, copies.AUTH_ROWS, 1 << 20) for row in page]
+        if await auth_row() != before:
+            raise _refused(f"the auth rows of cell {cell_id} changed while they were read")
+        await apply(host, host.cell_id, CellCommand(copy_auth={"rows": rows}))
+    async for page in _pages(host, cell_id, restores.INCARNATIONS, REVOCATIONS_MAX):
+        for restored_id, incarnation in (restores.decode_incarnation(row.key, row.value) for row in page):
+            if restored_id != host.cell_id and incarnation > restores.incarnation_of(host.state, restored_id):
+                await apply(
+                    host,
+                    host.cell_id,
+                    CellCommand(restored={"cell_id": restored_id, "incarnation": incarnation}),
+                )
+    async for page in _pages(host, cell_id, (keys.REVOCATION, prefix_end(keys.REVOCATION)), REVOCATIONS_MAX):
+        rows = [StateRow(key=row.key.removeprefix(keys.REVOCATION), value=row.value) for row in page]
+        await apply(host, host.cell_id, CellCommand(merge_revocations={"rows": rows}))
+
+
+def rebuild_map(own: Cell, peers: Mapping[int, Peer]) -> ShardMap:
+    """Returns the map for a restored cell 0: the newest copy, with the owners that the cells' own rows imply.
+    It keeps only the moves whose destination is now the owner."""
+    rebuilt = ShardMap()
+    rebuilt.CopyFrom(max((peer.shard_map for peer in peers.values()), key=lambda each: each.version))
+    rejoining.replace_incarnation(rebuilt.cells[0], own)
+    rebuilt.owners[:] = [_owner(shard, owner, peers) for shard, owner in enumerate(rebuilt.owners)]
+    del rebuilt.moves[:]
+    for row in (row for peer in peers.values() for row in peer.moves):
+        move, is_open = row.move, row.phase in (MOVE_PHASE_FROZEN, MOVE_PHASE_VERIFIED)
+        is_committed = rebuilt.owners[move.first_shard] == move.destination
+        if is_open and is_committed and directory.find_move(rebuilt, move.move_id) is None:
+            rebuilt.moves.append(move)
+            rebuilt.moves[-1].committed = True
+    return rebuilt
+
+
+def _owner(shard: int, listed: int, peers: Mapping[int, Peer]) -> int:
+    """Returns the cell with the newest complete copy of a shard. `listed` is its owner in the newest map."""
+    for statuses in (shards.SERVED, (shards.FROZEN,)):
+        for cell_id, peer in peers.items():
+            if not peer.is_waiting and peer.table[shard] in statuses:
+                return cell_id
+    for cell_id, peer in peers.items():
+        for row in peer.moves:
+            if row.phase == MOVE_PHASE_VERIFIED and shard in directory.shards_of(row.move):
+                source = peers.get(row.move.source)
+                if listed == cell_id or source is None or not source.is_waiting:  # it was committed
+                    return cell_id
+    holders = [
+        cell_id for cell_id, peer in peers.items() if peer.is_waiting and peer.table[shard] == shards.FROZEN
+    ]
+    is_listed_waiting = listed in peers and peers[listed].is_waiting
+    return listed if listed in holders or (is_listed_waiting and not holders) else min(holders, default=0)
+
+
+async def _erase_again(host: Host, shard_map: ShardMap) -> None:
+    last = ""
+    if next(host.state.scan(keys.REVOCATION, prefix_end(keys.REVOCATION)), None) is None:
+        return
+    while user_ids := list(islice(users_after(host.state, last), USERS_AT_ONCE)):
+        last, table = user_ids[-1], host.state.get(shards.TABLE) or b""
+        for user_id in [each for each in user_ids if rejoining.is_erased(host.state, each)]:
+            if (
+                shard_map.owners[shard_of(user_id)] == host.cell_id
+                and table[shard_of(user_id)] == shards.FROZEN
+            ):
+                await apply(host, host.cell_id, CellCommand(erase_again={"user_ids": [user_id]}))
+        await asyncio.sleep(0)
+
+
+async def _count_loss(host: Host, shard_map: ShardMap, cell_id: int, peer: Peer | None) -> RestoreRow.Loss:
+    """Compares the ends of the channels to and from a cell, which stand still while this cell waits."""
+    loss = RestoreRow.Loss(cell_id=cell_id, is_counted=peer is not None and not peer.is_waiting)
+    own = {shard for shard, owner in enumerate([*shard_map.owners, 0]) if owner == host.cell_id}
+    if peer is not None and not peer.is_waiting and own:
+        try:
+            await _add_channels(host, loss, peer, own)
+        except RequestError:
+            if 0 in (cell_id, host.cell_id):
+                raise
+            return RestoreRow.Loss(cell_id=cell_id)
+    return loss
+
+
+async def _add_channels(host: Host, loss: RestoreRow.Loss, peer: Peer, own: set[int]) -> None:
+    cell_id = loss.cell_id
+    served = [shard for shard in range(shards.HOME + 1) if peer.table[shard] in shards.SERVED]
+    span = range(min(own), max(own) + 1)
+    outboxes = {outbox.channel_range(each, span): each for each in served if each != shards.HOME}
+    async for source, destination, row in _channel_rows(host, cell_id, outboxes):
+        if destination in own:
+            applied = inbox.position(host.state, source, destination).applied
+            loss.received_effects += outbox.count_between(applied, outbox.confirmed_of(row))
+    inboxes = {
+        (outbox.inbox_key(span.start, each), outbox.inbox_key(span.stop, each)): each for each in served
+    }
+    async for destination, source, row in _channel_rows(host, cell_id, inboxes):
+        if source in own:
+            last = outbox.find(host.state, source, destination).restored_last()
+            loss.sent_effects += outbox.count_between(last, int.from_bytes(row[: outbox.APPLIED_BYTES]))
+
+
+async def _channel_rows(
+    host: Host, cell_id: int, ranges: dict[_Range, int]
+) -> AsyncIterator[tuple[int, int, bytes]]:
+    """Yields the channel ends in some ranges of a cell's shards: the shard, the other shard and the row."""
+    while ranges:
+        wanted = list(islice(ranges, _RANGES_AT_ONCE))
+        request = ReadRowsRequest(
+            ranges=[{"start": start, "end": end, "limit": _CHANNEL_ROWS_AT_ONCE} for start, end in wanted]
+        )
+        response = await host.read_rows(cell_id, request)
+        for (start, end), page in zip(wanted, response.pages, strict=False):
+            shard = ranges.pop((start, end))
+            for row in page.rows:
+                if len(row.key) == len(start):  # not an entry
+                    yield shard, int.from_bytes(row.key[-2:]), row.value
+            if page.more:
+                ranges[prefix_end(page.rows[-1].key[: len(start)]) if page.rows else start, end] = shard
+
+
+async def report(cells: Cells, cell_id: int) -> RestoreReport | None:
+    """Returns the outcome of a cell's last restore so far, or None if it was never restored alone. Raises
+    RequestError if that cell is unavailable."""
+    own = await Retries(cells).run(lambda: cells.read_rows(cell_id, ReadRowsRequest(keys=[restores.OWN])))
+    if not own.rows[0].HasField("value"):
+        return None
+    result, counts = RestoreReport(restore=RestoreRow.FromString(own.rows[0].value)), Counter[str]()
+    every = {"start": restores.INCARNATIONS[0], "end": restores.INCARNATIONS[1], "limit": 1 << 20}
+    request = ReadRowsRequest(keys=[restores.PROGRESS], ranges=[every])
+    cell_ids = [cell.cell_id for cell in directory.live_cells(cells.shard_map())]
+    reads = (cells.optional(each, partial(cells.read_rows, each, request)) for each in cell_ids)
+    for each, response in zip(cell_ids, await asyncio.gather(*reads), strict=True):
+        progress = RepairProgress()
+        if response is not None:
+            known = dict(restores.decode_incarnation(row.key, row.value) for row in response.pages[0].rows)
+            stored = RepairProgress.FromString(response.rows[0].value)
+            if known.get(cell_id) == result.restore.incarnation and stored.generation == sum(known.values()):
+                progress = stored
+        counts.update({repair.kind: repair.count for repair in progress.repairs})
+        if not progress.is_done:
+            result.repairing_cells.append(each)
+    for kind, count in sorted(counts.items()):
+        result.repairs.add(kind=kind, count=count)
+    return result

@@ -1,0 +1,321 @@
+"""One cell goes back in time, and the others keep their data."""
+
+from __future__ import annotations
+
+import asyncio
+
+from kvraft.api.shards import shard_of
+from kvraft.internal.v1.cell_pb2 import RestoreReport
+from kvraft.machine.cells import copies, directory, restores
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import group_rows, keys, previews
+from kvraft.machine.users.push import token_claims
+from kvraft.machine.users.queues import push_feed, queues
+from kvraft.v1 import group_pb2, history_pb2, push_pb2
+from tests.sim.cells import at_rest, rollbacks
+from tests.sim.cells.chatting import ANN, BOB, CY, FORWARD, Chat
+from tests.sim.cells.cluster import Cell, Rows
+from tests.sim.cells.site import Site, on_three_cells
+
+
+class Story(Chat):
+    """Ann, Bob and Cy live in the cells 0, 1 and 2."""
+
+    def __init__(self, site: Site) -> None:
+        super().__init__(site)
+        self.world = site.world
+
+    async def back_up(self, cell_id: int) -> Rows:
+        await self.drain()
+        return rollbacks.back_up(self.world, cell_id)
+
+    async def roll_back(self, cell_id: int, backup: Rows) -> RestoreReport:
+        rollbacks.destroy(self.world, cell_id)
+        return await self.restore(cell_id, backup)
+
+    async def restore(self, cell_id: int, backup: Rows) -> RestoreReport:
+        await asyncio.sleep(1)
+        rollbacks.restore(self.world, cell_id, backup)
+        report = await rollbacks.rejoined(self.world, cell_id)
+        await self.drain()
+        self.client.reconnect()
+        return report
+
+    async def post(self, sender: str, *names: str, cell_id: int = 0) -> None:
+        """Sends to the team through a node of a running cell."""
+        for name in names:
+            await self.site.apply(cell_id, send_message=self.request(sender, "team", name))
+
+    def state_of(self, owner_id: str) -> Rows:
+        return self.world.cells[directory.read(self.world.cells[0].state).owners[shard_of(owner_id)]].state
+
+    def received(self, user: str) -> list[str]:
+        return [name for name in self.site.queue(user) if not name.startswith("event-")]
+
+    def members(self, group_id: str = "team") -> list[str]:
+        return group_rows.member_ids(self.state_of(group_id), group_id)
+
+    def groups(self, user: str) -> list[str]:
+        return list(group_rows.of_user(self.state_of(user), user))
+
+    async def team_history(self, user: str) -> list[str]:
+        request = history_pb2.ListHistoryRequest(user_id=user, group_id="team", direction=FORWARD)
+        return [each.message.message_id for each in (await self.client.read(request)).entries]
+
+    async def read_all(self, user: str, **conversation: str) -> None:
+        await self.site.apply(0, mark_read={"user_id": user, "through_revision": 1 << 60, **conversation})
+
+
+def story(steps):
+    """Runs a story, and then the checks within and between the cells."""
+
+    def test() -> None:
+        async def whole(site: Site) -> None:
+            chat = Story(site)
+            await steps(chat)
+            await chat.drain()
+            assert await rollbacks.findings(site.world) == []
+            for cell in site.world.cells:
+                at_rest.check_state(cell)
+
+        on_three_cells(whole)
+
+    return test
+
+
+def _repairs(report: RestoreReport) -> dict[str, int]:
+    return {each.kind: each.count for each in report.repairs}
+
+
+def _losses(report: RestoreReport) -> dict[int, tuple[int, int]]:
+    return {each.cell_id: (each.received_effects, each.sent_effects) for each in report.restore.losses}
+
+
+@story
+async def test_a_restored_group_delivers_new_messages_once_and_counts_them_as_unread(chat: Story) -> None:
+    await chat.create_team()
+    await chat.post(ANN, "before")
+    await chat.drain()
+    await chat.hold()
+    await chat.post(ANN, "pending")
+    backup = rollbacks.back_up(chat.world, 0)
+    await chat.settle()
+    await chat.post(ANN, "lost 1", "lost 2", "lost 3")
+    await chat.drain()
+    await chat.read_all(BOB, group_id="team")
+    for attempt in ("first", "second"):
+        await chat.drain()
+        report = await chat.roll_back(0, backup)
+        assert _losses(report)[2] == (0, 3 if attempt == "first" else 1)
+        await chat.post(ANN, attempt)
+        await chat.drain()
+        assert await chat.unread(BOB) == [1]
+        assert await chat.unread(CY) == [3]
+    assert chat.received(CY) == ["before", "pending", "lost 1", "lost 2", "lost 3", "first", "second"]
+    assert await chat.team_history(CY) == ["before", "pending", "second"]
+
+
+@story
+async def test_a_restored_member_gets_what_waited_and_reads_the_rest_from_history(chat: Story) -> None:
+    await chat.create_team()
+    await chat.post(ANN, "before")
+    backup = await chat.back_up(1)
+    await chat.post(ANN, "read")
+    await chat.drain()
+    await chat.read_all(BOB, group_id="team")
+    await chat.post(ANN, "unread")
+    await chat.drain()
+    cursor = queues.find(chat.state_of(BOB), BOB, "phone").next_seq - 1
+    rollbacks.destroy(chat.world, 1)
+    await chat.post(CY, "waited 1", "waited 2")
+    report = await chat.restore(1, backup)
+    await chat.post(ANN, "after")
+    await chat.drain()
+    assert _losses(report) == {0: (2, 1), 2: (0, 0)}
+    assert _repairs(report) == {"history views": 1}
+    new = [each.message for each in queues.live_after(chat.state_of(BOB), BOB, "phone", cursor, 0)]
+    assert new[0].event.HasField("synchronize")
+    assert [each.message_id for each in new if not each.HasField("event")] == [
+        "waited 1",
+        "waited 2",
+        "after",
+    ]
+    assert await chat.team_history(BOB) == ["before", "read", "unread", "waited 1", "waited 2", "after"]
+    assert await chat.unread(BOB) == [4]
+
+
+@story
+async def test_a_restored_group_takes_over_the_later_joins_and_departures(chat: Story) -> None:
+    dan, eve = Site.user(1, 1), Site.user(2, 1)
+    await chat.create_team()
+    await chat.site.apply(0, add_group_members={"group_id": "team", "user_ids": [eve]})
+    await chat.site.move("later", 0)
+    backup = await chat.back_up(0)
+    await chat.site.apply(0, add_group_members={"group_id": "team", "user_ids": [dan]})
+    await chat.site.apply(0, remove_group_members={"group_id": "team", "user_ids": [CY]})
+    await chat.site.apply(0, create_group={"group": {"group_id": "later"}, "owner_id": BOB})
+    await chat.site.apply(0, erase_user={"user_id": eve})
+    await chat.drain()
+    await chat.site.apply(0, register_device={"user_id": eve, "device_id": "phone"})
+    rollbacks.destroy(chat.world, 0)
+    report = await chat.restore(0, backup)
+    assert _repairs(report) == {"memberships": 4}
+    assert chat.members() == sorted([ANN, BOB, dan])
+    assert [chat.groups(each) for each in (BOB, CY, dan, eve)] == [["team"], [], ["team"], []]
+
+
+@story
+async def test_restored_users_follow_their_groups_and_stay_erased(chat: Story) -> None:
+    dan, late = Site.user(1, 1), "late"
+    await chat.create_team()
+    await chat.site.move(late, 1)
+    await chat.site.move("later", 2)
+    backup = await chat.back_up(1)
+    await chat.site.apply(0, register_device={"user_id": late, "device_id": "phone"})
+    await chat.site.apply(0, add_group_members={"group_id": "team", "user_ids": [late]})
+    await chat.site.apply(0, remove_group_members={"group_id": "team", "user_ids": [BOB]})
+    await chat.client.write(
+        group_pb2.CreateGroupRequest(group={"group_id": "later"}, owner_id=CY, member_ids=[BOB])
+    )
+    await chat.site.apply(0, erase_user={"user_id": dan})
+    await asyncio.sleep(1)
+    report = await chat.roll_back(1, backup)
+    assert (report.restore.erased_users, _repairs(report)) == (1, {"memberships": 3})
+    assert chat.state_of(dan).get(keys.user_key(dan)) is None
+    assert (chat.members(), chat.groups(BOB)) == ([ANN, CY], ["later"])
+
+
+@story
+async def test_cell_0_takes_the_newer_map_auth_rows_and_suspensions(chat: Story) -> None:
+    left, arrived = Site.user(0, 1), Site.user(1, 1)
+    backup = await chat.back_up(0)
+    await chat.site.move(left, 1)
+    await chat.site.move(arrived, 0)
+    await chat.site.move(CY, 1)
+    await chat.send(BOB, left, "kept")
+    await chat.site.apply(0, update_role={"role": {"name": "later"}})
+    await chat.site.apply(0, suspend_user={"user_id": ANN, "end_time": {"seconds": 1 << 32}})
+    await asyncio.sleep(1)
+    owners, auth = directory.read(chat.state_of(ANN)).owners, list(chat.state_of(ANN).scan(*copies.AUTH_ROWS))
+    report = await chat.roll_back(0, backup)
+    assert (report.restore.released_shards, report.restore.empty_shards) == (
+        [shard_of(left)],
+        [shard_of(arrived)],
+    )
+    home = chat.world.cells[0]
+    assert directory.read(home.state).owners == owners
+    assert list(home.state.scan(*copies.AUTH_ROWS)) == auth
+    assert revocations.suspension_end_ms(home.state, ANN, home.time_ms())
+    assert chat.received(left) == ["kept"]
+    assert home.state.get(keys.user_key(left)) is None
+    await chat.site.move(left, 0)
+    assert chat.received(left) == ["kept"]
+
+
+@story
+async def test_two_cells_are_restored_together(chat: Story) -> None:
+    await chat.create_team()
+    older = await chat.back_up(1)
+    await chat.post(ANN, "kept")
+    newer = await chat.back_up(0)
+    await chat.post(ANN, "lost")
+    await chat.drain()
+    rollbacks.destroy(chat.world, 0)
+    rollbacks.destroy(chat.world, 1)
+    rollbacks.restore(chat.world, 0, newer)
+    await asyncio.sleep(10)
+    assert restores.is_waiting(chat.world.cells[0].state)  # cell 1 may have taken some of its shards
+    await chat.restore(1, older)
+    await chat.post(CY, "after")
+    await chat.drain()
+    assert await chat.team_history(BOB) == ["kept", "after"]
+    assert chat.received(CY) == ["kept", "lost", "after"]
+
+
+@story
+async def test_a_cell_rejoins_while_a_third_is_down(chat: Story) -> None:
+    await chat.create_team()
+    backup = await chat.back_up(1)
+    await chat.post(ANN, "lost")
+    await chat.drain()
+    rollbacks.destroy(chat.world, 1)
+    chat.site.hang(2, 30)
+    rollbacks.restore(chat.world, 1, backup)
+    await asyncio.sleep(10)
+    await chat.post(ANN, "after")
+    await asyncio.sleep(1)
+    assert chat.received(BOB) == ["after"]
+    report = await rollbacks.rejoined(chat.world, 1)
+    assert [each.is_counted for each in report.restore.losses] == [True, False]
+
+
+@story
+async def test_the_old_incarnation_is_fenced_when_it_returns(chat: Story) -> None:
+    await chat.create_team()
+    backup = await chat.back_up(1)
+    old = rollbacks.destroy(chat.world, 1)
+    await chat.restore(1, backup)
+    rollbacks.revive(chat.world, old)
+    names = [f"after {each}" for each in range(10)]
+    for name in names:
+        await chat.post(ANN, name)
+        await chat.drain()
+    assert chat.received(BOB) == names
+    assert chat.world.events["call fenced"]
+    chat.world.replaced.clear()
+
+
+@story
+async def test_previews_of_lost_entries_do_not_stay(chat: Story) -> None:
+    backup = await chat.back_up(1)
+    await chat.hold()
+    await chat.send(CY, BOB, "lost")
+    assert previews.of_user(chat.state_of(CY), CY)
+    rollbacks.destroy(chat.world, 1)
+    await asyncio.sleep(60)
+    report = await chat.restore(1, backup)
+    assert _repairs(report) == {"previews": 1}
+    assert not previews.of_user(chat.state_of(CY), CY)
+    assert await chat.history(CY, BOB) == ["lost"]
+
+
+@story
+async def test_a_direct_read_marker_returns_from_the_peer(chat: Story) -> None:
+    await chat.send(CY, BOB, "read")
+    backup = await chat.back_up(1)
+    await chat.read_all(BOB, peer_id=CY)
+    await chat.drain()
+    report = await chat.roll_back(1, backup)
+    assert (_repairs(report), await chat.unread(BOB)) == ({"read markers": 1}, [0])
+
+
+@story
+async def test_a_push_token_stays_with_its_later_holder(chat: Story) -> None:
+    token = push_pb2.PushToken(provider="fcm", token="shared")
+    await chat.site.move(token_claims.digest(token).hex(), 1)
+    await chat.site.apply(0, set_push_token={"user_id": BOB, "device_id": "phone", "token": token})
+    backup = await chat.back_up(1)
+    await chat.site.apply(0, set_push_token={"user_id": CY, "device_id": "phone", "token": token})
+    await chat.drain()
+    await chat.roll_back(1, backup)
+    assert push_feed.find(chat.state_of(BOB), BOB, "phone") is None
+    assert push_feed.find(chat.state_of(CY), CY, "phone").token == token
+
+
+def test_the_check_finds_a_cell_that_went_back_without_an_incarnation() -> None:
+    async def steps(site: Site) -> None:
+        chat = Story(site)
+        await chat.create_team()
+        backup = await chat.back_up(0)
+        await site.apply(0, remove_group_members={"group_id": "team", "user_ids": [BOB]})
+        assert await rollbacks.findings(site.world) == []  # the effect is in flight
+        await chat.drain()
+        rollbacks.destroy(site.world, 0)
+        site.world.cells[0] = Cell(site.world, 0, backup)
+        member, *channels = await rollbacks.findings(site.world)
+        assert member.startswith(f"group team: has {BOB!r} as a member")
+        assert {each.partition(":")[0] for each in channels} == {
+            f"channel from shard {shard_of('team')} to shard {shard_of(each)}" for each in (BOB, CY)
+        }
+
+    on_three_cells(steps)
