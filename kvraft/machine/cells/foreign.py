@@ -11,22 +11,14 @@ from collections.abc import Iterable, Iterator
 from kvraft.internal.v1 import cell_pb2, command_pb2
 from kvraft.machine import features, shards
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history_rows
+from kvraft.machine.users.history import entries
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import message_pb2
 
 
 def without_content(row_key: bytes, row: bytes) -> bytes:
     """Returns a row as it is attached. Of a history entry, commands read only the header, the IDs and the
     disappear time."""
-    if not history_rows.is_entry(row_key):
-        return row
-    entry = history_rows.decode_entry(row_key, row)
-    message = message_pb2.Message.FromString(entry.message)
-    ids = message_pb2.Message(sender_id=message.sender_id, message_id=message.message_id)
-    if message.HasField("disappear_time"):
-        ids.disappear_time.CopyFrom(message.disappear_time)
-    return row[: len(row) - len(entry.message)] + ids.SerializeToString()
+    return entries.without_content(row_key, row)
 
 
 class WithForeignRows:

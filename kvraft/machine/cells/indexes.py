@@ -62,9 +62,7 @@ def _index_rows(row_key: bytes, row: bytes) -> list[tuple[bytes, bytes]]:
         return []
     rest = row_key[len(keys.owner_prefix(row_key)) :]
     if rest.startswith(history_rows.THREAD):
-        return [
-            (timers.key(history_rows.decode_thread(row).due_ms, history_rows.TIMER, row_key), keys.NO_ROW)
-        ]
+        return [(each, keys.NO_ROW) for each in history_rows.timers_of(row_key, row)]
     for tag, deadline in ((departures.TAG, departures.deadline), (cleared_rows.TAG, cleared_rows.deadline)):
         if rest.startswith(tag):
             return [(timers.key(deadline(row), tag, row_key), keys.NO_ROW)]

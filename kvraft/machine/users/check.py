@@ -30,6 +30,7 @@ _OwnerCheck = account_check.UserCheck | GroupCheck | HistoryCheck
 _Decode = Callable[[bytes], object]
 _DEADLINES: dict[bytes, Callable[[bytes], int]] = {
     history_rows.TIMER: history_check.deadline,
+    history_rows.PACKING_TIMER: history_check.packing_deadline,
     **change_check.DEADLINES,
     conversation_rows.TIMER: conversation_check.deadline,
     push_feed.TIMER: push_check.deadline,

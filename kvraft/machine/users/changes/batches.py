@@ -17,7 +17,7 @@ from kvraft.machine.users.changes.change_rows import (
     Head,
 )
 from kvraft.machine.users.core import keys, placement, previews
-from kvraft.machine.users.history import history_rows
+from kvraft.machine.users.history import entries, history_rows
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.message_pb2 import (
     CHANGE_KIND_ERASURE,
@@ -145,7 +145,7 @@ class Batches:
         for owner_id, peer_id in sides:
             if not self._is_partial or placement.is_served(state, owner_id):
                 log = history_rows.direct(owner_id, peer_id)
-                if state.get(log.key(history_rows.ENTRY, entry.message_revision)) is not None:
+                if entries.find(state, log, entry.message_revision) is not None:
                     return False
                 local.append(owner_id)
         return len(local) == len(sides) or _any_is_current(state, local)

@@ -11,7 +11,7 @@ from kvraft.machine import features, work
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import conversation_rows, keys, placement
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversations, history_rows, unread
+from kvraft.machine.users.history import conversations, entries, history_rows, unread
 from kvraft.machine.users.history.conversations import Conversation
 from kvraft.machine.users.history.history_rows import Thread
 from kvraft.machine.users.queues import missed, queues
@@ -128,7 +128,7 @@ def _is_read(space: UserSpace, user_id: str, conversation: missed.Conversation, 
     if queued.revision <= view.read_revision or view.seen_number >= view.last_number:
         return True
     is_local = placement.serves(space, conversation[1] or user_id)
-    logged = conversations.find_entry(space.state, place.log(), queued.revision) if is_local else None
+    logged = entries.find(space.state, place.log(), queued.revision) if is_local else None
     return logged is not None and logged.number <= view.seen_number
 
 
@@ -155,8 +155,8 @@ def _from_history(
         is_message = 0 < view.messages_from <= view.last_number and view.last_revision > after
         return Alert(group_id=group_id, revision=view.last_revision) if is_message else None
     found = conversations.find(space.state, place)
-    entries = () if found is None else found.entries(max(after, row.notified_revision), reverse=True)
-    for each in islice(entries, SEARCH_MAX):
+    newer = () if found is None else found.entries(max(after, row.notified_revision), reverse=True)
+    for each in islice(newer, SEARCH_MAX):
         space.looked_at += work.of_row(each.message)
         if each.number <= view.seen_number:
             break
@@ -195,7 +195,7 @@ def completed(state: StateReader, entry: push_pb2.PushEntry) -> push_pb2.PushEnt
         pass
     if entry.alert.group_id and not entry.alert.message_id:
         log = history_rows.group_log(entry.alert.group_id)
-        found = conversations.find_entry(state, log, entry.alert.revision)
+        found = entries.find(state, log, entry.alert.revision)
         exact.ClearField("alert")
         if found is not None and found.kind == history_rows.MESSAGE:
             message = Message.FromString(found.message)
