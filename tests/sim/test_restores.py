@@ -12,7 +12,7 @@ import pytest
 
 from kvraft.api.limits import NUMBER_MAX
 from kvraft.api.reasons import Reason
-from kvraft.machine.cells import numbering
+from kvraft.machine.cells import numbering as shard_numbering
 from kvraft.machine.users.queues import sequences
 from kvraft.rescue import numbering
 from kvraft.v1 import admin_pb2
@@ -22,7 +22,7 @@ from tests.unit.machine.users.message_store import MessageStore, check_laws
 DEVICES = ("phone", "tv")
 MUTANTS = {
     "fixed revision gap": (numbering, "first_revision", lambda last, _: last + 1_000_000_000),
-    "restored queues continue their numbers": (numbering, "_skip_sequences", lambda *_: None),
+    "restored queues continue their numbers": (shard_numbering, "_skip_sequences", lambda *_: None),
     "new queues start at 1 after a restore": (sequences, "raise_floor", lambda *_: None),
     "deleted queues are forgotten": (sequences, "retire", lambda *_: None),
 }
