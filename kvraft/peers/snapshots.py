@@ -30,7 +30,9 @@ from kvraft.storage.interfaces import SnapshotReceiver, StateView
 
 logger = structlog.get_logger(__name__)
 
-TRANSFER_TIMEOUT_S = 3_600.0
+STALL_TIMEOUT_S = 600.0
+"""Limits the time for each part, and for the installation after the last. A limit on the whole transfer would
+limit the size of the state."""
 
 _LENGTHS = struct.Struct(">II")
 
@@ -113,10 +115,23 @@ async def send(
     assert view.applied.index == order.snapshot.index, (view.applied, order)
     failures: list[StorageError] = []
     logger.info("sending snapshot", peer=order.target, index=order.snapshot.index)
+    loop = asyncio.get_running_loop()
+    progress_s = loop.time()
+
+    async def parts() -> AsyncIterator[raft_pb2.InstallSnapshotRequest]:
+        nonlocal progress_s
+        async for part in _parts(order, view, envelope, reader, failures):
+            progress_s = loop.time()
+            yield part
+
+    call = asyncio.ensure_future(stub.InstallSnapshot(parts()))
     try:
-        await stub.InstallSnapshot(
-            _parts(order, view, envelope, reader, failures), timeout=TRANSFER_TIMEOUT_S
-        )
+        while not call.done():
+            if (left_s := progress_s + STALL_TIMEOUT_S - loop.time()) <= 0:
+                logger.warning("snapshot was not installed", peer=order.target, detail="the transfer stalled")
+                return False
+            await asyncio.wait((call,), timeout=left_s)
+        call.result()
     except grpc.aio.AioRpcError as error:
         if failures:
             raise failures[0] from error
@@ -124,6 +139,8 @@ async def send(
             "snapshot was not installed", peer=order.target, code=error.code().name, detail=error.details()
         )
         return False
+    finally:
+        call.cancel()
     logger.info("snapshot installed", peer=order.target, index=order.snapshot.index)
     return True
 
