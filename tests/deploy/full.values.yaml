@@ -13,6 +13,6 @@ networkPolicy:
 monitoring: {serviceMonitor: true, alerts: true, labels: {release: prometheus}}
 backups: {claimName: backups, keySecret: backup-key}
 media: {bucket: "s3://chat-media/files", credentialsSecret: media-key}
-gateway: {replicas: 2, origins: ["https://chat.example.org"]}
+gateway: {replicas: 2, autoscaling: {maxReplicas: 10}, origins: ["https://chat.example.org"]}
 nodeSelector: {disk: ssd}
 tolerations: [{key: dedicated, operator: Equal, value: kvraft, effect: NoSchedule}]

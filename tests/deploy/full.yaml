@@ -228,7 +228,6 @@ metadata:
     app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
 spec:
-  replicas: 2
   selector:
     matchLabels: {kvraft/gateway: chat}
   template:
@@ -257,6 +256,8 @@ spec:
           ports: [{name: http, containerPort: 8080}, {name: metrics, containerPort: 9601}]
           livenessProbe: {httpGet: {path: /livez, port: http}}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2}
+          # Lets the ingress drop the pod first, so that its devices reconnect to the others.
+          lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
           resources:
             limits:
               memory: 1Gi
@@ -268,6 +269,34 @@ spec:
       volumes:
         - name: clients
           secret: {secretName: chat-clients-tls, defaultMode: 0440, items: [{key: ca.crt, path: ca.crt}]}
+---
+# Source: kvraft/templates/autoscaler.yaml
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  name: chat-gateway
+  labels:
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/instance: chat
+    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/managed-by: Helm
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: chat-gateway}
+  minReplicas: 2
+  maxReplicas: 10
+  metrics:
+    - type: Resource
+      resource: {name: cpu, target: {type: Utilization, averageUtilization: 70}}
+    - type: Resource
+      resource: {name: memory, target: {type: Utilization, averageUtilization: 100}}
+  behavior:
+    # The devices of a removed pod reconnect at once, and new pods receive only new connections.
+    scaleUp:
+      policies: [{type: Percent, value: 100, periodSeconds: 60}]
+    scaleDown:
+      stabilizationWindowSeconds: 900
+      policies: [{type: Pods, value: 1, periodSeconds: 300}]
+
 ---
 # Source: kvraft/templates/nodes.yaml
 apiVersion: apps/v1

@@ -23,6 +23,7 @@ CHART = HERE.parents[1] / "deploy" / "helm" / "kvraft"
 VALUES = sorted(HERE.glob("*.values.yaml"))
 OF_OPERATORS = {"Certificate", "PodMonitor", "PrometheusRule", "ServiceMonitor"}
 KUBERNETES = "1.34"
+SCALED = "gateway.replicas=2,gateway.autoscaling.maxReplicas=8"
 
 needs_helm = pytest.mark.skipif(shutil.which("helm") is None, reason="helm is not installed")
 
@@ -67,6 +68,11 @@ def test_what_lies_here_is_what_the_chart_makes(values: Path) -> None:
             "cells=2,perCell.1.replicas=4",
             "set perCell.1.invitations.4 to what `kvctl member add chat-cell1-4.",
         ),
+        ("gateway.autoscaling.maxReplicas=4", "gateway.replicas is the autoscaler's minimum"),
+        (f"{SCALED},gateway.resources.requests.cpu=null", "needs gateway.resources.requests.cpu"),
+        ("balance.schedule=@hourly", "needs more than one cell"),
+        ("cells=2,balance.schedule=@hourly,balance.tokenSecret=token", "needs tls.enabled"),
+        ("cells=2,restore.file=monday,restore.cell=2", "restore.cell is 2, but cells is 2"),
         ("replica=5", "additional properties 'replica' not allowed"),
     ],
 )
@@ -157,7 +163,14 @@ def rendered_with(*settings: str) -> dict[str, Any]:
     assert rendered.returncode == 0, rendered.stderr
     found = [each for each in yaml.safe_load_all(rendered.stdout) if each]
     for each in found:
-        if each["kind"] in {"StatefulSet", "Deployment", "Job", "PersistentVolumeClaim"}:
+        if each["kind"] in {
+            "StatefulSet",
+            "Deployment",
+            "Job",
+            "CronJob",
+            "HorizontalPodAutoscaler",
+            "PersistentVolumeClaim",
+        }:
             kubernetes_validate.validate(each, KUBERNETES, strict=True)
     return {f"{each['kind']}/{each['metadata']['name']}": each for each in found}
 
@@ -188,7 +201,7 @@ def test_the_gateway_gets_a_client_certificate() -> None:
         "tls.enabled=true,tls.clients.issuer.name=a,tls.peers.issuer.name=b,gateway.replicas=1",
         # `helm upgrade --reuse-values` does not supply values that the installed chart lacked.
         "restore=null,clusterDomain=null,affinity=null,podAntiAffinity=null,podAnnotations=null",
-        "cells=null,perCell=null",
+        "cells=null,perCell=null,balance=null,gateway.autoscaling=null",
     )
     pod = found["Deployment/chat-gateway"]["spec"]["template"]["spec"]
     assert (
@@ -289,3 +302,32 @@ def test_all_cells_are_restored_together() -> None:
             "--config=/etc/kvraft/config/pod-1.toml",
             "--erasures=/backups",
         ]
+
+
+@needs_helm
+@pytest.mark.parametrize(
+    ("cell", "restored", "running"), [(0, "chat", "chat-cell1"), (1, "chat-cell1", "chat")]
+)
+def test_one_cell_is_restored_while_the_others_run(cell: int, restored: str, running: str) -> None:
+    found = rendered_with(
+        f"cells=2,backups.claimName=saved,restore.file=monday,restore.cell={cell},restore.takeShards=7-9"
+    )
+    assert [found[f"StatefulSet/{each}"]["spec"]["replicas"] for each in (restored, running)] == [0, 3]
+    assert [name for name in found if name.startswith("Job/")] == [f"Job/{restored}-restore"]
+    (container,) = found[f"Job/{restored}-restore"]["spec"]["template"]["spec"]["containers"]
+    assert container["args"][-3:] == ["--erasures=/backups", "--rejoin", "--take-shards=7-9"]
+
+
+@needs_helm
+def test_the_autoscaler_owns_the_number_of_gateways() -> None:
+    found = rendered_with(
+        SCALED, "gateway.autoscaling.memoryPercent=0,gateway.autoscaling.streamsPerPod=8000"
+    )
+    scaler = found["HorizontalPodAutoscaler/chat-gateway"]["spec"]
+    target = found["{kind}/{name}".format(**scaler["scaleTargetRef"])]
+    assert "replicas" not in target["spec"], "each upgrade would reset it"
+    assert (scaler["minReplicas"], scaler["maxReplicas"]) == (2, 8)
+    cpu, streams = scaler["metrics"]
+    assert cpu["resource"] == {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 70}}
+    assert streams["pods"]["target"]["averageValue"] == "8000"
+    assert scaler["behavior"]["scaleDown"]["policies"] == [{"type": "Pods", "value": 1, "periodSeconds": 300}]

@@ -21,6 +21,14 @@ cells: 1
 perCell: {}
 #  1: {replicas: 4, invitations: {4: kvraft1-...}}
 
+# A CronJob that plans shard moves and applies them (docs/operating/placement.md).
+balance:
+  schedule: "" # such as "17 * * * *"; empty: none
+  by: load # or bytes, or count
+  tolerancePercent: 15
+  # With RBAC: a Secret whose `token` entry has admin:cluster. With mTLS, the principal RELEASE-balance needs none.
+  tokenSecret: ""
+
 # Node settings (docs/operating/operations.md). The chart manages the cluster name, paths, TLS and the client and peer addresses.
 config: {}
 #  state_quota_bytes: 10000000000
@@ -77,10 +85,22 @@ restore:
   erasures: ""
   # Restore without an erasure list: users erased after the backup reappear.
   acceptResurrection: false
+  # Restore only this cell, while the others keep running.
+  cell: null
+  # With `cell`: the shards that `kvctl cell rejoin` asks for, such as "512-575,600".
+  takeShards: ""
 
 # The HTTP gateway (docs/clients/rest.md). It serves plaintext; terminate TLS at an ingress.
 gateway:
-  replicas: 0
+  replicas: 0 # with autoscaling, the minimum
+  autoscaling:
+    maxReplicas: 0 # 0: no autoscaler
+    # Targets as averages over the pods; 0 disables one. The percentages are of resources.requests.
+    cpuPercent: 70
+    memoryPercent: 100 # idle connections use memory, but no CPU time
+    streamsPerPod: 0 # needs kvraft_gateway_streams in the custom metrics API
+    # Time between the removal of two pods, whose devices all reconnect.
+    scaleDownSeconds: 300
   workers: 1 # processes per pod; each uses up to one core and 80 MiB more, so raise `resources` with it
   origins: [] # allowed CORS origins, such as https://chat.example.org
   # For 10,000 streams: 80 MiB, plus 60 KiB per SSE stream or 80 KiB per WebSocket, plus buffered request bodies.

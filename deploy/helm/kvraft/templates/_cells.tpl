@@ -12,8 +12,15 @@ cell's values as `.Values`.
 {{- fail (printf "perCell.%s is set, but cells is %d" $key $count) }}
 {{- end }}
 {{- end }}
+{{- $only := include "kvraft.restoredCell" $root }}
+{{- if and $only (or (eq $count 1) (ge (int $only) $count)) }}
+{{- fail (printf "restore.cell is %s, but cells is %d" $only $count) }}
+{{- end }}
 {{- range $cell := until $count }}
 {{- $values := deepCopy $root.Values }}
+{{- if and $only (ne (int $only) $cell) }}
+{{- $_ := unset $values "restore" }}
+{{- end }}
 {{- if $cell }}
 {{- $own := get $perCell (toString $cell) | default dict }}
 {{- $_ := set $values "founders" (min $values.founders $values.replicas) }}
@@ -29,6 +36,11 @@ cell's values as `.Values`.
 {{/* Not empty if there is more than one cell. */}}
 {{- define "kvraft.isSharded" -}}
 {{ if gt (int (.Values.cells | default 1)) 1 }}true{{ end }}
+{{- end }}
+
+{{/* The ID of the cell that is restored alone, or empty. */}}
+{{- define "kvraft.restoredCell" -}}
+{{ if and (.Values.restore).file (not (kindIs "invalid" .Values.restore.cell)) }}{{ .Values.restore.cell }}{{ end }}
 {{- end }}
 
 {{/* Prefix of the values that apply to this cell only. */}}

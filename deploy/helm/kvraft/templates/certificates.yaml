@@ -39,19 +39,21 @@ spec:
   usages: [server auth, client auth]
   privateKey: {algorithm: ECDSA, rotationPolicy: Always}
   dnsNames: ["*.{{ $domain }}", "*.{{ $domain }}.{{ $suffix }}"]
-{{- if and (not .cell) .Values.gateway.replicas .Values.tls.clients.callersNeedCertificate }}
+{{- range $caller, $isUsed := dict "gateway" .Values.gateway.replicas "balance" (.Values.balance).schedule }}
+{{- if and (not $.cell) $isUsed $.Values.tls.clients.callersNeedCertificate }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  name: {{ $name }}-gateway
-  labels: {{- include "kvraft.labels" . | nindent 4 }}
+  name: {{ $name }}-{{ $caller }}
+  labels: {{- include "kvraft.labels" $ | nindent 4 }}
 spec:
-  secretName: {{ $name }}-gateway-tls
+  secretName: {{ $name }}-{{ $caller }}-tls
   issuerRef: {{- toYaml $clients | nindent 4 }}
   usages: [client auth]
   privateKey: {algorithm: ECDSA, rotationPolicy: Always}
-  commonName: {{ $name }}-gateway
+  commonName: {{ $name }}-{{ $caller }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

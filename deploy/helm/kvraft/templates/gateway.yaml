@@ -19,7 +19,9 @@ metadata:
   name: {{ $name }}-gateway
   labels: {{- include "kvraft.labels" . | nindent 4 }}
 spec:
+  {{- if not (.Values.gateway.autoscaling).maxReplicas }}
   replicas: {{ .Values.gateway.replicas }}
+  {{- end }}
   selector:
     matchLabels: {kvraft/gateway: {{ .Release.Name }}}
   template:
@@ -66,6 +68,8 @@ spec:
           ports: [{name: http, containerPort: 8080}, {name: metrics, containerPort: 9601}]
           livenessProbe: {httpGet: {path: /livez, port: http}}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2}
+          # Lets the ingress drop the pod first, so that its devices reconnect to the others.
+          lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
           resources: {{- toYaml .Values.gateway.resources | nindent 12 }}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           {{- if .Values.tls.enabled }}

@@ -27,6 +27,10 @@ spec:
         - podSelector:
             matchLabels: {kvraft/gateway: {{ .Release.Name }}}
         {{- end }}
+        {{- if (.Values.balance).schedule }}
+        - podSelector:
+            matchLabels: {kvraft/balance: {{ .Release.Name | quote }}}
+        {{- end }}
         {{- toYaml (.Values.networkPolicy.clients | default (list (dict "podSelector" dict))) | nindent 8 }}
     - ports: [{port: ops}]
       {{- with .Values.networkPolicy.monitoring }}

@@ -51,6 +51,12 @@ spec:
             {{- else }}
             - {{ .Values.restore.erasures | default (printf "%s-erasures.jsonl" .Release.Name) | printf "--erasures=/backups/%s" | quote }}
             {{- end }}
+            {{- if include "kvraft.restoredCell" . }}
+            - --rejoin
+            {{- with .Values.restore.takeShards }}
+            - --take-shards={{ . }}
+            {{- end }}
+            {{- end }}
             {{- if .Values.backups.keySecret }}
             - --encryption-key=/etc/kvraft/backups/key
             {{- end }}
