@@ -50,6 +50,7 @@ type Config struct {
 type Client struct {
 	Admin    kvraftv1.AdminServiceClient
 	Auth     kvraftv1.AuthServiceClient
+	Cells    kvraftv1.CellServiceClient
 	Changes  kvraftv1.ChangeServiceClient
 	Cluster  kvraftv1.ClusterServiceClient
 	Contacts kvraftv1.ContactServiceClient
@@ -88,6 +89,7 @@ func New(config Config) (*Client, error) {
 	c := &Client{nodes: nodes, pipeline: newPipeline(nodes), inboxes: newInboxes(nodes)}
 	c.Admin = kvraftv1.NewAdminServiceClient(c)
 	c.Auth = kvraftv1.NewAuthServiceClient(c)
+	c.Cells = kvraftv1.NewCellServiceClient(c)
 	c.Changes = kvraftv1.NewChangeServiceClient(c)
 	c.Cluster = kvraftv1.NewClusterServiceClient(c)
 	c.Contacts = kvraftv1.NewContactServiceClient(c)

@@ -7,6 +7,7 @@ import { partOf } from "./calls.js";
 import { failed } from "./errors.js";
 import { AdminService } from "./gen/kvraft/v1/admin_pb.js";
 import { AuthService } from "./gen/kvraft/v1/auth_pb.js";
+import { CellService } from "./gen/kvraft/v1/cell_pb.js";
 import { ChangeService } from "./gen/kvraft/v1/change_pb.js";
 import { ClusterService } from "./gen/kvraft/v1/cluster_pb.js";
 import { ContactService } from "./gen/kvraft/v1/contact_pb.js";
@@ -74,6 +75,7 @@ export class Client {
 
   readonly admin: Stub<typeof AdminService> = createClient(AdminService, this.#transport);
   readonly auth: Stub<typeof AuthService> = createClient(AuthService, this.#transport);
+  readonly cells: Stub<typeof CellService> = createClient(CellService, this.#transport);
   readonly changes: Stub<typeof ChangeService> = createClient(ChangeService, this.#transport);
   readonly cluster: Stub<typeof ClusterService> = createClient(ClusterService, this.#transport);
   readonly contacts: Stub<typeof ContactService> = createClient(ContactService, this.#transport);

@@ -13,4 +13,5 @@ export type { Lease } from "./lease.js";
 export type { TlsFiles } from "./link.js";
 export type { Lock } from "./lock.js";
 export type { ReceivedMessage } from "./received_message.js";
+export { newId, shardOf } from "./regions.js";
 export type { Revision, WatchKeys } from "./watch.js";

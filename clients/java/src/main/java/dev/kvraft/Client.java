@@ -122,6 +122,11 @@ public final class Client implements AutoCloseable {
         return new AuthService(this);
     }
 
+    /** Returns the service for cells and the shard map. */
+    public CellService cells() {
+        return new CellService(this);
+    }
+
     /** Returns the service for cluster status and membership. */
     public ClusterService cluster() {
         return new ClusterService(this);
