@@ -50,7 +50,7 @@ class MoveRow(_message.Message):
     def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., phase: _Optional[_Union[_cell_pb2.MovePhase, str]] = ..., phase_ms: _Optional[int] = ..., chunks: _Optional[int] = ..., rows: _Optional[int] = ..., digest: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ..., sweep_key: _Optional[bytes] = ...) -> None: ...
 
 class CellCommand(_message.Message):
-    __slots__ = ("join", "change_map", "copy_map", "copy_auth", "merge_revocations", "shard", "deliver", "confirm", "end_sessions", "hold", "copy_erasure_notice", "earlier_keys", "restored", "erase_again", "resume", "repair", "repaired")
+    __slots__ = ("join", "change_map", "copy_map", "copy_auth", "merge_revocations", "shard", "deliver", "confirm", "end_sessions", "hold", "copy_erasure_notice", "earlier_keys", "restored", "erase_again", "resume", "repair", "repaired", "merge_traces")
     JOIN_FIELD_NUMBER: _ClassVar[int]
     CHANGE_MAP_FIELD_NUMBER: _ClassVar[int]
     COPY_MAP_FIELD_NUMBER: _ClassVar[int]
@@ -68,6 +68,7 @@ class CellCommand(_message.Message):
     RESUME_FIELD_NUMBER: _ClassVar[int]
     REPAIR_FIELD_NUMBER: _ClassVar[int]
     REPAIRED_FIELD_NUMBER: _ClassVar[int]
+    MERGE_TRACES_FIELD_NUMBER: _ClassVar[int]
     join: CellRow
     change_map: MapCommand
     copy_map: _cell_pb2.ShardMap
@@ -85,7 +86,8 @@ class CellCommand(_message.Message):
     resume: ResumeCommand
     repair: Reference
     repaired: RepairProgress
-    def __init__(self, join: _Optional[_Union[CellRow, _Mapping]] = ..., change_map: _Optional[_Union[MapCommand, _Mapping]] = ..., copy_map: _Optional[_Union[_cell_pb2.ShardMap, _Mapping]] = ..., copy_auth: _Optional[_Union[RowsCommand, _Mapping]] = ..., merge_revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., shard: _Optional[_Union[ShardCommand, _Mapping]] = ..., deliver: _Optional[_Union[OutboxEntry, _Mapping]] = ..., confirm: _Optional[_Union[OutboxEntry, _Mapping]] = ..., end_sessions: _Optional[_Union[EndSessionsCommand, _Mapping]] = ..., hold: _Optional[_Union[HoldCommand, _Mapping]] = ..., copy_erasure_notice: _Optional[_Union[ErasureNotice, _Mapping]] = ..., earlier_keys: _Optional[bytes] = ..., restored: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., erase_again: _Optional[_Union[EraseAgainCommand, _Mapping]] = ..., resume: _Optional[_Union[ResumeCommand, _Mapping]] = ..., repair: _Optional[_Union[Reference, _Mapping]] = ..., repaired: _Optional[_Union[RepairProgress, _Mapping]] = ...) -> None: ...
+    merge_traces: RowsCommand
+    def __init__(self, join: _Optional[_Union[CellRow, _Mapping]] = ..., change_map: _Optional[_Union[MapCommand, _Mapping]] = ..., copy_map: _Optional[_Union[_cell_pb2.ShardMap, _Mapping]] = ..., copy_auth: _Optional[_Union[RowsCommand, _Mapping]] = ..., merge_revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., shard: _Optional[_Union[ShardCommand, _Mapping]] = ..., deliver: _Optional[_Union[OutboxEntry, _Mapping]] = ..., confirm: _Optional[_Union[OutboxEntry, _Mapping]] = ..., end_sessions: _Optional[_Union[EndSessionsCommand, _Mapping]] = ..., hold: _Optional[_Union[HoldCommand, _Mapping]] = ..., copy_erasure_notice: _Optional[_Union[ErasureNotice, _Mapping]] = ..., earlier_keys: _Optional[bytes] = ..., restored: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., erase_again: _Optional[_Union[EraseAgainCommand, _Mapping]] = ..., resume: _Optional[_Union[ResumeCommand, _Mapping]] = ..., repair: _Optional[_Union[Reference, _Mapping]] = ..., repaired: _Optional[_Union[RepairProgress, _Mapping]] = ..., merge_traces: _Optional[_Union[RowsCommand, _Mapping]] = ...) -> None: ...
 
 class RestoreRow(_message.Message):
     __slots__ = ("cell_id", "incarnation", "state_revision", "state_ms", "restore_ms", "is_waiting", "losses", "empty_shards", "released_shards", "erased_users")
@@ -227,12 +229,30 @@ class RestoreReport(_message.Message):
     def __init__(self, restore: _Optional[_Union[RestoreRow, _Mapping]] = ..., repairs: _Optional[_Iterable[_Union[RepairCount, _Mapping]]] = ..., repairing_cells: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ErasureNotice(_message.Message):
-    __slots__ = ("revision", "erase_ms")
+    __slots__ = ("revision", "erase_ms", "recent", "unlisted_revision", "unlisted_ms")
     REVISION_FIELD_NUMBER: _ClassVar[int]
     ERASE_MS_FIELD_NUMBER: _ClassVar[int]
+    RECENT_FIELD_NUMBER: _ClassVar[int]
+    UNLISTED_REVISION_FIELD_NUMBER: _ClassVar[int]
+    UNLISTED_MS_FIELD_NUMBER: _ClassVar[int]
     revision: int
     erase_ms: int
-    def __init__(self, revision: _Optional[int] = ..., erase_ms: _Optional[int] = ...) -> None: ...
+    recent: _containers.RepeatedCompositeFieldContainer[ErasedUser]
+    unlisted_revision: int
+    unlisted_ms: int
+    def __init__(self, revision: _Optional[int] = ..., erase_ms: _Optional[int] = ..., recent: _Optional[_Iterable[_Union[ErasedUser, _Mapping]]] = ..., unlisted_revision: _Optional[int] = ..., unlisted_ms: _Optional[int] = ...) -> None: ...
+
+class ErasedUser(_message.Message):
+    __slots__ = ("digest", "create_ms", "erase_ms", "revision")
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    CREATE_MS_FIELD_NUMBER: _ClassVar[int]
+    ERASE_MS_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    digest: bytes
+    create_ms: int
+    erase_ms: int
+    revision: int
+    def __init__(self, digest: _Optional[bytes] = ..., create_ms: _Optional[int] = ..., erase_ms: _Optional[int] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class RowsCommand(_message.Message):
     __slots__ = ("rows",)
@@ -323,20 +343,22 @@ class ShardCommand(_message.Message):
         message: bytes
         def __init__(self, body_id: _Optional[int] = ..., digest: _Optional[bytes] = ..., message: _Optional[bytes] = ...) -> None: ...
     class Seal(_message.Message):
-        __slots__ = ("rows", "digest", "revision", "clock_ms", "sequence_floor", "clean_notice_revision")
+        __slots__ = ("rows", "digest", "revision", "clock_ms", "sequence_floor", "clean_notice_revision", "has_traces")
         ROWS_FIELD_NUMBER: _ClassVar[int]
         DIGEST_FIELD_NUMBER: _ClassVar[int]
         REVISION_FIELD_NUMBER: _ClassVar[int]
         CLOCK_MS_FIELD_NUMBER: _ClassVar[int]
         SEQUENCE_FLOOR_FIELD_NUMBER: _ClassVar[int]
         CLEAN_NOTICE_REVISION_FIELD_NUMBER: _ClassVar[int]
+        HAS_TRACES_FIELD_NUMBER: _ClassVar[int]
         rows: int
         digest: int
         revision: int
         clock_ms: int
         sequence_floor: int
         clean_notice_revision: int
-        def __init__(self, rows: _Optional[int] = ..., digest: _Optional[int] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., sequence_floor: _Optional[int] = ..., clean_notice_revision: _Optional[int] = ...) -> None: ...
+        has_traces: bool
+        def __init__(self, rows: _Optional[int] = ..., digest: _Optional[int] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., sequence_floor: _Optional[int] = ..., clean_notice_revision: _Optional[int] = ..., has_traces: _Optional[bool] = ...) -> None: ...
     MOVE_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
@@ -368,7 +390,7 @@ class OutboxEntry(_message.Message):
     def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ..., is_urgent: _Optional[bool] = ..., previous_seq: _Optional[int] = ...) -> None: ...
 
 class Effect(_message.Message):
-    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "erasure", "log_floor_request", "log_floor", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens", "group_changed", "membership", "flush")
+    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "erasure", "erased_user", "log_floor_request", "log_floor", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens", "group_changed", "membership", "flush")
     class Membership(_message.Message):
         __slots__ = ("group_id", "join_revision", "joined", "last", "read", "floor_revision")
         class Position(_message.Message):
@@ -487,12 +509,12 @@ class Effect(_message.Message):
         spans: _containers.RepeatedScalarFieldContainer[int]
         def __init__(self, after_revision: _Optional[int] = ..., notifies: _Optional[bool] = ..., blocked_ids: _Optional[_Iterable[str]] = ..., spans: _Optional[_Iterable[int]] = ...) -> None: ...
     class FeedErasure(_message.Message):
-        __slots__ = ("user_id", "shard")
-        USER_ID_FIELD_NUMBER: _ClassVar[int]
+        __slots__ = ("user", "shard")
+        USER_FIELD_NUMBER: _ClassVar[int]
         SHARD_FIELD_NUMBER: _ClassVar[int]
-        user_id: str
+        user: bytes
         shard: int
-        def __init__(self, user_id: _Optional[str] = ..., shard: _Optional[int] = ...) -> None: ...
+        def __init__(self, user: _Optional[bytes] = ..., shard: _Optional[int] = ...) -> None: ...
     class Cancellation(_message.Message):
         __slots__ = ("group_id", "sender_ids")
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]
@@ -551,6 +573,7 @@ class Effect(_message.Message):
     FEED_ENTRY_FIELD_NUMBER: _ClassVar[int]
     FEED_ERASURE_FIELD_NUMBER: _ClassVar[int]
     ERASURE_FIELD_NUMBER: _ClassVar[int]
+    ERASED_USER_FIELD_NUMBER: _ClassVar[int]
     LOG_FLOOR_REQUEST_FIELD_NUMBER: _ClassVar[int]
     LOG_FLOOR_FIELD_NUMBER: _ClassVar[int]
     CANCELLATION_FIELD_NUMBER: _ClassVar[int]
@@ -588,6 +611,7 @@ class Effect(_message.Message):
     feed_entry: bytes
     feed_erasure: Effect.FeedErasure
     erasure: bool
+    erased_user: ErasedUser
     log_floor_request: str
     log_floor: Effect.LogFloor
     cancellation: Effect.Cancellation
@@ -603,4 +627,4 @@ class Effect(_message.Message):
     group_changed: str
     membership: Effect.Membership
     flush: bool
-    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., erasure: _Optional[bool] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ..., group_changed: _Optional[str] = ..., membership: _Optional[_Union[Effect.Membership, _Mapping]] = ..., flush: _Optional[bool] = ...) -> None: ...
+    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., erasure: _Optional[bool] = ..., erased_user: _Optional[_Union[ErasedUser, _Mapping]] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ..., group_changed: _Optional[str] = ..., membership: _Optional[_Union[Effect.Membership, _Mapping]] = ..., flush: _Optional[bool] = ...) -> None: ...

@@ -50,10 +50,10 @@ _USER_ID = Message.USER_ID_FIELD_NUMBER
 _GROUP_ID = Message.GROUP_ID_FIELD_NUMBER
 
 
-def erased_users(state: StateReader, head_key: bytes) -> dict[str, int]:
-    """Returns the last entry that each unfinished erasure of a partition covers, by user."""
+def erased_users(state: StateReader, head_key: bytes) -> dict[bytes, int]:
+    """Returns the last entry that each unfinished erasure of a partition covers, by the user's digest."""
     rows = state.scan(*change_rows.erasure_range(head_key))
-    return {user_id: left.last for user_id, left in (change_rows.decode_erasure(*each) for each in rows)}
+    return {user: left.last for user, left in (change_rows.decode_erasure(*each) for each in rows)}
 
 
 class Batches:

@@ -5,7 +5,7 @@ A subscription has one *partition* in each shard. F is the shard's first slot, a
     04 <F> 10 <ID>                      the partition's `Head`, followed by
                     e <seq>                 an `Entry`
                     i <revision> <seq>      the entries that `is_indexed`, by the revision of their message
-                    x <revision> <user>     an `Erasure` that has yet to reach some entries
+                    x <revision> <digest>   an `Erasure` that has yet to reach some entries
     18 <ID> <leased 1> <F>              for a partition with unacknowledged events, the oldest one's time
     19 <ID>                             the cell's `Totals`
 
@@ -161,9 +161,9 @@ class Erasure(NamedTuple):
         return _ERASURE.pack(*self)
 
 
-def decode_erasure(row_key: bytes, row: bytes) -> tuple[str, Erasure]:
-    """Returns the user ID and the range. Raises struct.error."""
-    return row_key[HEAD_KEY_BYTES + len(ERASURE) + _U64.size :].decode(), Erasure(*_ERASURE.unpack(row))
+def decode_erasure(row_key: bytes, row: bytes) -> tuple[bytes, Erasure]:
+    """Returns the digest of the user's ID, and the range. Raises struct.error."""
+    return row_key[HEAD_KEY_BYTES + len(ERASURE) + _U64.size :], Erasure(*_ERASURE.unpack(row))
 
 
 @dataclass
@@ -226,8 +226,8 @@ def by_message_prefix(head: bytes, message_revision: int) -> bytes:
     return head + BY_MESSAGE + _U64.pack(message_revision)
 
 
-def erasure_key(head: bytes, revision: int, user_id: str) -> bytes:
-    return head + ERASURE + _U64.pack(revision) + user_id.encode()
+def erasure_key(head: bytes, revision: int, user: bytes) -> bytes:
+    return head + ERASURE + _U64.pack(revision) + user
 
 
 def erasure_range(head: bytes) -> tuple[bytes, bytes]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes.change_rows import CONTENT_REMOVED, HAS_CONTENT, REDACTED, Entry
 from kvraft.v1 import message_pb2
 
@@ -40,10 +41,10 @@ def named_users(entry: Entry) -> list[str]:
     return [message.sender_id, message.user_id, *membership.user_ids, membership.new_owner_id, moderator_id]
 
 
-def without_erased(entry: Entry, seq: int, erased: Mapping[str, int]) -> Entry:
-    """Returns an entry without the users whose erasure covers it. `erased` has the last entry of each."""
+def without_erased(entry: Entry, seq: int, erased: Mapping[bytes, int]) -> Entry:
+    """Returns an entry without the users whose erasure covers it. `erased`: each digest's last entry."""
     for user_id in named_users(entry) if erased else ():
-        if seq <= erased.get(user_id, 0):
+        if seq <= erased.get(revocations.digest(user_id), 0):
             entry = without_user(entry, user_id)
     return entry
 

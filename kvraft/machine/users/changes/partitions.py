@@ -176,20 +176,20 @@ class Partition:
         self._space.put(row_key, row, previous)
         self.head.size_bytes += len(row) - len(previous)
 
-    def erasures(self) -> Iterator[tuple[bytes, str, Erasure]]:
-        """Yields the row key, user and range of each unfinished erasure, oldest first."""
+    def erasures(self) -> Iterator[tuple[bytes, bytes, Erasure]]:
+        """Yields the row key, user digest and range of each unfinished erasure, oldest first."""
         for row_key, row in self._space.state.scan(*change_rows.erasure_range(self.key)):
             self._space.looked_at += 1
             yield row_key, *change_rows.decode_erasure(row_key, row)
 
-    def erase(self, erasures: list[tuple[bytes, str, Erasure]], entries_max: int) -> None:
+    def erase(self, erasures: list[tuple[bytes, bytes, Erasure]], entries_max: int) -> None:
         """Continues the first erasure with some entries, and leaves the rest to the timer. The others that
         have reached these entries share the pass, so that many erasures do not read the backlog once each."""
         space, oldest = self._space, erasures[0][2]
         first = max(oldest.first, self.head.first)
         end = first + entries_max
         due = [each for each in erasures if first <= max(each[2].first, self.head.first) <= end]
-        erased = {user_id: left.last for _, user_id, left in due}
+        erased = {user: left.last for _, user, left in due}
         for key, row in list(self.entries(first, min(max(erased.values()), end - 1))):
             space.looked_at += 1 + work.of_row(row)
             entry = decode_entry(row)

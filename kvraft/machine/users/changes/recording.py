@@ -121,7 +121,7 @@ def erased(space: UserSpace, user_id: str) -> Iterator[int]:
     if not (subscribed := subscriptions.of(space.state)):
         return
     for shard in placement.ALL_SHARDS:
-        erasure = cell_pb2.Effect.FeedErasure(user_id=user_id, shard=shard)
+        erasure = cell_pb2.Effect.FeedErasure(user=revocations.digest(user_id), shard=shard)
         effects.send(space, user_id, (shard,), Effect(space, "feed_erasure", erasure))
         yield len(subscribed)
     entry = Entry(0, space.revision, 0, space.clock_ms, 0, CHANGE_KIND_ERASURE, 0, user_id.encode())
@@ -221,13 +221,13 @@ def _parties(entry: Entry) -> tuple[str, str]:
 
 @effects.handler("feed_erasure", early=True)
 def _erase(space: UserSpace, _: object, effect: Effect) -> None:
-    user_id = effect.body.user_id
+    user = effect.body.user
     for subscription in subscriptions.of(space.state):
         key = head_key(subscription.id, effect.body.shard)
         if space.get(key) is not None:
             partition = Partition(space, key)
             entries = change_rows.Erasure(partition.head.first, partition.head.last)
             at_once = partitions.ENTRIES_AT_ONCE if space.looked_at < ERASURE_WORK_MAX else 0
-            row_key = change_rows.erasure_key(key, space.revision, user_id)
-            partition.erase([(row_key, user_id, entries)], at_once)
+            row_key = change_rows.erasure_key(key, space.revision, user)
+            partition.erase([(row_key, user, entries)], at_once)
             partition.close()
