@@ -12,12 +12,18 @@ import pytest
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.history import gaps, history_rows, removals, unread, versions
 from kvraft.v1 import settings_pb2
+from tests.sim.chat.packing import PACKING_MUTANTS, pack_eagerly
 from tests.sim.history import Violation
 from tests.unit.machine.users.history_store import GROUP, HistoryStore
 from tests.unit.machine.users.message_store import DAY_MS
 
 USERS = ("ada", "bob", "cy")
 KEPT_MAX = 7
+
+
+@pytest.fixture(autouse=True)
+def _packing(monkeypatch: pytest.MonkeyPatch) -> None:
+    pack_eagerly(monkeypatch)
 
 
 @dataclass
@@ -187,4 +193,11 @@ def test_views_follow_the_model_and_leave_no_rows(seed: int) -> None:
 def test_a_known_bug_is_found(module, name: str, result: object, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, name, lambda *_: result)
     with pytest.raises(Violation):
+        list(map(run, range(2)))
+
+
+@pytest.mark.parametrize("name", PACKING_MUTANTS)
+def test_a_known_bug_of_packing_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    PACKING_MUTANTS[name](monkeypatch)
+    with pytest.raises((Violation, AssertionError)):
         list(map(run, range(2)))

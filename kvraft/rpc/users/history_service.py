@@ -260,9 +260,10 @@ class HistoryServicer(UserService):
             size_of=lambda entry: len(entry.message),
             last_of=lambda entry: entry.revision.to_bytes(_REVISION_BYTES),
         )
-        return history_pb2.ListHistoryResponse(
-            header=header, entries=map(conversations.shown, found), next_page_token=token
-        )
+        response = history_pb2.ListHistoryResponse(header=header, next_page_token=token)
+        for entry in found:
+            conversations.show(entry, response.entries.add())
+        return response
 
 
 def _find(

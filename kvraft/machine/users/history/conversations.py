@@ -212,11 +212,6 @@ def _without_log(state: StateReader, place: Place) -> Conversation | None:
     return Conversation(state, place, view, place.log(), log) if is_known else None
 
 
-def find_entry(state: StateReader, log: Place, revision: int) -> Entry | None:
-    """Returns an entry of a log, whoever can see it."""
-    return entries.find(state, log, revision)
-
-
 def by_activity(state: StateReader, user_id: str, before: bytes = b"") -> Iterator[tuple[bytes, Place]]:
     """Yields a user's views and their positions, most recently active first, starting after `before`."""
     start, end = keys.of_user_range(user_id, history_rows.ACTIVITY)
@@ -249,7 +244,16 @@ def without_stored_counts(
 
 def shown(entry: Entry) -> history_pb2.HistoryEntry:
     """Converts an entry for a response."""
-    result = history_pb2.HistoryEntry(revision=entry.revision, deleted=entry.kind == history_rows.DELETED)
-    result.message.ParseFromString(entry.message)
-    result.accept_time.FromMilliseconds(entry.accept_ms)
+    result = history_pb2.HistoryEntry()
+    show(entry, result)
     return result
+
+
+def show(entry: Entry, result: history_pb2.HistoryEntry) -> None:
+    """Like `shown`, into an empty message."""
+    result.revision = entry.revision
+    result.message.ParseFromString(entry.message)
+    accept_time = result.accept_time  # `FromMilliseconds` would take as long as all the rest
+    accept_time.seconds, accept_time.nanos = entry.accept_ms // 1_000, entry.accept_ms % 1_000 * 1_000_000
+    if entry.kind == history_rows.DELETED:
+        result.deleted = True

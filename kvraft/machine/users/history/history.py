@@ -16,6 +16,7 @@ from kvraft.machine.users.history import (
     conversations,
     entries,
     eviction,
+    packing,
     removals,
     retention,
     sizes,
@@ -230,6 +231,7 @@ def _append(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
         entries.append(space, place, revision, encode_entry(number, effect.clock_ms, kind, message))
     else:
         entries.insert(space, place, Entry(revision, number, effect.clock_ms, kind, message, is_numbered))
+    packing.note_append(space, place, log)
     if kind != MESSAGE:
         space.put(place.key(SILENT, number), keys.NO_ROW, None)
     if log.is_sized(revision):

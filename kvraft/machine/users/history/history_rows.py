@@ -306,11 +306,6 @@ def log_of_entries(row_key: bytes) -> Place | None:
     return Place(owner, name[1:]) if name.startswith(ROWS) and rest.startswith(ENTRY) else None
 
 
-def is_entry(row_key: bytes) -> bool:
-    """Returns whether any row of the state holds entries of a log."""
-    return log_of_entries(row_key) is not None
-
-
 def timers_of(thread_key: bytes, row: bytes) -> list[bytes]:
     """Returns the keys of the timers of a `Thread` row."""
     thread = decode_thread(row)

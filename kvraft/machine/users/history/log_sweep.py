@@ -13,7 +13,7 @@ from itertools import islice
 from kvraft.machine import features, sweeps
 from kvraft.machine.users.core import placement, quotas, timers
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import sizes, threads
+from kvraft.machine.users.history import packing, sizes, threads
 from kvraft.machine.users.history.history_rows import (
     BLOCK_BYTES,
     COUNTED,
@@ -76,6 +76,10 @@ def step(space: UserSpace) -> None:
             log, previous = threads.load(space, place)
             if _needs_work(space.state, place, log):
                 threads.wake(space, place, log, previous)
+            else:
+                packing.adopt(space, place, log)
+                if (row := log.encode()) != previous:
+                    space.put(row_key, row, previous)
     sweeps.move(
         space.state, _SWEEP, subject + (found[-1][0] if len(found) == TIMERS_AT_ONCE else timers.ALL[1])
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvraft.machine.users.core import journal, keys, timers
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import gaps, sizes
+from kvraft.machine.users.history import gaps, packing, sizes
 from kvraft.machine.users.history.history_rows import MARKER, MEMBERSHIPS, TIMER, Place, Thread, decode_thread
 
 
@@ -50,6 +50,7 @@ def store_or_delete(space: UserSpace, place: Place, thread: Thread, due_ms: int,
     for tag in (MARKER, MEMBERSHIPS):
         for row_key, row in list(space.state.scan(*place.all(tag))):
             space.delete(row_key, row)
+    packing.cancel(space, place, thread)
     gaps.drop(space, place, thread, thread.last_number)
     sizes.add(space, place, thread, -thread.size_bytes)
     space.delete(place.thread(), previous)

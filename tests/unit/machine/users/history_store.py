@@ -88,7 +88,7 @@ class HistoryStore(MessageStore):
         """Lets time pass, and processes all that is due. Returns the number of commands."""
         self.now_ms += ms
         for count in range(1_000):
-            if not due.exists(self.state, self.now_ms):
+            if not due.exists(self.state, self.now_ms, self.level):
                 return count
             self.pass_time()
         raise AssertionError("something stays due")

@@ -129,7 +129,8 @@ def test_a_new_or_lower_quota_reaches_idle_history_in_steps(store, level, monkey
     for text in posts:
         store.post("ada", GROUP, text, LARGE)
     store.level = 3
-    assert store.settle() == 0
+    store.settle()
+    assert (store.texts("bob", "eve"), store.texts("bob", GROUP)) == (flood, posts)
     store.set_quota(2 * QUOTA)
     store.pass_time()
     flood += chat(store, "eve", 1)  # while it is being counted
