@@ -1,5 +1,6 @@
-"""`make bench-history`: the CPU time of one history page in a small and in a large conversation, and of
-catching up on 10 changes with few and with many conversations.
+"""`make bench-history`: the CPU time of one history page in a small and in a large conversation,
+unpacked and packed, and of catching up on 10 changes with few and with many conversations. With `--bytes`,
+the disk space of a message instead (`history_size`).
 
 Each size has its own LMDB state, and the handlers run without the network. ListHistory reads 50 entries from
 random positions. Rounds alternate between the states, and the fastest counts.
@@ -17,8 +18,10 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
+from bench import history_size
 from bench.cpu import DEVICE, PAYLOAD, Node, prepare
 from kvraft.api.limits import HISTORY_MESSAGES_MAX
+from kvraft.machine.users.history import packing
 from kvraft.rpc.users.history_service import HistoryServicer
 from kvraft.v1 import common_pb2, history_pb2
 
@@ -53,13 +56,32 @@ class Conversation(Serving):
     def __init__(self, directory: Path, size: int) -> None:
         super().__init__(directory, 1)
         (self.user_id,) = self.users
+        self._size = size
         settings = {"history_retention": {"max_messages": HISTORY_MESSAGES_MAX}}
         self.set_up(user_data={"update_user_settings": {"user_id": self.user_id, "settings": settings}})
-        self.first_revision = self.revision
+        self.first_revision, chance = self.revision, random.Random(1)
         for first in range(0, size, _BATCH):
-            self.send("history", range(first, min(size, first + _BATCH)))
+            self.write("setup", [self._send(chance) for _ in range(min(size - first, _BATCH))])
             self.set_up(user_data={"purge_queue": {"user_id": self.user_id, "device_id": DEVICE}})
+        self.last_revision = self.revision
         self.flush("setup")
+
+    def _send(self, chance: random.Random) -> dict[str, Any]:
+        message = {
+            "message_id": history_size.new_uuid(chance),
+            "sender_id": "sender",
+            "user_id": self.user_id,
+            "content_type": "CONTENT_TYPE_OPAQUE",
+            "payload": PAYLOAD[: history_size.PAYLOAD_BYTES],
+        }
+        return {"user_data": {"send_message": {"message": message, "keep_history": True}}}
+
+    def pack(self) -> float:
+        """Lets the conversation be packed. Returns the CPU time of that in microseconds for each entry."""
+        started = time.process_time_ns()
+        history_size.settle(self, packing.DELAY_MS)
+        self.flush("setup")
+        return (time.process_time_ns() - started) / 1_000 / self._size
 
     async def page_us(
         self, direction: history_pb2.HistoryDirection, pages: int, chance: random.Random
@@ -72,7 +94,7 @@ class Conversation(Serving):
                 user_id=self.user_id,
                 peer_id="sender",
                 direction=direction,
-                from_revision=chance.randrange(self.first_revision + margin, self.revision - margin),
+                from_revision=chance.randrange(self.first_revision + margin, self.last_revision - margin),
                 page_size=PAGE_SIZE,
                 consistency=common_pb2.CONSISTENCY_STALE,
             )
@@ -131,10 +153,10 @@ class Conversations(Serving):
         return (time.process_time_ns() - started) / 1_000 / calls
 
 
-def _report(name: str, unit: str, sizes: list[int], rounds: list[list[float]]) -> None:
+def _report(name: str, unit: str, sizes: list[int], rounds: list[list[float]], each: str = "call") -> None:
     fastest = [min(times) for times in zip(*rounds, strict=True)]
     for size, call_us in zip(sizes, fastest, strict=True):
-        print(f"{name:<12}{size:>10,} {unit:<14}{call_us:6.0f} µs per call  {call_us / fastest[0]:.2f} x")
+        print(f"{name:<20}{size:>10,} {unit:<14}{call_us:6.0f} µs per {each:<5} {call_us / fastest[0]:.2f} x")
 
 
 def main() -> None:
@@ -143,8 +165,13 @@ def main() -> None:
     parser.add_argument("sizes", nargs="*", type=int, default=[1_000, 1_000_000], help="stored messages")
     parser.add_argument("--conversations", nargs="+", type=int, default=[100, 10_000], help="of one user")
     parser.add_argument("--rounds", type=int, default=15, help="repetitions of 200 calls")
+    parser.add_argument("--bytes", nargs="?", type=int, const=10_000, help="messages in each workload")
+    parser.add_argument("--recording", type=Path, help="with --bytes: direct messages to use instead")
     options = parser.parse_args()
     prepare()
+    if options.bytes:
+        history_size.report(options.bytes, options.recording)
+        return
     chance = random.Random(1)
     with ExitStack() as stack:
 
@@ -154,12 +181,18 @@ def main() -> None:
             return node
 
         nodes = [create(Conversation, size) for size in options.sizes]
-        for name, direction in _DIRECTIONS.items():
-            rounds = [
-                [asyncio.run(node.page_us(direction, 200, chance)) for node in nodes]
-                for _ in range(options.rounds)
-            ]
-            _report(name, "messages", options.sizes, rounds)
+
+        def page(form: str) -> None:
+            for name, direction in _DIRECTIONS.items():
+                rounds = [
+                    [asyncio.run(node.page_us(direction, 200, chance)) for node in nodes]
+                    for _ in range(options.rounds)
+                ]
+                _report(f"{name}, {form}", "messages", options.sizes, rounds)
+
+        page("unpacked")
+        _report("packing", "messages", options.sizes, [[node.pack() for node in nodes]], each="entry")
+        page("packed")
         users = [create(Conversations, size) for size in options.conversations]
         rounds = [[asyncio.run(each.catch_up_us(200)) for each in users] for _ in range(options.rounds)]
         _report("synchronize", "conversations", options.conversations, rounds)
