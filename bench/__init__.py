@@ -9,6 +9,7 @@ cost            `make bench-cost`: processor time, system calls and bytes of eac
 cpu             `make bench-cpu`: CPU time of each stage of an operation, without Raft or the network
 instructions    `make bench-instructions`: instructions per operation, to compare versions
 history         `make bench-history`: the cost of a history page by the size of the conversation
+history_size    `python -m bench.history --bytes`: the disk space of a message in history
 cells           `make bench-cells`: shard move pauses; CPU, throughput and memory by number of cells
 cpu_share       limits the CPU of each node for it
 failover        `make bench-failover`: from the death of a leader to the next write

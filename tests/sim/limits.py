@@ -15,6 +15,7 @@ from kvraft.node import proposals
 from kvraft.node.deliveries import delivery_stream
 from kvraft.node.watches import watching
 from kvraft.storage.state import history
+from tests.sim.chat.packing import pack_eagerly
 
 LEASE_KEYS_AT_ONCE = 2
 """As many keys as end with a lease in one entry."""
@@ -38,4 +39,5 @@ def small_limits() -> Iterator[None]:
         patch.setattr(dead_letters, "KEPT_MAX", 20)
         patch.setattr(proposals, "HEAVY_WORK_MIN", 100)
         patch.setattr(delivery_stream, "STREAM_BYTES_MAX", 1_500)
+        pack_eagerly(patch)
         yield

@@ -22,6 +22,7 @@ from kvraft.v1 import admin_pb2, contact_pb2, group_pb2, history_pb2, message_pb
 from tests.sim.cells import at_rest
 from tests.sim.cells.cluster import World
 from tests.sim.cells.virtual_loop import VirtualLoop
+from tests.sim.chat.packing import pack_eagerly
 from tests.sim.differential import steps
 from tests.sim.differential.cluster import Client
 from tests.sim.differential.faults import Faults
@@ -232,6 +233,7 @@ def run(seed: int, cells: int, rounds: int = 6, show=None) -> Counter[str]:
         world.erasure_delay_ms = DAY_MS
         for node in (node for cell in world.cells for node in cell.nodes):
             node.restart()  # with that delay
+        pack_eagerly(patch)
         patch.setattr(retention, "VIEW_CHECK_MS", _VIEW_CHECK_S * 1_000)
         patch.setattr(journal, "LATE_MS", _LATE_S * 1_000)
         patch.setattr(journal, "SEGMENT_BYTES", world.chance.choice((60, 512)))
