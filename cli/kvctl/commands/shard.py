@@ -261,7 +261,7 @@ def move(
 def label(
     settings: Settings, *, shards: range, region: str | None, clear: bool, file: Path | None, move_shards: int
 ) -> None:
-    """Assign shards to a region, and plan the moves that take them there.
+    """Assign shards to a region, and plan their moves.
 
     Labeled shards move only to cells with the same label ('kvctl cell label'). The label takes effect at
     once; the shards stay where they are until you apply this plan or any later one.
@@ -328,7 +328,7 @@ def new_id(settings: Settings, *, region: str, prefix: str, count: int) -> None:
 )
 @pass_settings
 def status(settings: Settings, *, top: int | None, by: str) -> None:
-    """Show the shards, size and load of each cell, the regions, and the current moves.
+    """Show each cell's shards, size and load, and the moves.
 
     SIZE counts keys and values, and AVAILABLE is how much more a cell takes before a space alarm. COMMANDS/S
     is the average over the last 5 minutes; PERIOD is shorter after a move or a restart.
@@ -345,6 +345,8 @@ def status(settings: Settings, *, top: int | None, by: str) -> None:
         shard_map = sharded_map(client)
         cells = client.cells.list()
         usages = shard_usage.available(client, cells)
+    if top is not None and not usages:
+        refuse("no cell reports the size and load of its shards, which needs feature level 3", "NOT_MEASURED")
     figures, tables = shard_usage.report(shard_map, usages, top, by)
     ranges = list(shard_plan.ranges_of(shard_map.owners))
     owners = Table(
