@@ -18,6 +18,9 @@ and the node has to stop.
 Rows are read through a transaction that is renewed after each write, which makes a read about as
 cheap as a dictionary of Python's; long reads have a transaction of their own.
 
+Readahead is off. Rows are read at random, so in a state larger than memory each page fault would evict useful
+pages for hundreds of KiB that nobody reads.
+
 While rows are written the thread that answers clients wants the interpreter too. LMDB's binding releases the
 interpreter lock around every single row (`putmulti` as well), but for less than a microsecond: too short
 for the other thread to wake up and take it, which then waits until the interpreter's switch interval
@@ -154,6 +157,7 @@ class LmdbEngine:
                 mode=0o600,
                 max_dbs=3,
                 max_readers=READERS_MAX,
+                readahead=False,
                 **options,
             )
         try:
