@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import ExitStack
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -31,6 +32,8 @@ class CellErasure(ExitStack):
             }
             self.push(stack.pop_all())
         self._rewrite_ids: dict[int, int] = {}
+        self._cell_ids: dict[str, int] = {}
+        """By endpoint."""
 
     def progress(self) -> dict[str, Erasure | KvraftError]:
         """Returns the progress by endpoint. Other cells are asked once the user's has applied the erasure."""
@@ -46,6 +49,7 @@ class CellErasure(ExitStack):
             for cell_id, client in self._clients.items()
         }
         found = {endpoint: each for cell in by_cell.values() for endpoint, each in cell.items()}
+        self._cell_ids = {endpoint: cell_id for cell_id, cell in by_cell.items() for endpoint in cell}
         is_settled = all(isinstance(each, Erasure) and each.applied for each in found.values())
         if is_settled and not self._rewrite_ids:
             self._rewrite_ids = {
@@ -54,13 +58,22 @@ class CellErasure(ExitStack):
             }
         return found | {endpoint: _both(each, found[endpoint]) for endpoint, each in own.items()}
 
+    def force(self, endpoints: Iterable[str]) -> None:
+        """Forces the rewrite in the cells of these endpoints. Raises KvraftError."""
+        for cell_id in sorted({self._cell_ids.get(each, self._cell_id) for each in endpoints}):
+            self._clients[cell_id].admin.force_rewrite()
+
 
 def _both(own: Erasure | KvraftError, remote: Erasure | KvraftError) -> Erasure | KvraftError:
     """The user's cell must also have delivered its outbox, whose entries name the user."""
     from kvraft.client import Erasure
 
-    if not isinstance(own, Erasure) or not own.is_clean:
+    if not isinstance(own, Erasure):
         return own
     if not isinstance(remote, Erasure):
-        return remote
+        return remote if own.is_clean else own
+    if not own.is_clean:
+        return replace(
+            own, rewrite_id=remote.rewrite_id, rewrite_time=remote.rewrite_time or own.rewrite_time
+        )
     return replace(remote, backups_until=own.backups_until, erase_time=own.erase_time)

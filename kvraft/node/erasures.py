@@ -1,17 +1,15 @@
-"""When a node makes its files anew, so that what was erased is in none of them.
+"""When a node rewrites its files, so that none of them holds erased data.
 
-Deleting rows leaves their bytes in the log, in free pages of the state and in the history of changes. So a
-node that has applied an erasure copies its state into new files (`kvraft.storage.state.rewrite`) and lets the
-log begin anew after it, as if it had been sent a snapshot of itself. The moment at which both become true is
-one record of the log; until then, whatever happens, the node has its old files and begins again.
+Deleted rows remain in the log, in free pages and in the watch history. A node that has applied an erasure
+therefore copies its state into new files (`kvraft.storage.state.rewrite`) and truncates its log, as if it had
+received a snapshot of itself. One log record makes both take effect; until then the old files stay valid.
 
-That writes the whole state once, so the erasures of a while share it: it begins `erasure_delay_ms` after the
-first of them, by replicated time. Before it, the leader has what was answered about users taken out of the
-state (`kvraft.machine.erased_answers`), where such answers are kept for those who ask again.
+That writes the whole state, so erasures share a rewrite. It is due `erasure_delay_ms` after the first one,
+in replicated time. Without that setting it also keeps to a time budget, and the members take turns. Before a
+rewrite, the leader removes the stored responses about users (`kvraft.machine.erased_answers`).
 
-Each node does this for itself. What it has done is in its files (`Cleaned`), and what is to be done is in the
-audit entries of the state, so nothing of it is lost or repeated when the node stops; a node that was sent a
-snapshot has only ever received what was not erased.
+Each node decides for itself. Its last rewrite is recorded in its files (`Cleaned`), and the pending work in
+the replicated state, so a restart loses neither. A snapshot contains no erased data.
 """
 
 from __future__ import annotations
@@ -21,7 +19,15 @@ from dataclasses import dataclass
 from kvraft.machine import erased_answers
 from kvraft.machine.users.auth import audit
 from kvraft.machine.users.core import rewrites
-from kvraft.storage.interfaces import StateReader, StateStore
+from kvraft.node.settings import NodeSettings
+from kvraft.storage.interfaces import Cleaned, StateReader, StateStore
+
+DELAY_MS = 1_800_000
+"""If `erasure_delay_ms` is not set."""
+BUDGET_PERCENT = 5
+STAGGERED_MS_MIN = 10_000
+"""Members do not take turns for shorter rewrites."""
+_DEADLINE_MS = NodeSettings().erasure_deadline_ms
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,27 +42,59 @@ class ErasureProgress:
     """Whether no file of the state holds it."""
     clean_ms: int | None
     """Since when, in milliseconds since the Unix epoch; None: not yet."""
+    rewrite_ms: int | None = None
+    """When the rewrite is expected to begin, or began; None: there is none ahead."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Pace:
+    """What a node's schedule depends on, apart from the erasures."""
+
+    last: Cleaned
+    duration_ms: int
+    """The expected duration of the next rewrite."""
+    position: int
+    """Of this node among the `members`, from 0."""
+    members: int
+
+    @property
+    def turn_ms(self) -> int:
+        """The time between the starts of two members."""
+        return self.duration_ms * 5 // 4 if self.duration_ms >= STAGGERED_MS_MIN else 0
+
+
+_UNPACED = Pace(last=Cleaned(revision=0, time_ms=0), duration_ms=0, position=0, members=1)
 
 
 class Erasures:
-    """What was erased and is still in the files of one node."""
+    """The erased data that is still in the files of one node."""
 
-    __slots__ = ("_delay_ms", "_first_ms", "_first_revision", "_last_revision")
+    __slots__ = (
+        "_deadline_ms",
+        "_delay_ms",
+        "_first_ms",
+        "_first_revision",
+        "_is_budgeted",
+        "_last_revision",
+        "_swept",
+    )
 
-    def __init__(self, delay_ms: int) -> None:
-        self._delay_ms = delay_ms
+    def __init__(self, delay_ms: int | None, deadline_ms: int = _DEADLINE_MS) -> None:
+        self._is_budgeted = delay_ms is None
+        self._delay_ms = min(DELAY_MS, deadline_ms // 2) if delay_ms is None else delay_ms
+        self._deadline_ms = deadline_ms + (delay_ms or 0)
         self._first_ms: int | None = None
-        """When the first one was applied that is still there, by replicated time; None: there is none."""
+        """The replicated time of the oldest pending erasure; None: there is none."""
         self._first_revision = self._last_revision = 0
+        self._swept: tuple[int, int] | None = None
+        """The last `erased_answers.erased_before` that this node has seen, and since when."""
 
     def begin(self, state: StateStore) -> None:
-        """Begins with a state as it is, and what is known of its files."""
-        self._first_ms, last_revision = None, state.cleaned.revision
-        for entry in audit.erasures_after(state, last_revision):
-            self.applied(entry.revision, entry.time.ToMilliseconds())
-            last_revision = entry.revision
-        revision, clock_ms = rewrites.latest(state)
-        if revision > last_revision:
+        """Finds the pending erasures of a state."""
+        cleaned = state.cleaned.revision
+        own = ((each.revision, each.time.ToMilliseconds()) for each in audit.erasures_after(state, cleaned))
+        self._first_ms = None
+        for revision, clock_ms in sorted((*own, *rewrites.after(state, cleaned))):
             self.applied(revision, clock_ms)
 
     def applied(self, revision: int, clock_ms: int) -> None:
@@ -66,18 +104,68 @@ class Erasures:
         self._last_revision = revision
 
     def unanswered(self, state: StateReader, time_ms: int) -> int:
-        """Returns the revision before which answers about users are to be taken out now; 0: they need not be.
-        `time_ms`: replicated time."""
-        if self._first_ms is None or time_ms < self._first_ms + self._delay_ms:
-            return 0
-        is_done = erased_answers.erased_before(state) >= self._last_revision
-        return 0 if is_done or erased_answers.is_paused(state) else self._last_revision
+        """Returns the revision before which the stored responses about users must be removed now, or 0."""
+        swept, wanted = erased_answers.erased_before(state), rewrites.forced(state)[0]
+        if self._swept is None or self._swept[0] != swept:
+            self._swept = swept, 0 if self._swept is None else time_ms
+        if self._first_ms is not None and time_ms >= self._sweep_ms(self._first_ms):
+            wanted = max(wanted, self._last_revision)
+        return 0 if swept >= wanted or erased_answers.is_paused(state) else wanted
 
-    def are_due(self, state: StateReader, time_ms: int) -> bool:
-        """Returns whether to begin now."""
-        if self._first_ms is None or time_ms < self._first_ms + self._delay_ms:
+    def _sweep_ms(self, first_ms: int) -> int:
+        """While a rewrite is postponed, the responses are removed once in each delay. The leader cannot wait
+        for the rewrite, because each member has its own time."""
+        swept_ms = self._swept[1] if self._swept is not None and self._is_budgeted else 0
+        return max(first_ms, swept_ms) + self._delay_ms
+
+    def are_due(self, state: StateReader, time_ms: int, pace: Pace = _UNPACED) -> bool:
+        """Returns whether to begin a rewrite now."""
+        if self._first_ms is None or time_ms < self._start_ms(state, self._first_ms, pace):
             return False
-        return erased_answers.erased_before(state) >= self._first_revision
+        return erased_answers.erased_before(state) >= max(self._first_revision, rewrites.forced(state)[0])
+
+    def _start_ms(self, state: StateReader, first_ms: int, pace: Pace) -> int:
+        forced, forced_ms = rewrites.forced(state)
+        planned_ms = self._planned_ms(first_ms, pace.last.time_ms, pace.last.duration_ms, pace)
+        if forced < self._first_revision:
+            return planned_ms
+        return min(planned_ms, forced_ms + pace.position * pace.turn_ms)
+
+    def _planned_ms(self, first_ms: int, end_ms: int, duration_ms: int, pace: Pace) -> int:
+        """Returns the start of the rewrite for an erasure, given the end and duration of the previous one."""
+        if not self._is_budgeted:
+            return first_ms + self._delay_ms
+        earliest_ms = first_ms + self._delay_ms + pace.position * pace.turn_ms
+        rested_ms = end_ms + duration_ms * (100 - BUDGET_PERCENT) // BUDGET_PERCENT
+        # The last member ends one turn before the deadline.
+        turns_ms = (pace.members - pace.position) * pace.turn_ms + max(pace.turn_ms, STAGGERED_MS_MIN)
+        return max(earliest_ms, min(rested_ms, first_ms + self._deadline_ms - turns_ms))
+
+    def expected_ms(
+        self, state: StateReader, revision: int, pace: Pace, running: Cleaned | None
+    ) -> int | None:
+        """Returns when the rewrite that covers a revision is expected to begin, or None if none is pending.
+        `running`: the revision and start of the rewrite in progress."""
+        if running is not None and running.revision >= revision:
+            return running.time_ms
+        if self._first_ms is None:
+            return None
+        forced, forced_ms = rewrites.forced(state)
+        if running is None:
+            start_ms = self._start_ms(state, self._first_ms, pace)
+            is_swept = max(erased_answers.erased_before(state), forced) >= revision
+            if is_swept or self._sweep_ms(self._first_ms) <= start_ms:
+                return start_ms
+        else:
+            start_ms = running.time_ms
+        end_ms = start_ms + pace.duration_ms
+        if forced >= revision:
+            return max(end_ms, forced_ms + pace.position * pace.turn_ms)
+        return max(end_ms, self._planned_ms(start_ms, end_ms, pace.duration_ms, pace))
+
+    def overdue_ms(self, time_ms: int) -> int:
+        """Returns by how much the oldest pending erasure has missed its deadline, or 0."""
+        return 0 if self._first_ms is None else max(0, time_ms - self._first_ms - self._deadline_ms)
 
 
 def cleanable_revision(state: StateReader, revision: int) -> int:

@@ -16,7 +16,7 @@ from typing import Protocol
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.node.core import Core
-from kvraft.node.erasures import ErasureProgress, Erasures, cleanable_revision
+from kvraft.node.erasures import ErasureProgress, Erasures, Pace, cleanable_revision
 from kvraft.node.growth import Growth
 from kvraft.node.ports import Disk
 from kvraft.node.space import Room
@@ -24,6 +24,7 @@ from kvraft.raft.events import Compacted, Event
 from kvraft.raft.messages import InstallSnapshot
 from kvraft.raft.types import Fullness, Index, SnapshotMetadata
 from kvraft.storage.interfaces import Cleaned, DiskSpace, InstalledSnapshot, LogStorage
+from kvraft.storage.state.rewrite import COPY_BYTES_PER_FLUSH
 
 OnInstalled = Callable[[bool], None]
 """Called once: whether the received snapshot became the state."""
@@ -80,10 +81,12 @@ class Upkeep:
         self._rebasing: InstalledSnapshot | None = None
         self._is_compacting = False
         self._is_rewrite_wanted = False
+        self._running: Cleaned | None = None
+        """The revision and start of the rewrite that this node began last."""
         self._flushed_ms = now_ms
         self.room: Room | None = None
         """None: not known, or of no concern."""
-        self.erasures = Erasures(replica.settings.erasure_delay_ms)
+        self.erasures = Erasures(replica.settings.erasure_delay_ms, replica.settings.erasure_deadline_ms)
         self.take_up_erasures()
 
     def _become(self, phase: Phase) -> None:
@@ -231,10 +234,26 @@ class Upkeep:
         elif fits:
             time_ms = replica.time_ms(now_ms)
             is_wasteful = self.room is not None and self.room.is_wasteful
-            if self._is_rewrite_wanted or self.erasures.are_due(replica.store, time_ms) or is_wasteful:
+            pace = self._pace
+            if self._is_rewrite_wanted or is_wasteful or self.erasures.are_due(replica.store, time_ms, pace):
                 self._is_rewrite_wanted = False
                 revision = cleanable_revision(replica.store, replica.machine.revision)
-                self._disk.rewrite_state(Cleaned(revision=revision, time_ms=time_ms))
+                # The expected duration counts if the node stops before it has recorded the real one.
+                self._running = Cleaned(revision=revision, time_ms=time_ms, duration_ms=pace.duration_ms)
+                self._disk.rewrite_state(self._running)
+
+    @property
+    def _pace(self) -> Pace:
+        replica, last = self._replica, self._replica.store.cleaned
+        rows_bytes = 0 if self.room is None else self.room.usage.rows_bytes
+        copy_ms = rows_bytes * replica.settings.flush_interval_ms // COPY_BYTES_PER_FLUSH
+        node_ids = {replica.node_id, *replica.store.applied.configuration.members}
+        return Pace(
+            last=last,
+            duration_ms=max(copy_ms, last.duration_ms),
+            position=sorted(node_ids).index(replica.node_id),
+            members=len(node_ids),
+        )
 
     @property
     def _may_rebase(self) -> bool:
@@ -286,11 +305,17 @@ class Upkeep:
         cleaned = self._replica.store.cleaned
         is_copied = cleaned.revision >= erasure_id
         log_clean, state_clean = is_copied and self._log.is_tidy, is_copied and self._disk.is_tidy
+        applied, state = self._replica.machine.revision >= erasure_id, self._replica.store
+        running = None if state.rewrite is None else self._running
+        is_pending = applied and not is_copied
         return ErasureProgress(
-            applied=self._replica.machine.revision >= erasure_id,
+            applied=applied,
             log_clean=log_clean,
             state_clean=state_clean,
             clean_ms=cleaned.time_ms if log_clean and state_clean else None,
+            rewrite_ms=self.erasures.expected_ms(state, erasure_id, self._pace, running)
+            if is_pending
+            else None,
         )
 
     # --- received states ----------------------------------------------------------------------

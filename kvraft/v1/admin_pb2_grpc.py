@@ -51,6 +51,11 @@ class AdminServiceStub:
                 request_serializer=kvraft_dot_v1_dot_admin__pb2.GetErasureRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_admin__pb2.GetErasureResponse.FromString,
                 _registered_method=True)
+        self.ForceRewrite = channel.unary_unary(
+                '/kvraft.v1.AdminService/ForceRewrite',
+                request_serializer=kvraft_dot_v1_dot_admin__pb2.ForceRewriteRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_admin__pb2.ForceRewriteResponse.FromString,
+                _registered_method=True)
         self.SuspendUser = channel.unary_unary(
                 '/kvraft.v1.AdminService/SuspendUser',
                 request_serializer=kvraft_dot_v1_dot_admin__pb2.SuspendUserRequest.SerializeToString,
@@ -110,6 +115,15 @@ class AdminServiceServicer:
 
     def GetErasure(self, request, context):
         """Reports whether erased data has been physically removed from this node's log and state files.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ForceRewrite(self, request, context):
+        """Makes the file rewrite for all erasures and moves so far due on every node, regardless of
+        `erasure_delay_ms` and the time budget. A node with nothing to remove does nothing. On a sharded
+        cluster, it covers the cell of the responding node.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -181,6 +195,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.GetErasure,
                     request_deserializer=kvraft_dot_v1_dot_admin__pb2.GetErasureRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_admin__pb2.GetErasureResponse.SerializeToString,
+            ),
+            'ForceRewrite': grpc.unary_unary_rpc_method_handler(
+                    servicer.ForceRewrite,
+                    request_deserializer=kvraft_dot_v1_dot_admin__pb2.ForceRewriteRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_admin__pb2.ForceRewriteResponse.SerializeToString,
             ),
             'SuspendUser': grpc.unary_unary_rpc_method_handler(
                     servicer.SuspendUser,
@@ -296,6 +315,33 @@ class AdminService:
             '/kvraft.v1.AdminService/GetErasure',
             kvraft_dot_v1_dot_admin__pb2.GetErasureRequest.SerializeToString,
             kvraft_dot_v1_dot_admin__pb2.GetErasureResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ForceRewrite(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.AdminService/ForceRewrite',
+            kvraft_dot_v1_dot_admin__pb2.ForceRewriteRequest.SerializeToString,
+            kvraft_dot_v1_dot_admin__pb2.ForceRewriteResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -75,7 +75,7 @@ def test_how_far_an_erasure_is(served: Served) -> None:
     result = served.run("user", "erasure", "5")
     assert result.exit_code == 1
     told = result.stdout.splitlines()[1].split()
-    assert told == [served.node.endpoints, "yes", "clean", "not", "yet", "-", "-", "clean"]
+    assert told == [served.node.endpoints, "yes", "clean", "not", "yet", "-", "-", "clean", "-"]
     served.node.node.erasures[5] = CLEAN
     (shown,) = json.loads(served.run("user", "erasure", "5", "-o", "json").stdout)
     assert shown["clean_time"] == "2030-03-17T17:46:40+00:00"

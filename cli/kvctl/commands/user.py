@@ -39,7 +39,14 @@ _PROGRESS: Columns[tuple[str, Erasure | KvraftError]] = {
     "CLEAN SINCE": answered(lambda each: each.clean_time or "-"),
     "BACKUPS UNTIL": answered(lambda each: each.backups_until or "-"),
     "MEDIA": answered(lambda each: "not yet" if each.media_pending else "clean"),
+    "REWRITE DUE": answered(lambda each: each.rewrite_time or "-"),
 }
+_Answers = dict[str, "Erasure | KvraftError"]
+_NOW = click.option(
+    "--now",
+    is_flag=True,
+    help="Force the file rewrite, regardless of the delay and the time budget, and wait for it.",
+)
 _NOTE = click.option(
     "--note", default="", metavar="TEXT", help="Note for the audit log, such as the requester and the reason."
 )
@@ -147,15 +154,16 @@ def export(settings: Settings, *, user_id: str, file: Path | None, note: str) ->
 @click.option(
     "--wait", is_flag=True, help="Wait until the user's data is removed from the files of every endpoint."
 )
+@_NOW
 @click.option("--yes", is_flag=True, help="Erase the user without asking for confirmation.")
 @_NOTE
 @pass_settings
-def erase(settings: Settings, *, user_id: str, wait: bool, yes: bool, note: str) -> None:
+def erase(settings: Settings, *, user_id: str, wait: bool, now: bool, yes: bool, note: str) -> None:
     """Erase all data of a user.
 
-    The data becomes unreadable immediately. Each node rewrites its files after erasure_delay_ms (default: 30
-    minutes); a node that is down does so after it restarts. With --wait, list all nodes in --endpoints. You
-    must delete your own backups separately.
+    The data becomes unreadable immediately. By default, each node rewrites its files after 30 minutes, or
+    within 7 days if its state is large; a node that is down does so after it restarts. With --wait or --now,
+    list all nodes in --endpoints. You must delete your own backups separately.
 
     On a sharded cluster, the user's cell carries out the erasure, and --wait covers all nodes of all cells.
 
@@ -168,18 +176,20 @@ def erase(settings: Settings, *, user_id: str, wait: bool, yes: bool, note: str)
         raise Failure("nothing was erased", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")
     with connect(settings) as client:
         if known_map(client).is_sharded:
-            _erase_in_cell(settings, client, user_id, note, wait=wait)
+            _erase_in_cell(settings, client, user_id, note, wait=wait or now, now=now)
             return
         erased = client.admin.erase_user(user_id, note=note)
         if erased.existed:
             show(settings, erased, f"erased {erased.removed_rows} rows; erasure {erased.erasure_id}")
         else:
             show(settings, erased, "there is no such user; nothing was changed")
-        if wait and erased.erasure_id:
-            _wait(partial(client.admin.erasure, erased.erasure_id), settings)
+        if (wait or now) and erased.erasure_id:
+            _wait_unsharded(settings, client, erased.erasure_id, now=now)
 
 
-def _erase_in_cell(settings: Settings, client: SyncClient, user_id: str, note: str, *, wait: bool) -> None:
+def _erase_in_cell(
+    settings: Settings, client: SyncClient, user_id: str, note: str, *, wait: bool, now: bool
+) -> None:
     """An erasure ID is a revision of one cell, so it is only meaningful together with that cell."""
     before = client.cells.shard_map()
     if any(shard_of(user_id) in move.shards for move in before.moves) and wait:
@@ -202,7 +212,7 @@ def _erase_in_cell(settings: Settings, client: SyncClient, user_id: str, note: s
             applied="unknown",
         )
     with CellErasure(settings, before, cell_id, erased.erasure_id) as cells:
-        _wait(cells.progress, settings)
+        _wait(cells.progress, cells.force if now else None, settings)
 
 
 def _stayed(client: SyncClient, user_id: str, cell_id: int) -> bool:
@@ -224,14 +234,16 @@ def _stayed(client: SyncClient, user_id: str, cell_id: int) -> bool:
     metavar="CELL",
     help="The cell that 'kvctl user erase' printed. Required on a sharded cluster.",
 )
+@_NOW
 @pass_settings
-def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None) -> None:
+def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None, now: bool) -> None:
     """Show the progress of an erasure on each node.
 
     Exits with code 1 if any endpoint is unreachable or still has the data in its files or the media store.
 
     \b
     kvctl user erasure 42
+    kvctl user erasure 42 --now
     """
     with connect(settings) as client:
         shard_map = known_map(client)
@@ -239,9 +251,15 @@ def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None) -> None
             raise click.UsageError("the cluster is sharded, and erasure IDs are per cell: pass --cell")
         (cell,) = selected(shard_map, cell_id)
         if cell is None:
+            if now:
+                _wait_unsharded(settings, client, erasure_id, now=True)
+                return
             answers = client.admin.erasure(erasure_id)
         else:
             with CellErasure(settings, shard_map, cell.cell_id, erasure_id) as cells:
+                if now:
+                    _wait(cells.progress, cells.force, settings)
+                    return
                 answers = cells.progress()
     show(settings, objects_of(answers), Table(_PROGRESS, answers.items()), without=("header",))
     if not all(map(_is_clean, answers.values())):
@@ -263,11 +281,19 @@ def _write_export(client: SyncClient, user_id: str, note: str, file: IO[bytes]) 
     return count
 
 
-def _wait(progress: Callable[[], dict[str, Erasure | KvraftError]], settings: Settings) -> None:
-    """Until all nodes are clean; says to stderr when that of one has changed."""
-    from kvraft.client import PermissionDenied
+def _wait_unsharded(settings: Settings, client: SyncClient, erasure_id: int, *, now: bool) -> None:
+    force = (lambda _: client.admin.force_rewrite()) if now else None
+    _wait(partial(client.admin.erasure, erasure_id), force, settings)
 
-    said = ""
+
+def _wait(
+    progress: Callable[[], _Answers], force: Callable[[list[str]], object] | None, settings: Settings
+) -> None:
+    """Waits until all nodes are clean, and reports each change to stderr. `force` receives the endpoints
+    whose rewrite must be forced: a cell can learn of the erasure late, or need a second rewrite."""
+    from kvraft.client import Erasure, PermissionDenied
+
+    said, seen, forced = "", set[tuple[str, int]](), set[tuple[str, int]]()
     while True:
         answers = progress()
         if denied := next((each for each in answers.values() if isinstance(each, PermissionDenied)), None):
@@ -281,6 +307,18 @@ def _wait(progress: Callable[[], dict[str, Erasure | KvraftError]], settings: Se
         waiting = ", ".join(endpoint for endpoint, answer in answers.items() if not _is_clean(answer))
         text = f"{clean} of {len(answers)} nodes are clean"
         text += f"; waiting for {waiting}" if waiting else ""
+        pending = {
+            (endpoint, each.rewrite_id): each.rewrite_time
+            for endpoint, each in answers.items()
+            if isinstance(each, Erasure) and each.rewrite_time is not None
+        }
+        # One poll later, a rewrite also covers the outbox entries of the erasure.
+        unforced, seen = (seen & pending.keys()) - forced, set(pending)
+        if force is not None and unforced:
+            force([endpoint for endpoint, _ in unforced])
+            forced |= unforced
+        elif force is None and pending:
+            text += f"; the last rewrite is due at {time_text(max(pending.values()))}"
         if text != said and not settings.as_json:
             print_note(text)
         said = text

@@ -12,10 +12,7 @@ from datetime import UTC, datetime
 from enum import StrEnum
 from functools import partial
 from itertools import pairwise
-from typing import Any, cast
-
-import grpc
-from google.protobuf.message import Message
+from typing import Any
 
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
@@ -25,15 +22,15 @@ from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.users.quotas import Quotas, QuotasResult, UpdateQuotasResult, UserStatus
-from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.method import Method, ResponseT
+from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
-from kvraft.client.wire.status import error_of_attempt
+from kvraft.client.wire.server_stream import responses_of
 from kvraft.v1 import admin_pb2
 
 _EXPORT = Method("/kvraft.v1.AdminService/ExportUser", admin_pb2.ExportUserResponse.FromString)
 _ERASURE = Method("/kvraft.v1.AdminService/GetErasure", admin_pb2.GetErasureResponse.FromString)
+_FORCE = Method("/kvraft.v1.AdminService/ForceRewrite", admin_pb2.ForceRewriteResponse.FromString)
 _STATUS = Method("/kvraft.v1.AdminService/GetUserStatus", admin_pb2.GetUserStatusResponse.FromString)
 _QUOTAS = Method("/kvraft.v1.AdminService/GetQuotas", admin_pb2.GetQuotasResponse.FromString)
 _CHECK = Method("/kvraft.v1.AdminService/CheckState", admin_pb2.CheckStateResponse.FromString)
@@ -81,6 +78,9 @@ class Erasure:
     """When the user was erased; None if the audit log no longer has it."""
     rewrite_id: int = 0
     """From `Admin.remote_erasure`: the revision that the cell's files must be rewritten through."""
+    rewrite_time: datetime | None = None
+    """When the node expects to begin the rewrite that removes the user, or began it; None if it has no such
+    rewrite ahead."""
 
     @property
     def is_clean(self) -> bool:
@@ -100,6 +100,7 @@ class Erasure:
             response.media_pending,
             response.erase_time.ToDatetime(UTC) if response.HasField("erase_time") else None,
             response.rewrite_id,
+            response.rewrite_time.ToDatetime(UTC) if response.HasField("rewrite_time") else None,
         )
 
 
@@ -233,7 +234,7 @@ class UserExport:
 
     async def pages(self) -> AsyncGenerator[tuple[dict[str, Any], ...], None]:
         """Yields the lines in pages, as received."""
-        async with aclosing(_stream(self._failover, _EXPORT, self._request)) as responses:
+        async with aclosing(responses_of(self._failover, _EXPORT, self._request)) as responses:
             async for response in responses:
                 yield tuple(json.loads(line) for line in response.lines.splitlines())
 
@@ -257,7 +258,7 @@ class StateCheck:
 
     async def pages(self) -> AsyncGenerator[tuple[CheckProgress, ...], None]:
         """Yields one page per progress report."""
-        async with aclosing(_stream(self._failover, _CHECK, self._request)) as responses:
+        async with aclosing(responses_of(self._failover, _CHECK, self._request)) as responses:
             async for response in responses:
                 findings = tuple(Finding(each.law, each.subject, each.detail) for each in response.findings)
                 yield (
@@ -303,12 +304,19 @@ class Admin:
     async def remote_erasure(
         self, erase_time: datetime, *, rewrite_id: int = 0
     ) -> dict[str, Erasure | KvraftError]:
-        """Like `erasure`, for the nodes of any cell of a sharded cluster. Every cell rewrites its files after
-        an erasure. Once `applied` is true in all cells, pass each its highest `rewrite_id`, so that later
-        erasures do not delay the result."""
+        """Like `erasure`, for the nodes of any cell of a sharded cluster. A cell rewrites its files if they
+        may hold the user's data. Once `applied` is true in all cells, pass each its highest `rewrite_id`, so
+        that later erasures do not delay the result."""
         request = admin_pb2.GetErasureRequest(erasure_id=rewrite_id)
         request.remote_erase_time.FromDatetime(erase_time)
         return await self._ask_each(request)
+
+    async def force_rewrite(self) -> Header:
+        """Makes every node remove the users erased so far from its files now, regardless of the delay and the
+        time budget. On a sharded cluster, it covers only the cell of the responding node. Needs feature
+        level 3."""
+        response = await self._failover.call(_FORCE, admin_pb2.ForceRewriteRequest())
+        return Header.of(response.header)
 
     async def _ask_each(self, request: admin_pb2.GetErasureRequest) -> dict[str, Erasure | KvraftError]:
         async def ask(endpoint: str) -> Erasure | KvraftError:
@@ -407,30 +415,3 @@ class Admin:
         """Returns every audit entry, newest first."""
         read = partial(self.audit, consistency=consistency)
         return whole_list(read, lambda page: page.entries)
-
-
-async def _stream(
-    failover: Failover, method: Method[ResponseT], request: Message
-) -> AsyncGenerator[ResponseT, None]:
-    """The responses of a stream, from an endpoint that works. Raises KvraftError, once one has come also for
-    what another attempt would mend; DeadlineExceeded when none came for the client's timeout."""
-    attempts = failover.attempts(repeatable=method.is_repeatable)
-    while True:
-        endpoint = await attempts.next()
-        call = endpoint.stream(method, request)
-        has_begun = False
-        try:
-            while True:
-                # Cancels the call only when a node hangs, which ends this stream anyway.
-                response = await answer(call.read(), failover.timeout_s)
-                if response is grpc.aio.EOF:
-                    return
-                has_begun = True
-                yield cast(ResponseT, response)
-        except grpc.aio.AioRpcError as status:
-            error = error_of_attempt(status, method, endpoint.address)
-            if has_begun:
-                raise error from None
-            attempts.failed(error)
-        finally:
-            call.cancel()

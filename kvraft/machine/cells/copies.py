@@ -1,4 +1,4 @@
-"""A cell's copies of cell 0's shard map and auth rows, and of all revocations. A copy never goes back."""
+"""A cell's copies of cell 0's shard map and auth rows, of all revocations, and of traces. None goes back."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from kvraft.internal.v1.cell_pb2 import RowsCommand
 from kvraft.machine import features, shards
 from kvraft.machine.cells import directory
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, traces
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import ShardMap
@@ -49,3 +49,9 @@ def merge_revocations(space: UserSpace, command: RowsCommand) -> None:
     """Merges revocation records of other cells, which are keyed by the user's digest."""
     for row in command.rows:
         revocations.merge(space, row.key, row_pb2.RevocationRow.FromString(row.value))
+
+
+def merge_traces(space: UserSpace, command: RowsCommand) -> None:
+    """Merges the traces of the source of a move, whose rows may name any of these users."""
+    for row in command.rows:
+        traces.merge(space, row.key, row.value)

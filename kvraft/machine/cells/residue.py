@@ -1,22 +1,26 @@
-"""Rows that this cell deleted for a user whom another cell erases, or may erase.
+"""Decides whether this cell must rewrite its files for a user whom another cell has erased.
 
-Their bytes must leave this cell's files as after an erasure of its own (`kvraft.node.erasures`). The audit
-log has no entry for them, so one row records the latest such deletion (`rewrites`).
-
-Any cell may hold such bytes: effects, attached rows and session changes pass through its log. An erasure is
-therefore reported to cell 0, which sends an `ErasureNotice` to all cells.
+Effects, attached rows and session changes of other cells' users pass through a cell's log, and leave a trace
+(`users.core.traces`). An erasure is reported to cell 0, which sends all cells an `ErasureNotice` with the
+digests of the latest erased users. A cell rewrites its files if it has a trace of one of them, or has missed
+erasures that the notice no longer lists.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import islice
 
-from kvraft.internal.v1.cell_pb2 import ErasureNotice
+from kvraft.internal.v1.cell_pb2 import ErasedUser, ErasureNotice
 from kvraft.machine import shards
-from kvraft.machine.users.core import effects, outbox, rewrites
+from kvraft.machine.users.core import effects, outbox, rewrites, traces
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
+RECENT_MAX = 100
+"""The erasures that a notice lists."""
+LATE_MS = 3_600_000
+"""For this long after an erasure, a cell's first command that names the user causes a rewrite."""
 _CHANNELS_MAX = 2_000
 """A cell with more waiting channels does not count as settled."""
 
@@ -27,33 +31,79 @@ def notice(state: StateReader) -> ErasureNotice:
 
 
 @effects.handler("erasure", always_posted=True)
+@effects.handler("erased_user", always_posted=True)
 def announce(space: UserSpace, _: object, effect: effects.Effect) -> None:
     """Records an erasure in cell 0."""
     space.touched.cells = True
-    erase_ms = max(effect.clock_ms, notice(space.state).erase_ms)
-    copy_notice(space, ErasureNotice(revision=space.revision, erase_ms=erase_ms))
+    known = notice(space.state)
+    newer = ErasureNotice(revision=space.revision, erase_ms=max(effect.clock_ms, known.erase_ms))
+    if isinstance(effect.body, ErasedUser):
+        newer.unlisted_revision, newer.unlisted_ms = _unlisted(known)
+        newer.recent.extend((*known.recent, effect.body))
+        newer.recent[-1].erase_ms, newer.recent[-1].revision = effect.clock_ms, space.revision
+        if len(newer.recent) > RECENT_MAX:
+            oldest = newer.recent.pop(0)
+            newer.unlisted_revision = oldest.revision
+            newer.unlisted_ms = max(newer.unlisted_ms, oldest.erase_ms)
+    copy_notice(space, newer)
+
+
+def _unlisted(known: ErasureNotice) -> tuple[int, int]:
+    """Returns the highest revision and time of the erasures that a notice does not list."""
+    return (known.unlisted_revision, known.unlisted_ms) if known.recent else (known.revision, known.erase_ms)
 
 
 def copy_notice(space: UserSpace, newer: ErasureNotice) -> None:
-    """Stores a notice and requires a rewrite, unless the notice is known."""
-    if newer.revision > notice(space.state).revision:
+    """Stores a newer notice, and requires a rewrite if the files may hold one of its users."""
+    known = notice(space.state).revision
+    if newer.revision > known:
         row = newer.SerializeToString(deterministic=True)
         space.put(shards.ERASURE_NOTICE, row, space.get(shards.ERASURE_NOTICE))
-        rewrites.note(space)
+        erased = (each for each in newer.recent if each.revision > known)
+        if _unlisted(newer)[0] > known or _may_hold(space, erased):
+            rewrites.note(space)
+
+
+def _may_hold(space: UserSpace, erased: Iterable[ErasedUser]) -> bool:
+    if not traces.is_enabled(space):
+        return True
+    traces.begin(space, space.clock_ms + traces.CLOCK_MARGIN_MS)
+    return any(traces.may_hold(space.state, each.digest, each.create_ms) for each in erased)
 
 
 def note_if_overtaken(space: UserSpace, posted_ms: int) -> None:
-    """Requires another rewrite for an outbox entry that is older than a known erasure."""
-    if posted_ms <= notice(space.state).erase_ms:
+    """Requires another rewrite for an outbox entry that may name a user who has been erased since."""
+    known = notice(space.state)
+    if posted_ms <= known.erase_ms:
+        erased = (each for each in known.recent if posted_ms <= each.erase_ms)
+        if posted_ms <= _unlisted(known)[1] or _may_hold(space, erased):
+            rewrites.note(space)
+
+
+def trace(space: UserSpace, users: set[bytes]) -> None:
+    """Adds the traces of a command. It requires a rewrite if the notice of an erasure has overtaken it."""
+    for user in sorted(users):
+        traces.add(space, user)
+    space.looked_at += len(users)
+    recent = notice(space.state).recent
+    if any(each.digest in users and space.clock_ms < each.erase_ms + LATE_MS for each in recent):
         rewrites.note(space)
+
+
+def after_restore(space: UserSpace) -> None:
+    """After cell 0 was restored alone, issues a notice that stands for the erasures that it has lost."""
+    if space.shards is not None and space.shards[shards.HOME] == shards.OWNED:
+        erase_ms = max(space.clock_ms, notice(space.state).erase_ms)
+        copy_notice(space, ErasureNotice(revision=space.revision, erase_ms=erase_ms))
 
 
 def is_settled(state: StateReader, erase_ms: int) -> bool:
     """Returns whether the cell knows of an erasure, and has no move and no outbox entry from before it."""
-    cell = shards.cell(state)
-    # An erasure from before sharding has no notice.
-    known_ms = max(notice(state).erase_ms, 0 if cell is None else cell.since_ms)
-    if known_ms < erase_ms or shards.is_moving(state):
+    cell, known = shards.cell(state), notice(state)
+    # An erasure from before sharding has no notice. That of a later one may have overtaken this one's.
+    unlisted_ms = max(_unlisted(known)[1], 0 if cell is None else cell.since_ms)
+    is_known = erase_ms <= unlisted_ms or any(each.erase_ms == erase_ms for each in known.recent)
+    if not is_known or shards.is_moving(state):
         return False
     posted_ms = outbox.oldest_ms(state, _CHANNELS_MAX)
     is_complete = next(islice(outbox.waiting(state), _CHANNELS_MAX, None), None) is None

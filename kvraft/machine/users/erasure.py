@@ -13,6 +13,7 @@ from __future__ import annotations
 from kvraft.api.limits import MEMBERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
+from kvraft.internal.v1.cell_pb2 import ErasedUser
 from kvraft.machine import features, work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import conversation_settings, sessions
@@ -28,6 +29,7 @@ from kvraft.machine.users.core import (
     keys,
     placement,
     previews,
+    traces,
 )
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command
@@ -99,8 +101,13 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
         revocations.suspend(space, user_id, 0)  # the next owner of the ID inherits nothing
     revocations.record_erasure(space, user_id)
     audit.record(space, admin_pb2.AuditEntry.ACTION_ERASE_USER, user_id=user_id, note=request.note)
+    report = Effect(space, "erasure", True)
+    if traces.is_enabled(space):
+        user = ErasedUser(digest=revocations.digest(user_id), create_ms=found[0].create_ms)
+        traces.add(space, user.digest)  # the outbox may name the user after the rewrite
+        report = Effect(space, "erased_user", user)
     yield from recording.erased(space, user_id)
-    effects.send(space, user_id, [effects.HOME], Effect(space, "erasure", True))
+    effects.send(space, user_id, [effects.HOME], report)
     space.touched.erased = space.revision
     space.touched.visibility[user_id] = None
     response = admin_pb2.EraseUserResponse(existed=True, erasure_id=space.revision, removed_rows=removed_rows)

@@ -13,7 +13,7 @@ from kvraft.machine import leases, shards
 from kvraft.machine.cells import copies, directory, earlier_keys, residue
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.machine import read_memory
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, traces
 from kvraft.node.cells.host import Host, apply
 from kvraft.storage.interfaces import StateReader
 
@@ -21,6 +21,8 @@ REVOCATIONS_MAX = 200
 """Sent in one command. A new logout waits for at most one such command."""
 LEASES_MAX = 5_000
 """Looked up in one poll."""
+TRACES_MAX = 128
+"""Rows in one command: at most 256 KiB."""
 KEYS_AT_ONCE = 500
 _DIGEST_BYTES = 16
 
@@ -95,6 +97,25 @@ class Revocations:
             self._sent = {key: row for key, row in (self._sent | records).items() if key >= now_key}
         self._backlog = backlog
         return bool(records)
+
+
+class Traces:
+    """Sends this cell's traces to the destination of a move."""
+
+    def __init__(self, host: Host, cell_id: int) -> None:
+        self._host = host
+        self._cell_id = cell_id
+        self._sent: dict[bytes, bytes] = {}
+
+    async def send(self) -> None:
+        """Sends the rows that have changed since the last call. Raises RequestError."""
+        state = self._host.state
+        rows = [row for row in traces.rows(state, read_memory(state)[1]) if self._sent.get(row[0]) != row[1]]
+        for first in range(0, len(rows), TRACES_MAX):
+            chunk = rows[first : first + TRACES_MAX]
+            merged = [StateRow(key=key, value=row) for key, row in chunk]
+            await apply(self._host, self._cell_id, CellCommand(merge_traces={"rows": merged}))
+            self._sent.update(chunk)
 
 
 class EarlierKeys:

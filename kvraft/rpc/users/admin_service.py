@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator
 from contextlib import closing
 from datetime import timedelta
 
+from kvraft.internal.v1 import command_pb2
 from kvraft.machine.cells import residue
 from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.check import StateCheck
@@ -112,6 +113,8 @@ class AdminServicer(UserService):
         )
         if progress.clean_ms is not None and not response.media_pending:
             response.clean_time.FromMilliseconds(progress.clean_ms)
+        if progress.rewrite_ms is not None:
+            response.rewrite_time.FromMilliseconds(progress.rewrite_ms)
         entry = next(audit.erasures_after(self._node.state, request.erasure_id - 1), None)
         if entry is not None and entry.revision == request.erasure_id:
             response.erase_time.CopyFrom(entry.time)
@@ -138,8 +141,17 @@ class AdminServicer(UserService):
             rewrite_id=rewrite_id,
         )
         if is_settled and progress.clean_ms is not None:
-            response.clean_time.FromMilliseconds(progress.clean_ms)
+            response.clean_time.FromMilliseconds(max(progress.clean_ms, erase_ms))
+        if progress.rewrite_ms is not None:
+            response.rewrite_time.FromMilliseconds(progress.rewrite_ms)
         return response
+
+    async def ForceRewrite(
+        self, _request: admin_pb2.ForceRewriteRequest, _context: Context
+    ) -> admin_pb2.ForceRewriteResponse:
+        command = command_pb2.Command(user_data={"force_rewrite": {}})
+        await self._node.write(command.SerializeToString(), grows_state=False)
+        return admin_pb2.ForceRewriteResponse(header=self._header())
 
     async def GetUserStatus(
         self, request: admin_pb2.GetUserStatusRequest, _context: Context

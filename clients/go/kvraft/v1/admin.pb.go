@@ -129,7 +129,7 @@ func (x AuditEntry_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEntry_Action.Descriptor instead.
 func (AuditEntry_Action) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{19, 0}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{21, 0}
 }
 
 // The cluster's limits on what users can store for one another. 0 disables a limit. A new cluster
@@ -1033,7 +1033,10 @@ type GetErasureResponse struct {
 	EraseTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=erase_time,json=eraseTime,proto3" json:"erase_time,omitempty"`
 	// With `remote_erase_time`: the revision that this cell's files must be rewritten through. Pass it as
 	// `erasure_id` once `applied` is true in every cell, so that later erasures do not delay the result.
-	RewriteId     uint64 `protobuf:"varint,9,opt,name=rewrite_id,json=rewriteId,proto3" json:"rewrite_id,omitempty"`
+	RewriteId uint64 `protobuf:"varint,9,opt,name=rewrite_id,json=rewriteId,proto3" json:"rewrite_id,omitempty"`
+	// When this node expects to begin the rewrite that removes the user, or began it. Unset if it has
+	// no such rewrite ahead.
+	RewriteTime   *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=rewrite_time,json=rewriteTime,proto3" json:"rewrite_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1131,6 +1134,96 @@ func (x *GetErasureResponse) GetRewriteId() uint64 {
 	return 0
 }
 
+func (x *GetErasureResponse) GetRewriteTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RewriteTime
+	}
+	return nil
+}
+
+// Request for ForceRewrite.
+type ForceRewriteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForceRewriteRequest) Reset() {
+	*x = ForceRewriteRequest{}
+	mi := &file_kvraft_v1_admin_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForceRewriteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForceRewriteRequest) ProtoMessage() {}
+
+func (x *ForceRewriteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_admin_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForceRewriteRequest.ProtoReflect.Descriptor instead.
+func (*ForceRewriteRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{15}
+}
+
+// Response from ForceRewrite.
+type ForceRewriteResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the write.
+	Header        *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForceRewriteResponse) Reset() {
+	*x = ForceRewriteResponse{}
+	mi := &file_kvraft_v1_admin_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForceRewriteResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForceRewriteResponse) ProtoMessage() {}
+
+func (x *ForceRewriteResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_admin_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForceRewriteResponse.ProtoReflect.Descriptor instead.
+func (*ForceRewriteResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ForceRewriteResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
 // Request for CheckState.
 type CheckStateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1142,7 +1235,7 @@ type CheckStateRequest struct {
 
 func (x *CheckStateRequest) Reset() {
 	*x = CheckStateRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[15]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1154,7 +1247,7 @@ func (x *CheckStateRequest) String() string {
 func (*CheckStateRequest) ProtoMessage() {}
 
 func (x *CheckStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[15]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1167,7 +1260,7 @@ func (x *CheckStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStateRequest.ProtoReflect.Descriptor instead.
 func (*CheckStateRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CheckStateRequest) GetMaxFindings() uint32 {
@@ -1196,7 +1289,7 @@ type CheckStateResponse struct {
 
 func (x *CheckStateResponse) Reset() {
 	*x = CheckStateResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[16]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1301,7 @@ func (x *CheckStateResponse) String() string {
 func (*CheckStateResponse) ProtoMessage() {}
 
 func (x *CheckStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[16]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1314,7 @@ func (x *CheckStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStateResponse.ProtoReflect.Descriptor instead.
 func (*CheckStateResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CheckStateResponse) GetHeader() *ResponseHeader {
@@ -1276,7 +1369,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[17]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1288,7 +1381,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[17]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1301,7 +1394,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() uint32 {
@@ -1347,7 +1440,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[18]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1359,7 +1452,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[18]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1372,7 +1465,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListAuditEntriesResponse) GetHeader() *ResponseHeader {
@@ -1422,7 +1515,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[19]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1527,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[19]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1540,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AuditEntry) GetRevision() uint64 {
@@ -1522,7 +1615,7 @@ type CheckStateResponse_Finding struct {
 
 func (x *CheckStateResponse_Finding) Reset() {
 	*x = CheckStateResponse_Finding{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[20]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1534,7 +1627,7 @@ func (x *CheckStateResponse_Finding) String() string {
 func (*CheckStateResponse_Finding) ProtoMessage() {}
 
 func (x *CheckStateResponse_Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[20]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1547,7 +1640,7 @@ func (x *CheckStateResponse_Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStateResponse_Finding.ProtoReflect.Descriptor instead.
 func (*CheckStateResponse_Finding) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{16, 0}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{18, 0}
 }
 
 func (x *CheckStateResponse_Finding) GetLaw() string {
@@ -1635,7 +1728,7 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x11GetErasureRequest\x12\x1d\n" +
 	"\n" +
 	"erasure_id\x18\x01 \x01(\x04R\terasureId\x12F\n" +
-	"\x11remote_erase_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x0fremoteEraseTime\"\x9a\x03\n" +
+	"\x11remote_erase_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x0fremoteEraseTime\"\xd9\x03\n" +
 	"\x12GetErasureResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\bR\aapplied\x12\x1b\n" +
@@ -1649,7 +1742,12 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"erase_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\teraseTime\x12\x1d\n" +
 	"\n" +
-	"rewrite_id\x18\t \x01(\x04R\trewriteId\"6\n" +
+	"rewrite_id\x18\t \x01(\x04R\trewriteId\x12=\n" +
+	"\frewrite_time\x18\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\vrewriteTime\"\x15\n" +
+	"\x13ForceRewriteRequest\"I\n" +
+	"\x14ForceRewriteResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"6\n" +
 	"\x11CheckStateRequest\x12!\n" +
 	"\fmax_findings\x18\x01 \x01(\rR\vmaxFindings\"\xaf\x02\n" +
 	"\x12CheckStateResponse\x121\n" +
@@ -1700,7 +1798,7 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x14ACTION_DELETE_ISSUER\x10\f\x12\x12\n" +
 	"\x0eACTION_OPERATE\x10\r\x12\x17\n" +
 	"\x13ACTION_SUSPEND_USER\x10\x0e\x12\x18\n" +
-	"\x14ACTION_UPDATE_QUOTAS\x10\x0f2\xeb\x06\n" +
+	"\x14ACTION_UPDATE_QUOTAS\x10\x0f2\xcd\a\n" +
 	"\fAdminService\x12a\n" +
 	"\n" +
 	"ExportUser\x12\x1c.kvraft.v1.ExportUserRequest\x1a\x1d.kvraft.v1.ExportUserResponse\"\x14\xaa\xbb\x18\r\n" +
@@ -1708,7 +1806,8 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\tEraseUser\x12\x1b.kvraft.v1.EraseUserRequest\x1a\x1c.kvraft.v1.EraseUserResponse\"\x11\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x03 \x02\x12V\n" +
 	"\n" +
-	"GetErasure\x12\x1c.kvraft.v1.GetErasureRequest\x1a\x1d.kvraft.v1.GetErasureResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x01\x12a\n" +
+	"GetErasure\x12\x1c.kvraft.v1.GetErasureRequest\x1a\x1d.kvraft.v1.GetErasureResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x01\x12`\n" +
+	"\fForceRewrite\x12\x1e.kvraft.v1.ForceRewriteRequest\x1a\x1f.kvraft.v1.ForceRewriteResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x03\x90\x02\x02\x12a\n" +
 	"\vSuspendUser\x12\x1d.kvraft.v1.SuspendUserRequest\x1a\x1e.kvraft.v1.SuspendUserResponse\"\x13\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x03 \x02(\x03\x12h\n" +
 	"\rGetUserStatus\x12\x1f.kvraft.v1.GetUserStatusRequest\x1a .kvraft.v1.GetUserStatusResponse\"\x14\xaa\xbb\x18\r\n" +
@@ -1733,7 +1832,7 @@ func file_kvraft_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_kvraft_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_kvraft_v1_admin_proto_goTypes = []any{
 	(AuditEntry_Action)(0),             // 0: kvraft.v1.AuditEntry.Action
 	(*Quotas)(nil),                     // 1: kvraft.v1.Quotas
@@ -1751,73 +1850,79 @@ var file_kvraft_v1_admin_proto_goTypes = []any{
 	(*EraseUserResponse)(nil),          // 13: kvraft.v1.EraseUserResponse
 	(*GetErasureRequest)(nil),          // 14: kvraft.v1.GetErasureRequest
 	(*GetErasureResponse)(nil),         // 15: kvraft.v1.GetErasureResponse
-	(*CheckStateRequest)(nil),          // 16: kvraft.v1.CheckStateRequest
-	(*CheckStateResponse)(nil),         // 17: kvraft.v1.CheckStateResponse
-	(*ListAuditEntriesRequest)(nil),    // 18: kvraft.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),   // 19: kvraft.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                 // 20: kvraft.v1.AuditEntry
-	(*CheckStateResponse_Finding)(nil), // 21: kvraft.v1.CheckStateResponse.Finding
-	(*ResponseHeader)(nil),             // 22: kvraft.v1.ResponseHeader
-	(*fieldmaskpb.FieldMask)(nil),      // 23: google.protobuf.FieldMask
-	(*RequestId)(nil),                  // 24: kvraft.v1.RequestId
-	(*timestamppb.Timestamp)(nil),      // 25: google.protobuf.Timestamp
-	(Consistency)(0),                   // 26: kvraft.v1.Consistency
+	(*ForceRewriteRequest)(nil),        // 16: kvraft.v1.ForceRewriteRequest
+	(*ForceRewriteResponse)(nil),       // 17: kvraft.v1.ForceRewriteResponse
+	(*CheckStateRequest)(nil),          // 18: kvraft.v1.CheckStateRequest
+	(*CheckStateResponse)(nil),         // 19: kvraft.v1.CheckStateResponse
+	(*ListAuditEntriesRequest)(nil),    // 20: kvraft.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),   // 21: kvraft.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                 // 22: kvraft.v1.AuditEntry
+	(*CheckStateResponse_Finding)(nil), // 23: kvraft.v1.CheckStateResponse.Finding
+	(*ResponseHeader)(nil),             // 24: kvraft.v1.ResponseHeader
+	(*fieldmaskpb.FieldMask)(nil),      // 25: google.protobuf.FieldMask
+	(*RequestId)(nil),                  // 26: kvraft.v1.RequestId
+	(*timestamppb.Timestamp)(nil),      // 27: google.protobuf.Timestamp
+	(Consistency)(0),                   // 28: kvraft.v1.Consistency
 }
 var file_kvraft_v1_admin_proto_depIdxs = []int32{
-	22, // 0: kvraft.v1.GetQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
+	24, // 0: kvraft.v1.GetQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
 	1,  // 1: kvraft.v1.GetQuotasResponse.quotas:type_name -> kvraft.v1.Quotas
 	1,  // 2: kvraft.v1.GetQuotasResponse.defaults:type_name -> kvraft.v1.Quotas
 	1,  // 3: kvraft.v1.UpdateQuotasRequest.quotas:type_name -> kvraft.v1.Quotas
-	23, // 4: kvraft.v1.UpdateQuotasRequest.update_mask:type_name -> google.protobuf.FieldMask
-	24, // 5: kvraft.v1.UpdateQuotasRequest.request_id:type_name -> kvraft.v1.RequestId
-	22, // 6: kvraft.v1.UpdateQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
+	25, // 4: kvraft.v1.UpdateQuotasRequest.update_mask:type_name -> google.protobuf.FieldMask
+	26, // 5: kvraft.v1.UpdateQuotasRequest.request_id:type_name -> kvraft.v1.RequestId
+	24, // 6: kvraft.v1.UpdateQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
 	1,  // 7: kvraft.v1.UpdateQuotasResponse.quotas:type_name -> kvraft.v1.Quotas
-	25, // 8: kvraft.v1.SuspendUserRequest.end_time:type_name -> google.protobuf.Timestamp
-	24, // 9: kvraft.v1.SuspendUserRequest.request_id:type_name -> kvraft.v1.RequestId
-	22, // 10: kvraft.v1.SuspendUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	26, // 11: kvraft.v1.GetUserStatusRequest.consistency:type_name -> kvraft.v1.Consistency
-	22, // 12: kvraft.v1.GetUserStatusResponse.header:type_name -> kvraft.v1.ResponseHeader
-	25, // 13: kvraft.v1.GetUserStatusResponse.suspension_end_time:type_name -> google.protobuf.Timestamp
+	27, // 8: kvraft.v1.SuspendUserRequest.end_time:type_name -> google.protobuf.Timestamp
+	26, // 9: kvraft.v1.SuspendUserRequest.request_id:type_name -> kvraft.v1.RequestId
+	24, // 10: kvraft.v1.SuspendUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	28, // 11: kvraft.v1.GetUserStatusRequest.consistency:type_name -> kvraft.v1.Consistency
+	24, // 12: kvraft.v1.GetUserStatusResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 13: kvraft.v1.GetUserStatusResponse.suspension_end_time:type_name -> google.protobuf.Timestamp
 	1,  // 14: kvraft.v1.GetUserStatusResponse.quotas:type_name -> kvraft.v1.Quotas
-	22, // 15: kvraft.v1.ExportUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	24, // 16: kvraft.v1.EraseUserRequest.request_id:type_name -> kvraft.v1.RequestId
-	22, // 17: kvraft.v1.EraseUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	25, // 18: kvraft.v1.EraseUserResponse.revoke_time:type_name -> google.protobuf.Timestamp
-	25, // 19: kvraft.v1.GetErasureRequest.remote_erase_time:type_name -> google.protobuf.Timestamp
-	22, // 20: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
-	25, // 21: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
-	25, // 22: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
-	25, // 23: kvraft.v1.GetErasureResponse.erase_time:type_name -> google.protobuf.Timestamp
-	22, // 24: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
-	21, // 25: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
-	26, // 26: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
-	22, // 27: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	20, // 28: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
-	25, // 29: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
-	0,  // 30: kvraft.v1.AuditEntry.action:type_name -> kvraft.v1.AuditEntry.Action
-	10, // 31: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
-	12, // 32: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
-	14, // 33: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
-	6,  // 34: kvraft.v1.AdminService.SuspendUser:input_type -> kvraft.v1.SuspendUserRequest
-	8,  // 35: kvraft.v1.AdminService.GetUserStatus:input_type -> kvraft.v1.GetUserStatusRequest
-	2,  // 36: kvraft.v1.AdminService.GetQuotas:input_type -> kvraft.v1.GetQuotasRequest
-	4,  // 37: kvraft.v1.AdminService.UpdateQuotas:input_type -> kvraft.v1.UpdateQuotasRequest
-	16, // 38: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
-	18, // 39: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
-	11, // 40: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
-	13, // 41: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
-	15, // 42: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
-	7,  // 43: kvraft.v1.AdminService.SuspendUser:output_type -> kvraft.v1.SuspendUserResponse
-	9,  // 44: kvraft.v1.AdminService.GetUserStatus:output_type -> kvraft.v1.GetUserStatusResponse
-	3,  // 45: kvraft.v1.AdminService.GetQuotas:output_type -> kvraft.v1.GetQuotasResponse
-	5,  // 46: kvraft.v1.AdminService.UpdateQuotas:output_type -> kvraft.v1.UpdateQuotasResponse
-	17, // 47: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
-	19, // 48: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
-	40, // [40:49] is the sub-list for method output_type
-	31, // [31:40] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	24, // 15: kvraft.v1.ExportUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	26, // 16: kvraft.v1.EraseUserRequest.request_id:type_name -> kvraft.v1.RequestId
+	24, // 17: kvraft.v1.EraseUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 18: kvraft.v1.EraseUserResponse.revoke_time:type_name -> google.protobuf.Timestamp
+	27, // 19: kvraft.v1.GetErasureRequest.remote_erase_time:type_name -> google.protobuf.Timestamp
+	24, // 20: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 21: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
+	27, // 22: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
+	27, // 23: kvraft.v1.GetErasureResponse.erase_time:type_name -> google.protobuf.Timestamp
+	27, // 24: kvraft.v1.GetErasureResponse.rewrite_time:type_name -> google.protobuf.Timestamp
+	24, // 25: kvraft.v1.ForceRewriteResponse.header:type_name -> kvraft.v1.ResponseHeader
+	24, // 26: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
+	23, // 27: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
+	28, // 28: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
+	24, // 29: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	22, // 30: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
+	27, // 31: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
+	0,  // 32: kvraft.v1.AuditEntry.action:type_name -> kvraft.v1.AuditEntry.Action
+	10, // 33: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
+	12, // 34: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
+	14, // 35: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
+	16, // 36: kvraft.v1.AdminService.ForceRewrite:input_type -> kvraft.v1.ForceRewriteRequest
+	6,  // 37: kvraft.v1.AdminService.SuspendUser:input_type -> kvraft.v1.SuspendUserRequest
+	8,  // 38: kvraft.v1.AdminService.GetUserStatus:input_type -> kvraft.v1.GetUserStatusRequest
+	2,  // 39: kvraft.v1.AdminService.GetQuotas:input_type -> kvraft.v1.GetQuotasRequest
+	4,  // 40: kvraft.v1.AdminService.UpdateQuotas:input_type -> kvraft.v1.UpdateQuotasRequest
+	18, // 41: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
+	20, // 42: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
+	11, // 43: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
+	13, // 44: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
+	15, // 45: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
+	17, // 46: kvraft.v1.AdminService.ForceRewrite:output_type -> kvraft.v1.ForceRewriteResponse
+	7,  // 47: kvraft.v1.AdminService.SuspendUser:output_type -> kvraft.v1.SuspendUserResponse
+	9,  // 48: kvraft.v1.AdminService.GetUserStatus:output_type -> kvraft.v1.GetUserStatusResponse
+	3,  // 49: kvraft.v1.AdminService.GetQuotas:output_type -> kvraft.v1.GetQuotasResponse
+	5,  // 50: kvraft.v1.AdminService.UpdateQuotas:output_type -> kvraft.v1.UpdateQuotasResponse
+	19, // 51: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
+	21, // 52: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
+	43, // [43:53] is the sub-list for method output_type
+	33, // [33:43] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_admin_proto_init() }
@@ -1833,7 +1938,7 @@ func file_kvraft_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_admin_proto_rawDesc), len(file_kvraft_v1_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   21,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

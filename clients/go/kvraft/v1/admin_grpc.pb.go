@@ -25,6 +25,7 @@ const (
 	AdminService_ExportUser_FullMethodName       = "/kvraft.v1.AdminService/ExportUser"
 	AdminService_EraseUser_FullMethodName        = "/kvraft.v1.AdminService/EraseUser"
 	AdminService_GetErasure_FullMethodName       = "/kvraft.v1.AdminService/GetErasure"
+	AdminService_ForceRewrite_FullMethodName     = "/kvraft.v1.AdminService/ForceRewrite"
 	AdminService_SuspendUser_FullMethodName      = "/kvraft.v1.AdminService/SuspendUser"
 	AdminService_GetUserStatus_FullMethodName    = "/kvraft.v1.AdminService/GetUserStatus"
 	AdminService_GetQuotas_FullMethodName        = "/kvraft.v1.AdminService/GetQuotas"
@@ -52,6 +53,10 @@ type AdminServiceClient interface {
 	EraseUser(ctx context.Context, in *EraseUserRequest, opts ...grpc.CallOption) (*EraseUserResponse, error)
 	// Reports whether erased data has been physically removed from this node's log and state files.
 	GetErasure(ctx context.Context, in *GetErasureRequest, opts ...grpc.CallOption) (*GetErasureResponse, error)
+	// Makes the file rewrite for all erasures and moves so far due on every node, regardless of
+	// `erasure_delay_ms` and the time budget. A node with nothing to remove does nothing. On a sharded
+	// cluster, it covers the cell of the responding node.
+	ForceRewrite(ctx context.Context, in *ForceRewriteRequest, opts ...grpc.CallOption) (*ForceRewriteResponse, error)
 	// Suspends a user until a time, or ends the suspension. Their sessions end. Their JWTs, and
 	// sessions, sends and edits in their name, are refused with PERMISSION_DENIED and reason
 	// USER_SUSPENDED. Messages to them are still queued. Writes an audit entry. An unknown user returns
@@ -114,6 +119,16 @@ func (c *adminServiceClient) GetErasure(ctx context.Context, in *GetErasureReque
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetErasureResponse)
 	err := c.cc.Invoke(ctx, AdminService_GetErasure_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) ForceRewrite(ctx context.Context, in *ForceRewriteRequest, opts ...grpc.CallOption) (*ForceRewriteResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ForceRewriteResponse)
+	err := c.cc.Invoke(ctx, AdminService_ForceRewrite_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -208,6 +223,10 @@ type AdminServiceServer interface {
 	EraseUser(context.Context, *EraseUserRequest) (*EraseUserResponse, error)
 	// Reports whether erased data has been physically removed from this node's log and state files.
 	GetErasure(context.Context, *GetErasureRequest) (*GetErasureResponse, error)
+	// Makes the file rewrite for all erasures and moves so far due on every node, regardless of
+	// `erasure_delay_ms` and the time budget. A node with nothing to remove does nothing. On a sharded
+	// cluster, it covers the cell of the responding node.
+	ForceRewrite(context.Context, *ForceRewriteRequest) (*ForceRewriteResponse, error)
 	// Suspends a user until a time, or ends the suspension. Their sessions end. Their JWTs, and
 	// sessions, sends and edits in their name, are refused with PERMISSION_DENIED and reason
 	// USER_SUSPENDED. Messages to them are still queued. Writes an audit entry. An unknown user returns
@@ -245,6 +264,9 @@ func (UnimplementedAdminServiceServer) EraseUser(context.Context, *EraseUserRequ
 }
 func (UnimplementedAdminServiceServer) GetErasure(context.Context, *GetErasureRequest) (*GetErasureResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetErasure not implemented")
+}
+func (UnimplementedAdminServiceServer) ForceRewrite(context.Context, *ForceRewriteRequest) (*ForceRewriteResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ForceRewrite not implemented")
 }
 func (UnimplementedAdminServiceServer) SuspendUser(context.Context, *SuspendUserRequest) (*SuspendUserResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SuspendUser not implemented")
@@ -328,6 +350,24 @@ func _AdminService_GetErasure_Handler(srv interface{}, ctx context.Context, dec 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServiceServer).GetErasure(ctx, req.(*GetErasureRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_ForceRewrite_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ForceRewriteRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ForceRewrite(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ForceRewrite_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ForceRewrite(ctx, req.(*ForceRewriteRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -447,6 +487,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetErasure",
 			Handler:    _AdminService_GetErasure_Handler,
+		},
+		{
+			MethodName: "ForceRewrite",
+			Handler:    _AdminService_ForceRewrite_Handler,
 		},
 		{
 			MethodName: "SuspendUser",

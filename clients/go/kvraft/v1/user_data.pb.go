@@ -68,6 +68,7 @@ type UserDataCommand struct {
 	//	*UserDataCommand_RecordOperation
 	//	*UserDataCommand_SuspendUser
 	//	*UserDataCommand_UpdateQuotas
+	//	*UserDataCommand_ForceRewrite
 	//	*UserDataCommand_UpdateRole
 	//	*UserDataCommand_DeleteRole
 	//	*UserDataCommand_UpdatePrincipal
@@ -413,6 +414,15 @@ func (x *UserDataCommand) GetUpdateQuotas() *UpdateQuotasRequest {
 	if x != nil {
 		if x, ok := x.Command.(*UserDataCommand_UpdateQuotas); ok {
 			return x.UpdateQuotas
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetForceRewrite() *ForceRewriteCommand {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_ForceRewrite); ok {
+			return x.ForceRewrite
 		}
 	}
 	return nil
@@ -838,6 +848,11 @@ type UserDataCommand_UpdateQuotas struct {
 	UpdateQuotas *UpdateQuotasRequest `protobuf:"bytes,44,opt,name=update_quotas,json=updateQuotas,proto3,oneof"`
 }
 
+type UserDataCommand_ForceRewrite struct {
+	// Internal: makes the pending file rewrites due, for AdminService.ForceRewrite.
+	ForceRewrite *ForceRewriteCommand `protobuf:"bytes,45,opt,name=force_rewrite,json=forceRewrite,proto3,oneof"`
+}
+
 type UserDataCommand_UpdateRole struct {
 	// Runs AuthService.UpdateRole.
 	UpdateRole *UpdateRoleRequest `protobuf:"bytes,50,opt,name=update_role,json=updateRole,proto3,oneof"`
@@ -1044,6 +1059,8 @@ func (*UserDataCommand_RecordOperation) isUserDataCommand_Command() {}
 func (*UserDataCommand_SuspendUser) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_UpdateQuotas) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_ForceRewrite) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_UpdateRole) isUserDataCommand_Command() {}
 
@@ -1433,6 +1450,43 @@ func (x *RecordOperationCommand) GetSubject() string {
 	return ""
 }
 
+// Internal: makes the pending file rewrites due.
+type ForceRewriteCommand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForceRewriteCommand) Reset() {
+	*x = ForceRewriteCommand{}
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForceRewriteCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForceRewriteCommand) ProtoMessage() {}
+
+func (x *ForceRewriteCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForceRewriteCommand.ProtoReflect.Descriptor instead.
+func (*ForceRewriteCommand) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{6}
+}
+
 // The result of a UserDataCommand, in the field with the command's name. Headers are empty, except
 // for the revision at which a message was accepted.
 type UserDataResponse struct {
@@ -1472,6 +1526,7 @@ type UserDataResponse struct {
 	//	*UserDataResponse_RecordOperation
 	//	*UserDataResponse_SuspendUser
 	//	*UserDataResponse_UpdateQuotas
+	//	*UserDataResponse_ForceRewrite
 	//	*UserDataResponse_UpdateRole
 	//	*UserDataResponse_DeleteRole
 	//	*UserDataResponse_UpdatePrincipal
@@ -1508,7 +1563,7 @@ type UserDataResponse struct {
 
 func (x *UserDataResponse) Reset() {
 	*x = UserDataResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[6]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1520,7 +1575,7 @@ func (x *UserDataResponse) String() string {
 func (*UserDataResponse) ProtoMessage() {}
 
 func (x *UserDataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[6]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1533,7 +1588,7 @@ func (x *UserDataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserDataResponse.ProtoReflect.Descriptor instead.
 func (*UserDataResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *UserDataResponse) GetResponse() isUserDataResponse_Response {
@@ -1817,6 +1872,15 @@ func (x *UserDataResponse) GetUpdateQuotas() *UpdateQuotasResponse {
 	if x != nil {
 		if x, ok := x.Response.(*UserDataResponse_UpdateQuotas); ok {
 			return x.UpdateQuotas
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetForceRewrite() *ForceRewriteResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_ForceRewrite); ok {
+			return x.ForceRewrite
 		}
 	}
 	return nil
@@ -2243,6 +2307,11 @@ type UserDataResponse_UpdateQuotas struct {
 	UpdateQuotas *UpdateQuotasResponse `protobuf:"bytes,44,opt,name=update_quotas,json=updateQuotas,proto3,oneof"`
 }
 
+type UserDataResponse_ForceRewrite struct {
+	// Internal: empty result of ForceRewriteCommand.
+	ForceRewrite *ForceRewriteResponse `protobuf:"bytes,45,opt,name=force_rewrite,json=forceRewrite,proto3,oneof"`
+}
+
 type UserDataResponse_UpdateRole struct {
 	// Result of AuthService.UpdateRole.
 	UpdateRole *UpdateRoleResponse `protobuf:"bytes,50,opt,name=update_role,json=updateRole,proto3,oneof"`
@@ -2450,6 +2519,8 @@ func (*UserDataResponse_SuspendUser) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_UpdateQuotas) isUserDataResponse_Response() {}
 
+func (*UserDataResponse_ForceRewrite) isUserDataResponse_Response() {}
+
 func (*UserDataResponse_UpdateRole) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_DeleteRole) isUserDataResponse_Response() {}
@@ -2519,7 +2590,7 @@ type ConnectDeviceResult struct {
 
 func (x *ConnectDeviceResult) Reset() {
 	*x = ConnectDeviceResult{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2531,7 +2602,7 @@ func (x *ConnectDeviceResult) String() string {
 func (*ConnectDeviceResult) ProtoMessage() {}
 
 func (x *ConnectDeviceResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[7]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2544,7 +2615,7 @@ func (x *ConnectDeviceResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectDeviceResult.ProtoReflect.Descriptor instead.
 func (*ConnectDeviceResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ConnectDeviceResult) GetSession() *Session {
@@ -2565,7 +2636,7 @@ type RenewGatewayLeaseResponse struct {
 
 func (x *RenewGatewayLeaseResponse) Reset() {
 	*x = RenewGatewayLeaseResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[8]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2577,7 +2648,7 @@ func (x *RenewGatewayLeaseResponse) String() string {
 func (*RenewGatewayLeaseResponse) ProtoMessage() {}
 
 func (x *RenewGatewayLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[8]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2590,7 +2661,7 @@ func (x *RenewGatewayLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewGatewayLeaseResponse.ProtoReflect.Descriptor instead.
 func (*RenewGatewayLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{8}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RenewGatewayLeaseResponse) GetRenewed() bool {
@@ -2611,7 +2682,7 @@ type FailDeliveryResponse struct {
 
 func (x *FailDeliveryResponse) Reset() {
 	*x = FailDeliveryResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[9]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2623,7 +2694,7 @@ func (x *FailDeliveryResponse) String() string {
 func (*FailDeliveryResponse) ProtoMessage() {}
 
 func (x *FailDeliveryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[9]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2636,7 +2707,7 @@ func (x *FailDeliveryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailDeliveryResponse.ProtoReflect.Descriptor instead.
 func (*FailDeliveryResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{9}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *FailDeliveryResponse) GetDead() bool {
@@ -2655,7 +2726,7 @@ type RecordExportResponse struct {
 
 func (x *RecordExportResponse) Reset() {
 	*x = RecordExportResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[10]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2667,7 +2738,7 @@ func (x *RecordExportResponse) String() string {
 func (*RecordExportResponse) ProtoMessage() {}
 
 func (x *RecordExportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[10]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2680,7 +2751,7 @@ func (x *RecordExportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordExportResponse.ProtoReflect.Descriptor instead.
 func (*RecordExportResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{10}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{11}
 }
 
 // Internal: empty result of RecordOperationCommand.
@@ -2692,7 +2763,7 @@ type RecordOperationResponse struct {
 
 func (x *RecordOperationResponse) Reset() {
 	*x = RecordOperationResponse{}
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[11]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2704,7 +2775,7 @@ func (x *RecordOperationResponse) String() string {
 func (*RecordOperationResponse) ProtoMessage() {}
 
 func (x *RecordOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_user_data_proto_msgTypes[11]
+	mi := &file_kvraft_v1_user_data_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2717,14 +2788,14 @@ func (x *RecordOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordOperationResponse.ProtoReflect.Descriptor instead.
 func (*RecordOperationResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{11}
+	return file_kvraft_v1_user_data_proto_rawDescGZIP(), []int{12}
 }
 
 var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xab%\n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\x80&\n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -2764,7 +2835,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x10record_operation\x18* \x01(\v2!.kvraft.v1.RecordOperationCommandB\n" +
 	"\xaa\xbb\x18\x06\x10\x01\x18\x04 \x02H\x00R\x0frecordOperation\x12B\n" +
 	"\fsuspend_user\x18+ \x01(\v2\x1d.kvraft.v1.SuspendUserRequestH\x00R\vsuspendUser\x12E\n" +
-	"\rupdate_quotas\x18, \x01(\v2\x1e.kvraft.v1.UpdateQuotasRequestH\x00R\fupdateQuotas\x12?\n" +
+	"\rupdate_quotas\x18, \x01(\v2\x1e.kvraft.v1.UpdateQuotasRequestH\x00R\fupdateQuotas\x12S\n" +
+	"\rforce_rewrite\x18- \x01(\v2\x1e.kvraft.v1.ForceRewriteCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x03H\x00R\fforceRewrite\x12?\n" +
 	"\vupdate_role\x182 \x01(\v2\x1c.kvraft.v1.UpdateRoleRequestH\x00R\n" +
 	"updateRole\x12?\n" +
 	"\vdelete_role\x183 \x01(\v2\x1c.kvraft.v1.DeleteRoleRequestH\x00R\n" +
@@ -2820,7 +2892,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
-	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\x9c$\n" +
+	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\x15\n" +
+	"\x13ForceRewriteCommand\"\xe4$\n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -2856,7 +2929,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\rrecord_export\x18) \x01(\v2\x1f.kvraft.v1.RecordExportResponseH\x00R\frecordExport\x12O\n" +
 	"\x10record_operation\x18* \x01(\v2\".kvraft.v1.RecordOperationResponseH\x00R\x0frecordOperation\x12C\n" +
 	"\fsuspend_user\x18+ \x01(\v2\x1e.kvraft.v1.SuspendUserResponseH\x00R\vsuspendUser\x12F\n" +
-	"\rupdate_quotas\x18, \x01(\v2\x1f.kvraft.v1.UpdateQuotasResponseH\x00R\fupdateQuotas\x12@\n" +
+	"\rupdate_quotas\x18, \x01(\v2\x1f.kvraft.v1.UpdateQuotasResponseH\x00R\fupdateQuotas\x12F\n" +
+	"\rforce_rewrite\x18- \x01(\v2\x1f.kvraft.v1.ForceRewriteResponseH\x00R\fforceRewrite\x12@\n" +
 	"\vupdate_role\x182 \x01(\v2\x1d.kvraft.v1.UpdateRoleResponseH\x00R\n" +
 	"updateRole\x12@\n" +
 	"\vdelete_role\x183 \x01(\v2\x1d.kvraft.v1.DeleteRoleResponseH\x00R\n" +
@@ -2913,7 +2987,7 @@ func file_kvraft_v1_user_data_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_user_data_proto_rawDescData
 }
 
-var file_kvraft_v1_user_data_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_kvraft_v1_user_data_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*UserDataCommand)(nil),                    // 0: kvraft.v1.UserDataCommand
 	(*ConnectDeviceCommand)(nil),               // 1: kvraft.v1.ConnectDeviceCommand
@@ -2921,251 +2995,255 @@ var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*FailDeliveryCommand)(nil),                // 3: kvraft.v1.FailDeliveryCommand
 	(*RecordExportCommand)(nil),                // 4: kvraft.v1.RecordExportCommand
 	(*RecordOperationCommand)(nil),             // 5: kvraft.v1.RecordOperationCommand
-	(*UserDataResponse)(nil),                   // 6: kvraft.v1.UserDataResponse
-	(*ConnectDeviceResult)(nil),                // 7: kvraft.v1.ConnectDeviceResult
-	(*RenewGatewayLeaseResponse)(nil),          // 8: kvraft.v1.RenewGatewayLeaseResponse
-	(*FailDeliveryResponse)(nil),               // 9: kvraft.v1.FailDeliveryResponse
-	(*RecordExportResponse)(nil),               // 10: kvraft.v1.RecordExportResponse
-	(*RecordOperationResponse)(nil),            // 11: kvraft.v1.RecordOperationResponse
-	(*RegisterDeviceRequest)(nil),              // 12: kvraft.v1.RegisterDeviceRequest
-	(*RemoveDeviceRequest)(nil),                // 13: kvraft.v1.RemoveDeviceRequest
-	(*OpenSessionRequest)(nil),                 // 14: kvraft.v1.OpenSessionRequest
-	(*CloseSessionRequest)(nil),                // 15: kvraft.v1.CloseSessionRequest
-	(*RevokeSessionsRequest)(nil),              // 16: kvraft.v1.RevokeSessionsRequest
-	(*UploadPrekeysRequest)(nil),               // 17: kvraft.v1.UploadPrekeysRequest
-	(*TakePrekeysRequest)(nil),                 // 18: kvraft.v1.TakePrekeysRequest
-	(*UpdateContactRequest)(nil),               // 19: kvraft.v1.UpdateContactRequest
-	(*BatchUpdateContactsRequest)(nil),         // 20: kvraft.v1.BatchUpdateContactsRequest
-	(*DeleteContactRequest)(nil),               // 21: kvraft.v1.DeleteContactRequest
-	(*BlockUserRequest)(nil),                   // 22: kvraft.v1.BlockUserRequest
-	(*UnblockUserRequest)(nil),                 // 23: kvraft.v1.UnblockUserRequest
-	(*CreateGroupRequest)(nil),                 // 24: kvraft.v1.CreateGroupRequest
-	(*UpdateGroupRequest)(nil),                 // 25: kvraft.v1.UpdateGroupRequest
-	(*DeleteGroupRequest)(nil),                 // 26: kvraft.v1.DeleteGroupRequest
-	(*AddGroupMembersRequest)(nil),             // 27: kvraft.v1.AddGroupMembersRequest
-	(*RemoveGroupMembersRequest)(nil),          // 28: kvraft.v1.RemoveGroupMembersRequest
-	(*SetGroupMemberRoleRequest)(nil),          // 29: kvraft.v1.SetGroupMemberRoleRequest
-	(*SendMessageRequest)(nil),                 // 30: kvraft.v1.SendMessageRequest
-	(*AcknowledgeMessagesRequest)(nil),         // 31: kvraft.v1.AcknowledgeMessagesRequest
-	(*PurgeQueueRequest)(nil),                  // 32: kvraft.v1.PurgeQueueRequest
-	(*RedriveDeadLettersRequest)(nil),          // 33: kvraft.v1.RedriveDeadLettersRequest
-	(*DeleteDeadLettersRequest)(nil),           // 34: kvraft.v1.DeleteDeadLettersRequest
-	(*EraseUserRequest)(nil),                   // 35: kvraft.v1.EraseUserRequest
-	(*SuspendUserRequest)(nil),                 // 36: kvraft.v1.SuspendUserRequest
-	(*UpdateQuotasRequest)(nil),                // 37: kvraft.v1.UpdateQuotasRequest
-	(*UpdateRoleRequest)(nil),                  // 38: kvraft.v1.UpdateRoleRequest
-	(*DeleteRoleRequest)(nil),                  // 39: kvraft.v1.DeleteRoleRequest
-	(*UpdatePrincipalRequest)(nil),             // 40: kvraft.v1.UpdatePrincipalRequest
-	(*DeletePrincipalRequest)(nil),             // 41: kvraft.v1.DeletePrincipalRequest
-	(*CreateTokenRequest)(nil),                 // 42: kvraft.v1.CreateTokenRequest
-	(*DeleteTokenRequest)(nil),                 // 43: kvraft.v1.DeleteTokenRequest
-	(*EnableAuthRequest)(nil),                  // 44: kvraft.v1.EnableAuthRequest
-	(*DisableAuthRequest)(nil),                 // 45: kvraft.v1.DisableAuthRequest
-	(*UpdateIssuerRequest)(nil),                // 46: kvraft.v1.UpdateIssuerRequest
-	(*DeleteIssuerRequest)(nil),                // 47: kvraft.v1.DeleteIssuerRequest
-	(*UpdateUserSettingsRequest)(nil),          // 48: kvraft.v1.UpdateUserSettingsRequest
-	(*EditMessageRequest)(nil),                 // 49: kvraft.v1.EditMessageRequest
-	(*DeleteMessageRequest)(nil),               // 50: kvraft.v1.DeleteMessageRequest
-	(*MarkReadRequest)(nil),                    // 51: kvraft.v1.MarkReadRequest
-	(*SetPushTokenRequest)(nil),                // 52: kvraft.v1.SetPushTokenRequest
-	(*DeletePushTokenRequest)(nil),             // 53: kvraft.v1.DeletePushTokenRequest
-	(*LeasePushEntriesRequest)(nil),            // 54: kvraft.v1.LeasePushEntriesRequest
-	(*AcknowledgePushEntriesRequest)(nil),      // 55: kvraft.v1.AcknowledgePushEntriesRequest
-	(*UpdateConversationSettingsRequest)(nil),  // 56: kvraft.v1.UpdateConversationSettingsRequest
-	(*ClearConversationRequest)(nil),           // 57: kvraft.v1.ClearConversationRequest
-	(*DeleteMediaRequest)(nil),                 // 58: kvraft.v1.DeleteMediaRequest
-	(*ReserveMediaCommand)(nil),                // 59: kvraft.v1.ReserveMediaCommand
-	(*UpdateUploadCommand)(nil),                // 60: kvraft.v1.UpdateUploadCommand
-	(*BindMediaStoreCommand)(nil),              // 61: kvraft.v1.BindMediaStoreCommand
-	(*ForgetMediaCommand)(nil),                 // 62: kvraft.v1.ForgetMediaCommand
-	(*UpdateSubscriptionCommand)(nil),          // 63: kvraft.v1.UpdateSubscriptionCommand
-	(*DeleteSubscriptionCommand)(nil),          // 64: kvraft.v1.DeleteSubscriptionCommand
-	(*LeaseChangesCommand)(nil),                // 65: kvraft.v1.LeaseChangesCommand
-	(*AcknowledgeChangesRequest)(nil),          // 66: kvraft.v1.AcknowledgeChangesRequest
-	(*RegisterDeviceResponse)(nil),             // 67: kvraft.v1.RegisterDeviceResponse
-	(*RemoveDeviceResponse)(nil),               // 68: kvraft.v1.RemoveDeviceResponse
-	(*OpenSessionResponse)(nil),                // 69: kvraft.v1.OpenSessionResponse
-	(*CloseSessionResponse)(nil),               // 70: kvraft.v1.CloseSessionResponse
-	(*RevokeSessionsResponse)(nil),             // 71: kvraft.v1.RevokeSessionsResponse
-	(*UploadPrekeysResponse)(nil),              // 72: kvraft.v1.UploadPrekeysResponse
-	(*TakePrekeysResponse)(nil),                // 73: kvraft.v1.TakePrekeysResponse
-	(*UpdateContactResponse)(nil),              // 74: kvraft.v1.UpdateContactResponse
-	(*BatchUpdateContactsResponse)(nil),        // 75: kvraft.v1.BatchUpdateContactsResponse
-	(*DeleteContactResponse)(nil),              // 76: kvraft.v1.DeleteContactResponse
-	(*BlockUserResponse)(nil),                  // 77: kvraft.v1.BlockUserResponse
-	(*UnblockUserResponse)(nil),                // 78: kvraft.v1.UnblockUserResponse
-	(*CreateGroupResponse)(nil),                // 79: kvraft.v1.CreateGroupResponse
-	(*UpdateGroupResponse)(nil),                // 80: kvraft.v1.UpdateGroupResponse
-	(*DeleteGroupResponse)(nil),                // 81: kvraft.v1.DeleteGroupResponse
-	(*AddGroupMembersResponse)(nil),            // 82: kvraft.v1.AddGroupMembersResponse
-	(*RemoveGroupMembersResponse)(nil),         // 83: kvraft.v1.RemoveGroupMembersResponse
-	(*SetGroupMemberRoleResponse)(nil),         // 84: kvraft.v1.SetGroupMemberRoleResponse
-	(*SendMessageResponse)(nil),                // 85: kvraft.v1.SendMessageResponse
-	(*AcknowledgeMessagesResponse)(nil),        // 86: kvraft.v1.AcknowledgeMessagesResponse
-	(*PurgeQueueResponse)(nil),                 // 87: kvraft.v1.PurgeQueueResponse
-	(*RedriveDeadLettersResponse)(nil),         // 88: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersResponse)(nil),          // 89: kvraft.v1.DeleteDeadLettersResponse
-	(*EraseUserResponse)(nil),                  // 90: kvraft.v1.EraseUserResponse
-	(*SuspendUserResponse)(nil),                // 91: kvraft.v1.SuspendUserResponse
-	(*UpdateQuotasResponse)(nil),               // 92: kvraft.v1.UpdateQuotasResponse
-	(*UpdateRoleResponse)(nil),                 // 93: kvraft.v1.UpdateRoleResponse
-	(*DeleteRoleResponse)(nil),                 // 94: kvraft.v1.DeleteRoleResponse
-	(*UpdatePrincipalResponse)(nil),            // 95: kvraft.v1.UpdatePrincipalResponse
-	(*DeletePrincipalResponse)(nil),            // 96: kvraft.v1.DeletePrincipalResponse
-	(*CreateTokenResponse)(nil),                // 97: kvraft.v1.CreateTokenResponse
-	(*DeleteTokenResponse)(nil),                // 98: kvraft.v1.DeleteTokenResponse
-	(*EnableAuthResponse)(nil),                 // 99: kvraft.v1.EnableAuthResponse
-	(*DisableAuthResponse)(nil),                // 100: kvraft.v1.DisableAuthResponse
-	(*UpdateIssuerResponse)(nil),               // 101: kvraft.v1.UpdateIssuerResponse
-	(*DeleteIssuerResponse)(nil),               // 102: kvraft.v1.DeleteIssuerResponse
-	(*UpdateUserSettingsResponse)(nil),         // 103: kvraft.v1.UpdateUserSettingsResponse
-	(*EditMessageResponse)(nil),                // 104: kvraft.v1.EditMessageResponse
-	(*DeleteMessageResponse)(nil),              // 105: kvraft.v1.DeleteMessageResponse
-	(*MarkReadResponse)(nil),                   // 106: kvraft.v1.MarkReadResponse
-	(*SetPushTokenResponse)(nil),               // 107: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenResponse)(nil),            // 108: kvraft.v1.DeletePushTokenResponse
-	(*LeasePushEntriesResponse)(nil),           // 109: kvraft.v1.LeasePushEntriesResponse
-	(*AcknowledgePushEntriesResponse)(nil),     // 110: kvraft.v1.AcknowledgePushEntriesResponse
-	(*UpdateConversationSettingsResponse)(nil), // 111: kvraft.v1.UpdateConversationSettingsResponse
-	(*ClearConversationResponse)(nil),          // 112: kvraft.v1.ClearConversationResponse
-	(*DeleteMediaResponse)(nil),                // 113: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaResponse)(nil),               // 114: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadResponse)(nil),               // 115: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreResponse)(nil),             // 116: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaResponse)(nil),                // 117: kvraft.v1.ForgetMediaResponse
-	(*UpdateSubscriptionResult)(nil),           // 118: kvraft.v1.UpdateSubscriptionResult
-	(*DeleteSubscriptionResult)(nil),           // 119: kvraft.v1.DeleteSubscriptionResult
-	(*LeaseChangesResult)(nil),                 // 120: kvraft.v1.LeaseChangesResult
-	(*AcknowledgeChangesResponse)(nil),         // 121: kvraft.v1.AcknowledgeChangesResponse
-	(*Session)(nil),                            // 122: kvraft.v1.Session
+	(*ForceRewriteCommand)(nil),                // 6: kvraft.v1.ForceRewriteCommand
+	(*UserDataResponse)(nil),                   // 7: kvraft.v1.UserDataResponse
+	(*ConnectDeviceResult)(nil),                // 8: kvraft.v1.ConnectDeviceResult
+	(*RenewGatewayLeaseResponse)(nil),          // 9: kvraft.v1.RenewGatewayLeaseResponse
+	(*FailDeliveryResponse)(nil),               // 10: kvraft.v1.FailDeliveryResponse
+	(*RecordExportResponse)(nil),               // 11: kvraft.v1.RecordExportResponse
+	(*RecordOperationResponse)(nil),            // 12: kvraft.v1.RecordOperationResponse
+	(*RegisterDeviceRequest)(nil),              // 13: kvraft.v1.RegisterDeviceRequest
+	(*RemoveDeviceRequest)(nil),                // 14: kvraft.v1.RemoveDeviceRequest
+	(*OpenSessionRequest)(nil),                 // 15: kvraft.v1.OpenSessionRequest
+	(*CloseSessionRequest)(nil),                // 16: kvraft.v1.CloseSessionRequest
+	(*RevokeSessionsRequest)(nil),              // 17: kvraft.v1.RevokeSessionsRequest
+	(*UploadPrekeysRequest)(nil),               // 18: kvraft.v1.UploadPrekeysRequest
+	(*TakePrekeysRequest)(nil),                 // 19: kvraft.v1.TakePrekeysRequest
+	(*UpdateContactRequest)(nil),               // 20: kvraft.v1.UpdateContactRequest
+	(*BatchUpdateContactsRequest)(nil),         // 21: kvraft.v1.BatchUpdateContactsRequest
+	(*DeleteContactRequest)(nil),               // 22: kvraft.v1.DeleteContactRequest
+	(*BlockUserRequest)(nil),                   // 23: kvraft.v1.BlockUserRequest
+	(*UnblockUserRequest)(nil),                 // 24: kvraft.v1.UnblockUserRequest
+	(*CreateGroupRequest)(nil),                 // 25: kvraft.v1.CreateGroupRequest
+	(*UpdateGroupRequest)(nil),                 // 26: kvraft.v1.UpdateGroupRequest
+	(*DeleteGroupRequest)(nil),                 // 27: kvraft.v1.DeleteGroupRequest
+	(*AddGroupMembersRequest)(nil),             // 28: kvraft.v1.AddGroupMembersRequest
+	(*RemoveGroupMembersRequest)(nil),          // 29: kvraft.v1.RemoveGroupMembersRequest
+	(*SetGroupMemberRoleRequest)(nil),          // 30: kvraft.v1.SetGroupMemberRoleRequest
+	(*SendMessageRequest)(nil),                 // 31: kvraft.v1.SendMessageRequest
+	(*AcknowledgeMessagesRequest)(nil),         // 32: kvraft.v1.AcknowledgeMessagesRequest
+	(*PurgeQueueRequest)(nil),                  // 33: kvraft.v1.PurgeQueueRequest
+	(*RedriveDeadLettersRequest)(nil),          // 34: kvraft.v1.RedriveDeadLettersRequest
+	(*DeleteDeadLettersRequest)(nil),           // 35: kvraft.v1.DeleteDeadLettersRequest
+	(*EraseUserRequest)(nil),                   // 36: kvraft.v1.EraseUserRequest
+	(*SuspendUserRequest)(nil),                 // 37: kvraft.v1.SuspendUserRequest
+	(*UpdateQuotasRequest)(nil),                // 38: kvraft.v1.UpdateQuotasRequest
+	(*UpdateRoleRequest)(nil),                  // 39: kvraft.v1.UpdateRoleRequest
+	(*DeleteRoleRequest)(nil),                  // 40: kvraft.v1.DeleteRoleRequest
+	(*UpdatePrincipalRequest)(nil),             // 41: kvraft.v1.UpdatePrincipalRequest
+	(*DeletePrincipalRequest)(nil),             // 42: kvraft.v1.DeletePrincipalRequest
+	(*CreateTokenRequest)(nil),                 // 43: kvraft.v1.CreateTokenRequest
+	(*DeleteTokenRequest)(nil),                 // 44: kvraft.v1.DeleteTokenRequest
+	(*EnableAuthRequest)(nil),                  // 45: kvraft.v1.EnableAuthRequest
+	(*DisableAuthRequest)(nil),                 // 46: kvraft.v1.DisableAuthRequest
+	(*UpdateIssuerRequest)(nil),                // 47: kvraft.v1.UpdateIssuerRequest
+	(*DeleteIssuerRequest)(nil),                // 48: kvraft.v1.DeleteIssuerRequest
+	(*UpdateUserSettingsRequest)(nil),          // 49: kvraft.v1.UpdateUserSettingsRequest
+	(*EditMessageRequest)(nil),                 // 50: kvraft.v1.EditMessageRequest
+	(*DeleteMessageRequest)(nil),               // 51: kvraft.v1.DeleteMessageRequest
+	(*MarkReadRequest)(nil),                    // 52: kvraft.v1.MarkReadRequest
+	(*SetPushTokenRequest)(nil),                // 53: kvraft.v1.SetPushTokenRequest
+	(*DeletePushTokenRequest)(nil),             // 54: kvraft.v1.DeletePushTokenRequest
+	(*LeasePushEntriesRequest)(nil),            // 55: kvraft.v1.LeasePushEntriesRequest
+	(*AcknowledgePushEntriesRequest)(nil),      // 56: kvraft.v1.AcknowledgePushEntriesRequest
+	(*UpdateConversationSettingsRequest)(nil),  // 57: kvraft.v1.UpdateConversationSettingsRequest
+	(*ClearConversationRequest)(nil),           // 58: kvraft.v1.ClearConversationRequest
+	(*DeleteMediaRequest)(nil),                 // 59: kvraft.v1.DeleteMediaRequest
+	(*ReserveMediaCommand)(nil),                // 60: kvraft.v1.ReserveMediaCommand
+	(*UpdateUploadCommand)(nil),                // 61: kvraft.v1.UpdateUploadCommand
+	(*BindMediaStoreCommand)(nil),              // 62: kvraft.v1.BindMediaStoreCommand
+	(*ForgetMediaCommand)(nil),                 // 63: kvraft.v1.ForgetMediaCommand
+	(*UpdateSubscriptionCommand)(nil),          // 64: kvraft.v1.UpdateSubscriptionCommand
+	(*DeleteSubscriptionCommand)(nil),          // 65: kvraft.v1.DeleteSubscriptionCommand
+	(*LeaseChangesCommand)(nil),                // 66: kvraft.v1.LeaseChangesCommand
+	(*AcknowledgeChangesRequest)(nil),          // 67: kvraft.v1.AcknowledgeChangesRequest
+	(*RegisterDeviceResponse)(nil),             // 68: kvraft.v1.RegisterDeviceResponse
+	(*RemoveDeviceResponse)(nil),               // 69: kvraft.v1.RemoveDeviceResponse
+	(*OpenSessionResponse)(nil),                // 70: kvraft.v1.OpenSessionResponse
+	(*CloseSessionResponse)(nil),               // 71: kvraft.v1.CloseSessionResponse
+	(*RevokeSessionsResponse)(nil),             // 72: kvraft.v1.RevokeSessionsResponse
+	(*UploadPrekeysResponse)(nil),              // 73: kvraft.v1.UploadPrekeysResponse
+	(*TakePrekeysResponse)(nil),                // 74: kvraft.v1.TakePrekeysResponse
+	(*UpdateContactResponse)(nil),              // 75: kvraft.v1.UpdateContactResponse
+	(*BatchUpdateContactsResponse)(nil),        // 76: kvraft.v1.BatchUpdateContactsResponse
+	(*DeleteContactResponse)(nil),              // 77: kvraft.v1.DeleteContactResponse
+	(*BlockUserResponse)(nil),                  // 78: kvraft.v1.BlockUserResponse
+	(*UnblockUserResponse)(nil),                // 79: kvraft.v1.UnblockUserResponse
+	(*CreateGroupResponse)(nil),                // 80: kvraft.v1.CreateGroupResponse
+	(*UpdateGroupResponse)(nil),                // 81: kvraft.v1.UpdateGroupResponse
+	(*DeleteGroupResponse)(nil),                // 82: kvraft.v1.DeleteGroupResponse
+	(*AddGroupMembersResponse)(nil),            // 83: kvraft.v1.AddGroupMembersResponse
+	(*RemoveGroupMembersResponse)(nil),         // 84: kvraft.v1.RemoveGroupMembersResponse
+	(*SetGroupMemberRoleResponse)(nil),         // 85: kvraft.v1.SetGroupMemberRoleResponse
+	(*SendMessageResponse)(nil),                // 86: kvraft.v1.SendMessageResponse
+	(*AcknowledgeMessagesResponse)(nil),        // 87: kvraft.v1.AcknowledgeMessagesResponse
+	(*PurgeQueueResponse)(nil),                 // 88: kvraft.v1.PurgeQueueResponse
+	(*RedriveDeadLettersResponse)(nil),         // 89: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersResponse)(nil),          // 90: kvraft.v1.DeleteDeadLettersResponse
+	(*EraseUserResponse)(nil),                  // 91: kvraft.v1.EraseUserResponse
+	(*SuspendUserResponse)(nil),                // 92: kvraft.v1.SuspendUserResponse
+	(*UpdateQuotasResponse)(nil),               // 93: kvraft.v1.UpdateQuotasResponse
+	(*ForceRewriteResponse)(nil),               // 94: kvraft.v1.ForceRewriteResponse
+	(*UpdateRoleResponse)(nil),                 // 95: kvraft.v1.UpdateRoleResponse
+	(*DeleteRoleResponse)(nil),                 // 96: kvraft.v1.DeleteRoleResponse
+	(*UpdatePrincipalResponse)(nil),            // 97: kvraft.v1.UpdatePrincipalResponse
+	(*DeletePrincipalResponse)(nil),            // 98: kvraft.v1.DeletePrincipalResponse
+	(*CreateTokenResponse)(nil),                // 99: kvraft.v1.CreateTokenResponse
+	(*DeleteTokenResponse)(nil),                // 100: kvraft.v1.DeleteTokenResponse
+	(*EnableAuthResponse)(nil),                 // 101: kvraft.v1.EnableAuthResponse
+	(*DisableAuthResponse)(nil),                // 102: kvraft.v1.DisableAuthResponse
+	(*UpdateIssuerResponse)(nil),               // 103: kvraft.v1.UpdateIssuerResponse
+	(*DeleteIssuerResponse)(nil),               // 104: kvraft.v1.DeleteIssuerResponse
+	(*UpdateUserSettingsResponse)(nil),         // 105: kvraft.v1.UpdateUserSettingsResponse
+	(*EditMessageResponse)(nil),                // 106: kvraft.v1.EditMessageResponse
+	(*DeleteMessageResponse)(nil),              // 107: kvraft.v1.DeleteMessageResponse
+	(*MarkReadResponse)(nil),                   // 108: kvraft.v1.MarkReadResponse
+	(*SetPushTokenResponse)(nil),               // 109: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),            // 110: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),           // 111: kvraft.v1.LeasePushEntriesResponse
+	(*AcknowledgePushEntriesResponse)(nil),     // 112: kvraft.v1.AcknowledgePushEntriesResponse
+	(*UpdateConversationSettingsResponse)(nil), // 113: kvraft.v1.UpdateConversationSettingsResponse
+	(*ClearConversationResponse)(nil),          // 114: kvraft.v1.ClearConversationResponse
+	(*DeleteMediaResponse)(nil),                // 115: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaResponse)(nil),               // 116: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadResponse)(nil),               // 117: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreResponse)(nil),             // 118: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaResponse)(nil),                // 119: kvraft.v1.ForgetMediaResponse
+	(*UpdateSubscriptionResult)(nil),           // 120: kvraft.v1.UpdateSubscriptionResult
+	(*DeleteSubscriptionResult)(nil),           // 121: kvraft.v1.DeleteSubscriptionResult
+	(*LeaseChangesResult)(nil),                 // 122: kvraft.v1.LeaseChangesResult
+	(*AcknowledgeChangesResponse)(nil),         // 123: kvraft.v1.AcknowledgeChangesResponse
+	(*Session)(nil),                            // 124: kvraft.v1.Session
 }
 var file_kvraft_v1_user_data_proto_depIdxs = []int32{
-	12,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
-	13,  // 1: kvraft.v1.UserDataCommand.remove_device:type_name -> kvraft.v1.RemoveDeviceRequest
-	14,  // 2: kvraft.v1.UserDataCommand.open_session:type_name -> kvraft.v1.OpenSessionRequest
-	15,  // 3: kvraft.v1.UserDataCommand.close_session:type_name -> kvraft.v1.CloseSessionRequest
-	16,  // 4: kvraft.v1.UserDataCommand.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsRequest
-	17,  // 5: kvraft.v1.UserDataCommand.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysRequest
-	18,  // 6: kvraft.v1.UserDataCommand.take_prekeys:type_name -> kvraft.v1.TakePrekeysRequest
+	13,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
+	14,  // 1: kvraft.v1.UserDataCommand.remove_device:type_name -> kvraft.v1.RemoveDeviceRequest
+	15,  // 2: kvraft.v1.UserDataCommand.open_session:type_name -> kvraft.v1.OpenSessionRequest
+	16,  // 3: kvraft.v1.UserDataCommand.close_session:type_name -> kvraft.v1.CloseSessionRequest
+	17,  // 4: kvraft.v1.UserDataCommand.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsRequest
+	18,  // 5: kvraft.v1.UserDataCommand.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysRequest
+	19,  // 6: kvraft.v1.UserDataCommand.take_prekeys:type_name -> kvraft.v1.TakePrekeysRequest
 	1,   // 7: kvraft.v1.UserDataCommand.connect_device:type_name -> kvraft.v1.ConnectDeviceCommand
 	2,   // 8: kvraft.v1.UserDataCommand.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseCommand
-	19,  // 9: kvraft.v1.UserDataCommand.update_contact:type_name -> kvraft.v1.UpdateContactRequest
-	20,  // 10: kvraft.v1.UserDataCommand.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsRequest
-	21,  // 11: kvraft.v1.UserDataCommand.delete_contact:type_name -> kvraft.v1.DeleteContactRequest
-	22,  // 12: kvraft.v1.UserDataCommand.block_user:type_name -> kvraft.v1.BlockUserRequest
-	23,  // 13: kvraft.v1.UserDataCommand.unblock_user:type_name -> kvraft.v1.UnblockUserRequest
-	24,  // 14: kvraft.v1.UserDataCommand.create_group:type_name -> kvraft.v1.CreateGroupRequest
-	25,  // 15: kvraft.v1.UserDataCommand.update_group:type_name -> kvraft.v1.UpdateGroupRequest
-	26,  // 16: kvraft.v1.UserDataCommand.delete_group:type_name -> kvraft.v1.DeleteGroupRequest
-	27,  // 17: kvraft.v1.UserDataCommand.add_group_members:type_name -> kvraft.v1.AddGroupMembersRequest
-	28,  // 18: kvraft.v1.UserDataCommand.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersRequest
-	29,  // 19: kvraft.v1.UserDataCommand.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleRequest
-	30,  // 20: kvraft.v1.UserDataCommand.send_message:type_name -> kvraft.v1.SendMessageRequest
-	31,  // 21: kvraft.v1.UserDataCommand.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesRequest
-	32,  // 22: kvraft.v1.UserDataCommand.purge_queue:type_name -> kvraft.v1.PurgeQueueRequest
-	33,  // 23: kvraft.v1.UserDataCommand.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersRequest
-	34,  // 24: kvraft.v1.UserDataCommand.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersRequest
+	20,  // 9: kvraft.v1.UserDataCommand.update_contact:type_name -> kvraft.v1.UpdateContactRequest
+	21,  // 10: kvraft.v1.UserDataCommand.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsRequest
+	22,  // 11: kvraft.v1.UserDataCommand.delete_contact:type_name -> kvraft.v1.DeleteContactRequest
+	23,  // 12: kvraft.v1.UserDataCommand.block_user:type_name -> kvraft.v1.BlockUserRequest
+	24,  // 13: kvraft.v1.UserDataCommand.unblock_user:type_name -> kvraft.v1.UnblockUserRequest
+	25,  // 14: kvraft.v1.UserDataCommand.create_group:type_name -> kvraft.v1.CreateGroupRequest
+	26,  // 15: kvraft.v1.UserDataCommand.update_group:type_name -> kvraft.v1.UpdateGroupRequest
+	27,  // 16: kvraft.v1.UserDataCommand.delete_group:type_name -> kvraft.v1.DeleteGroupRequest
+	28,  // 17: kvraft.v1.UserDataCommand.add_group_members:type_name -> kvraft.v1.AddGroupMembersRequest
+	29,  // 18: kvraft.v1.UserDataCommand.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersRequest
+	30,  // 19: kvraft.v1.UserDataCommand.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleRequest
+	31,  // 20: kvraft.v1.UserDataCommand.send_message:type_name -> kvraft.v1.SendMessageRequest
+	32,  // 21: kvraft.v1.UserDataCommand.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesRequest
+	33,  // 22: kvraft.v1.UserDataCommand.purge_queue:type_name -> kvraft.v1.PurgeQueueRequest
+	34,  // 23: kvraft.v1.UserDataCommand.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersRequest
+	35,  // 24: kvraft.v1.UserDataCommand.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersRequest
 	3,   // 25: kvraft.v1.UserDataCommand.fail_delivery:type_name -> kvraft.v1.FailDeliveryCommand
-	35,  // 26: kvraft.v1.UserDataCommand.erase_user:type_name -> kvraft.v1.EraseUserRequest
+	36,  // 26: kvraft.v1.UserDataCommand.erase_user:type_name -> kvraft.v1.EraseUserRequest
 	4,   // 27: kvraft.v1.UserDataCommand.record_export:type_name -> kvraft.v1.RecordExportCommand
 	5,   // 28: kvraft.v1.UserDataCommand.record_operation:type_name -> kvraft.v1.RecordOperationCommand
-	36,  // 29: kvraft.v1.UserDataCommand.suspend_user:type_name -> kvraft.v1.SuspendUserRequest
-	37,  // 30: kvraft.v1.UserDataCommand.update_quotas:type_name -> kvraft.v1.UpdateQuotasRequest
-	38,  // 31: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
-	39,  // 32: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
-	40,  // 33: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
-	41,  // 34: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
-	42,  // 35: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
-	43,  // 36: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
-	44,  // 37: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
-	45,  // 38: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
-	46,  // 39: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
-	47,  // 40: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
-	48,  // 41: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
-	49,  // 42: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
-	50,  // 43: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
-	51,  // 44: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
-	52,  // 45: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
-	53,  // 46: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
-	54,  // 47: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
-	55,  // 48: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
-	56,  // 49: kvraft.v1.UserDataCommand.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsRequest
-	57,  // 50: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
-	58,  // 51: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
-	59,  // 52: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
-	60,  // 53: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
-	61,  // 54: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
-	62,  // 55: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
-	63,  // 56: kvraft.v1.UserDataCommand.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionCommand
-	64,  // 57: kvraft.v1.UserDataCommand.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionCommand
-	65,  // 58: kvraft.v1.UserDataCommand.lease_changes:type_name -> kvraft.v1.LeaseChangesCommand
-	66,  // 59: kvraft.v1.UserDataCommand.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesRequest
-	67,  // 60: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
-	68,  // 61: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
-	69,  // 62: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
-	70,  // 63: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
-	71,  // 64: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
-	72,  // 65: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
-	73,  // 66: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
-	7,   // 67: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
-	8,   // 68: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
-	74,  // 69: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
-	75,  // 70: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
-	76,  // 71: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
-	77,  // 72: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
-	78,  // 73: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
-	79,  // 74: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
-	80,  // 75: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
-	81,  // 76: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
-	82,  // 77: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
-	83,  // 78: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
-	84,  // 79: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
-	85,  // 80: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
-	86,  // 81: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
-	87,  // 82: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
-	88,  // 83: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
-	89,  // 84: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
-	9,   // 85: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
-	90,  // 86: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
-	10,  // 87: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
-	11,  // 88: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
-	91,  // 89: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
-	92,  // 90: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
-	93,  // 91: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
-	94,  // 92: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
-	95,  // 93: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
-	96,  // 94: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
-	97,  // 95: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
-	98,  // 96: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
-	99,  // 97: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
-	100, // 98: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
-	101, // 99: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
-	102, // 100: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
-	103, // 101: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
-	104, // 102: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
-	105, // 103: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
-	106, // 104: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
-	107, // 105: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
-	108, // 106: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
-	109, // 107: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
-	110, // 108: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
-	111, // 109: kvraft.v1.UserDataResponse.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsResponse
-	112, // 110: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
-	113, // 111: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
-	114, // 112: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
-	115, // 113: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
-	116, // 114: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
-	117, // 115: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
-	118, // 116: kvraft.v1.UserDataResponse.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionResult
-	119, // 117: kvraft.v1.UserDataResponse.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionResult
-	120, // 118: kvraft.v1.UserDataResponse.lease_changes:type_name -> kvraft.v1.LeaseChangesResult
-	121, // 119: kvraft.v1.UserDataResponse.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesResponse
-	122, // 120: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
-	121, // [121:121] is the sub-list for method output_type
-	121, // [121:121] is the sub-list for method input_type
-	121, // [121:121] is the sub-list for extension type_name
-	121, // [121:121] is the sub-list for extension extendee
-	0,   // [0:121] is the sub-list for field type_name
+	37,  // 29: kvraft.v1.UserDataCommand.suspend_user:type_name -> kvraft.v1.SuspendUserRequest
+	38,  // 30: kvraft.v1.UserDataCommand.update_quotas:type_name -> kvraft.v1.UpdateQuotasRequest
+	6,   // 31: kvraft.v1.UserDataCommand.force_rewrite:type_name -> kvraft.v1.ForceRewriteCommand
+	39,  // 32: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
+	40,  // 33: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
+	41,  // 34: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
+	42,  // 35: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
+	43,  // 36: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
+	44,  // 37: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
+	45,  // 38: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
+	46,  // 39: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
+	47,  // 40: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
+	48,  // 41: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
+	49,  // 42: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
+	50,  // 43: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
+	51,  // 44: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
+	52,  // 45: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
+	53,  // 46: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
+	54,  // 47: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
+	55,  // 48: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
+	56,  // 49: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
+	57,  // 50: kvraft.v1.UserDataCommand.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsRequest
+	58,  // 51: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
+	59,  // 52: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
+	60,  // 53: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
+	61,  // 54: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
+	62,  // 55: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
+	63,  // 56: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
+	64,  // 57: kvraft.v1.UserDataCommand.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionCommand
+	65,  // 58: kvraft.v1.UserDataCommand.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionCommand
+	66,  // 59: kvraft.v1.UserDataCommand.lease_changes:type_name -> kvraft.v1.LeaseChangesCommand
+	67,  // 60: kvraft.v1.UserDataCommand.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesRequest
+	68,  // 61: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
+	69,  // 62: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
+	70,  // 63: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
+	71,  // 64: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
+	72,  // 65: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
+	73,  // 66: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
+	74,  // 67: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
+	8,   // 68: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
+	9,   // 69: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
+	75,  // 70: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
+	76,  // 71: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
+	77,  // 72: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
+	78,  // 73: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
+	79,  // 74: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
+	80,  // 75: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
+	81,  // 76: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
+	82,  // 77: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
+	83,  // 78: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
+	84,  // 79: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
+	85,  // 80: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
+	86,  // 81: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
+	87,  // 82: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
+	88,  // 83: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
+	89,  // 84: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
+	90,  // 85: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
+	10,  // 86: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
+	91,  // 87: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
+	11,  // 88: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
+	12,  // 89: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
+	92,  // 90: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
+	93,  // 91: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
+	94,  // 92: kvraft.v1.UserDataResponse.force_rewrite:type_name -> kvraft.v1.ForceRewriteResponse
+	95,  // 93: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
+	96,  // 94: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
+	97,  // 95: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
+	98,  // 96: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
+	99,  // 97: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
+	100, // 98: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
+	101, // 99: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
+	102, // 100: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
+	103, // 101: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
+	104, // 102: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
+	105, // 103: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
+	106, // 104: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
+	107, // 105: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
+	108, // 106: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
+	109, // 107: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
+	110, // 108: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
+	111, // 109: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
+	112, // 110: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
+	113, // 111: kvraft.v1.UserDataResponse.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsResponse
+	114, // 112: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
+	115, // 113: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
+	116, // 114: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
+	117, // 115: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
+	118, // 116: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
+	119, // 117: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
+	120, // 118: kvraft.v1.UserDataResponse.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionResult
+	121, // 119: kvraft.v1.UserDataResponse.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionResult
+	122, // 120: kvraft.v1.UserDataResponse.lease_changes:type_name -> kvraft.v1.LeaseChangesResult
+	123, // 121: kvraft.v1.UserDataResponse.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesResponse
+	124, // 122: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
+	123, // [123:123] is the sub-list for method output_type
+	123, // [123:123] is the sub-list for method input_type
+	123, // [123:123] is the sub-list for extension type_name
+	123, // [123:123] is the sub-list for extension extendee
+	0,   // [0:123] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_user_data_proto_init() }
@@ -3214,6 +3292,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_RecordOperation)(nil),
 		(*UserDataCommand_SuspendUser)(nil),
 		(*UserDataCommand_UpdateQuotas)(nil),
+		(*UserDataCommand_ForceRewrite)(nil),
 		(*UserDataCommand_UpdateRole)(nil),
 		(*UserDataCommand_DeleteRole)(nil),
 		(*UserDataCommand_UpdatePrincipal)(nil),
@@ -3244,7 +3323,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_LeaseChanges)(nil),
 		(*UserDataCommand_AcknowledgeChanges)(nil),
 	}
-	file_kvraft_v1_user_data_proto_msgTypes[6].OneofWrappers = []any{
+	file_kvraft_v1_user_data_proto_msgTypes[7].OneofWrappers = []any{
 		(*UserDataResponse_RegisterDevice)(nil),
 		(*UserDataResponse_RemoveDevice)(nil),
 		(*UserDataResponse_OpenSession)(nil),
@@ -3276,6 +3355,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataResponse_RecordOperation)(nil),
 		(*UserDataResponse_SuspendUser)(nil),
 		(*UserDataResponse_UpdateQuotas)(nil),
+		(*UserDataResponse_ForceRewrite)(nil),
 		(*UserDataResponse_UpdateRole)(nil),
 		(*UserDataResponse_DeleteRole)(nil),
 		(*UserDataResponse_UpdatePrincipal)(nil),
@@ -3312,7 +3392,7 @@ func file_kvraft_v1_user_data_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_user_data_proto_rawDesc), len(file_kvraft_v1_user_data_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,129 @@
+"""Finds the users whose bytes a command brings into this cell's files, apart from their own shard's rows.
+
+Fields are found by name, so a new one counts without being declared: every string whose name ends in `_id`
+or `_ids` is taken for a user or group, except `_OTHER_IDS`. `_READERS` has the fields that hold IDs in
+another form.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import cache
+from typing import Any
+
+from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.message import DecodeError, Message
+
+from kvraft.api import media_uris
+from kvraft.api.shards import shard_of
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import shards
+from kvraft.machine.caller import END_USER
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.changes import change_rows
+from kvraft.machine.users.core import keys, traces
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import message_pb2
+
+_OTHER_IDS = ("device_id", "message_id", "media_id", "token_id", "conversation_id")
+_WITHOUT_USERS = ("confirm", "copy_auth", "copy_erasure_notice", "merge_revocations", "merge_traces", "shard")
+"""The rows of a move come with their source's traces."""
+_USER_KIND = keys.user_key("")[3:4]
+
+_Reader = Callable[[Any, set[str]], None]
+
+
+def untraced(state: StateReader, table: bytes, command: Command) -> set[bytes]:
+    """Returns the digests of the users that a command or a list names, and of whom there is no trace."""
+    found = set[str]()
+    caller = command.principal.removeprefix(END_USER) if command.principal.startswith(END_USER) else ""
+    for each in command.list.commands or (command,):
+        named = {caller}
+        kind = each.WhichOneof("command")
+        if kind == "user_data":
+            _message(each.user_data, named)
+            for row in each.foreign_rows:
+                _row_key(row.key, named)
+            named.discard("")
+            if _are_at_home(table, named):
+                continue
+        elif kind == "cell" and each.cell.WhichOneof("command") not in _WITHOUT_USERS:
+            _message(each.cell, named)
+        found |= named
+    found.discard("")
+    return {user for user in map(revocations.digest, found) if not traces.has(state, user)}
+
+
+def _are_at_home(table: bytes, owner_ids: set[str]) -> bool:
+    """A command that names only one shard of this cell stays with that shard's rows."""
+    named = {shard_of(each) for each in owner_ids}
+    return len(named) == 1 and table[named.pop()] in shards.COMPLETE
+
+
+def _message(message: Message, named: set[str]) -> None:
+    for field, value in message.ListFields():
+        if (read := _reader_of(field)) is not None:
+            read(value, named)
+
+
+@cache
+def _reader_of(field: FieldDescriptor) -> _Reader | None:
+    if (read := _READERS.get(field.full_name)) is not None:
+        return read
+    if field.message_type is not None:
+        if (
+            not field.message_type.full_name.startswith("kvraft.")
+            or field.message_type.GetOptions().map_entry
+        ):
+            return None
+        return _messages if field.is_repeated else _message
+    name = field.name.removesuffix("s")
+    if field.type == field.TYPE_STRING and name.endswith("_id") and not name.endswith(_OTHER_IDS):
+        return _ids if field.is_repeated else _id
+    return None
+
+
+def _messages(messages: Iterable[Message], named: set[str]) -> None:
+    for each in messages:
+        _message(each, named)
+
+
+def _id(owner_id: str, named: set[str]) -> None:
+    named.add(owner_id)
+
+
+def _ids(owner_ids: Iterable[str], named: set[str]) -> None:
+    named.update(owner_ids)
+
+
+def _encoded(data: bytes, named: set[str]) -> None:
+    try:
+        _message(message_pb2.Message.FromString(data), named)
+    except DecodeError:
+        return  # the command fails by itself
+
+
+def _feed_entry(row: bytes, named: set[str]) -> None:
+    _encoded(change_rows.decode_entry(row).body, named)
+
+
+def _uri(uri: str, named: set[str]) -> None:
+    if (file := media_uris.parse(uri)) is not None:
+        named.add(file[0])
+
+
+def _row_key(row_key: bytes, named: set[str]) -> None:
+    if row_key.startswith(shards.OWNERS) and row_key[3:4] == _USER_KIND:
+        named.add(row_key[4:].partition(b"\0")[0].decode(errors="replace"))
+
+
+_EFFECT = "kvraft.internal.v1.Effect"
+_READERS: dict[str, _Reader] = {
+    "kvraft.v1.MediaRef.uri": _uri,
+    "kvraft.internal.v1.StateRow.key": _row_key,
+    f"{_EFFECT}.message": _encoded,
+    f"{_EFFECT}.feed_entry": _feed_entry,
+    f"{_EFFECT}.log_floor_request": _id,
+    f"{_EFFECT}.media_unlink": _row_key,
+    f"{_EFFECT}.MediaShare.file": _row_key,
+}
