@@ -29,8 +29,11 @@ def exported(cell_id: int | None, entry: AuditEntry) -> dict[str, Any]:
     return fields_of(entry) if cell_id is None else {"cell_id": cell_id, **fields_of(entry)}
 
 
-def write_export(file: Path, entries: Iterable[tuple[int | None, AuditEntry]]) -> None:
-    """Writes entries, each with its cell, in the format of `kvctl audit export`."""
+def write_export(file: Path | None, entries: Iterable[tuple[int | None, AuditEntry]]) -> None:
+    """Writes entries, each with its cell, to a file or stdout in the format of `kvctl audit export`."""
+    from kvraft.backup.audit_files import numbered
+
+    objects = [to_object(exported(*each), hexadecimal=False) for each in entries]
     with whole(file, is_private=True, packs=False) as out:
-        for cell_id, entry in entries:
-            out.write(f"{to_document(to_object(exported(cell_id, entry), hexadecimal=False))}\n".encode())
+        for line in numbered(objects):
+            out.write(f"{to_document(line)}\n".encode())

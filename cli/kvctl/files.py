@@ -31,7 +31,8 @@ def whole(
     file = file.resolve()
     unfinished = file.with_name(f"{file.name}.part")
     unfinished.unlink(missing_ok=True)
-    mode = 0o600 if is_private else 0o666
+    kept_mode = file.stat().st_mode & 0o777 if file.exists() and not is_private else None
+    mode = 0o600 if is_private or kept_mode is not None else 0o666
     try:
         with (
             open(unfinished, "wb", opener=lambda path, flags: os.open(path, flags, mode)) as plain,
@@ -40,6 +41,8 @@ def whole(
             yield cast(IO[bytes], opened_whole)
         with open(unfinished, "rb") as written:
             os.fsync(written.fileno())
+        if kept_mode is not None:
+            unfinished.chmod(kept_mode)
         unfinished.rename(file)
     finally:
         unfinished.unlink(missing_ok=True)

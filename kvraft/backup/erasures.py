@@ -1,10 +1,9 @@
 """The list of who was erased, which lies beside the backups that still have them.
 
-    {"revision": 21, "action": "erase-user", "user_id_sha256": "5a1e...", "time": "2026-12-20T03:15:00+00:00"}
+    {"revision": 21, "action": "erase-user", "user_id_sha256": "5a1e...", "time": "2026-12-20T03:15:00Z", ...}
 
-A line is what `kvctl audit export` tells of an erasure. Whether that was after a backup is said by the time,
-the cluster's, and not by the revision: revisions begin anew where a cluster is made anew under its old name,
-and who was erased in the old one may live in the new one.
+The format is that of `audit_files`. The replicated time decides whether an erasure follows a backup, because
+revisions start again in a cluster that is recreated under its old name, where the ID may have a new user.
 
 Plain code that blocks, for threads.
 """
@@ -18,13 +17,16 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from pathlib import Path
 
-from kvraft.api import text_files
+from kvraft.backup import audit_files
+from kvraft.backup.audit_files import ERASURE
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup
 from kvraft.storage.data_directory import fsync_directory
 from kvraft.v1 import admin_pb2
 
-_ACTION = "erase-user"
+_CELL_LIST = re.compile(r"\.cell([0-9]+)-erasures\.jsonl$")
+_LEVEL_OF_EMPTY_LISTS = 2
+"""Release 0.3.0 wrote an empty file for a cell without erasures."""
 
 
 class ErasureList:
@@ -42,55 +44,59 @@ class ErasureList:
             return None
         return status.st_ino, status.st_size, status.st_mtime_ns
 
-    def _lines(self) -> list[bytes]:
-        with self.path.open("rb") as file:
-            lines = [line.strip() for line in text_files.stream_lines(file, str(self.path))]
-        return [line.encode(errors="replace") for line in lines if line]
-
     def note(self, entries: Iterable[admin_pb2.AuditEntry], *, creates: bool = False) -> int:
-        """Adds those erasures that are not in the list, and leaves out lines that are not whole, of which it
-        returns the number. The list is written anew beside the old one, so a full disk leaves the old one;
-        should two nodes do it at a time, who comes first does it again. `creates`: also write an empty
-        list."""
-        before = self._lines() if self.path.exists() else []
-        whole = [line for line in before if _is_whole(line)]
-        lines = list(dict.fromkeys([*whole, *map(_line, entries)]))
-        if lines == before and (not creates or self.path.exists()):
+        """Adds the erasures that are not in the list. Leaves out damaged lines, and returns their number. The
+        new list replaces the old one atomically; if two nodes write at once, the first one repeats its
+        addition later. `creates`: also write a list without erasures."""
+        before = self.path.read_bytes() if self.path.exists() else None
+        intact, damaged = ([], 0) if before is None else audit_files.intact(self.path)
+        listed = [
+            (each.revision, each.user_id_sha256, each.time) for _, each in intact if each.action == ERASURE
+        ]
+        added = [(each.revision, each.user_id_sha256, each.time.ToDatetime(UTC)) for each in entries]
+        objects = [
+            {"revision": revision, "action": ERASURE, "user_id_sha256": user.hex(), "time": time.isoformat()}
+            for revision, user, time in dict.fromkeys([*listed, *added])
+        ]
+        text = "".join(f"{json.dumps(each)}\n" for each in audit_files.numbered(objects)).encode()
+        if text == before or (before is None and not objects and not creates):
             return 0
         with open(self._part, "wb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-            file.writelines(line + b"\n" for line in lines)
+            file.write(text)
             file.flush()
             os.fsync(file.fileno())
         self._part.rename(self.path)
         fsync_directory(self.path.parent)
-        return len(before) - len(whole)
+        return damaged
 
 
-def erased_after(file: Path, backup: Backup) -> set[bytes]:
-    """Returns the SHA-256 of users that were erased after a backup, by a list of this kind or a whole `kvctl
-    audit export`. Raises BackupError, OSError."""
-    now = datetime.now(UTC)
-    found = set()
+def erased_after(file: Path, backup: Backup, *, accept_resurrection: bool = False) -> set[bytes]:
+    """Returns the SHA-256 of the users who were erased after a backup, by a list or an audit export.
+    With `accept_resurrection`, it skips what is damaged or in the future. Raises BackupError, OSError."""
+    if (
+        backup.feature_level <= _LEVEL_OF_EMPTY_LISTS
+        and _CELL_LIST.search(file.name)
+        and not file.stat().st_size
+    ):
+        return set()
+    now, found = datetime.now(UTC), set()
     try:
-        lines = list(text_files.read_lines(file))
-    except text_files.TextFileError as error:
-        raise BackupError(str(error)) from None
+        lines = audit_files.intact(file)[0] if accept_resurrection else audit_files.read(file)
+    except BackupError as error:
+        raise BackupError(
+            f"{error}. Pass an intact file, or add --accept-resurrection to use only its intact lines, and "
+            "erase the other users again once the cluster is running"
+        ) from None
     for number, line in lines:
-        try:
-            time, revision, user = _read(line.encode())
-        except (ValueError, KeyError, TypeError):
-            raise BackupError(
-                f"line {number} of {file} is truncated or was not written by `kvctl audit export`. Remove "
-                "it; if it recorded an erasure, erase that user again once the cluster is running"
-            ) from None
-        if user is None or (time, revision) <= (backup.clock, backup.revision):
+        if line.action != ERASURE or (line.time, line.revision) <= (backup.clock, backup.revision):
             continue
-        if backup.clock <= now < time:
+        if not backup.clock <= now < line.time:
+            found.add(line.user_id_sha256)
+        elif not accept_resurrection:
             raise BackupError(
-                f"line {number} of {file} has the future timestamp {time.isoformat()}: the cluster's clock "
-                "was wrong. Correct the time, or remove the line if that user may be restored"
+                f"line {number} of {file} has the future timestamp {line.time.isoformat()}: a clock was "
+                "wrong. Correct this machine's, or add --accept-resurrection if that user may be restored"
             )
-        found.add(user)
     return found
 
 
@@ -109,33 +115,6 @@ def lists_in(paths: Iterable[Path], cluster_name: str) -> list[Path]:
 
 def cells_covered(file: Path) -> set[int]:
     """Returns the cells whose erasures are in a file that `erased_after` has accepted. Raises OSError."""
-    if named := re.search(r"\.cell([0-9]+)-erasures\.jsonl$", file.name):
+    if named := _CELL_LIST.search(file.name):
         return {int(named[1])}
-    cell_ids = (json.loads(line).get("cell_id") for _, line in text_files.read_lines(file))
-    return {each for each in cell_ids if isinstance(each, int)}
-
-
-def _line(entry: admin_pb2.AuditEntry) -> bytes:
-    told = {
-        "revision": entry.revision,
-        "action": _ACTION,
-        "user_id_sha256": entry.user_id_sha256.hex(),
-        "time": entry.time.ToDatetime(UTC).isoformat(),
-    }
-    return json.dumps(told).encode()
-
-
-def _read(line: bytes) -> tuple[datetime, int, bytes | None]:
-    """Returns when something was done, at which revision, and the digest of who was erased by it; None:
-    nobody. Raises ValueError, KeyError, TypeError."""
-    entry = json.loads(line)
-    user = bytes.fromhex(entry["user_id_sha256"]) if entry["action"] == _ACTION else None
-    return datetime.fromisoformat(entry["time"]).astimezone(UTC), int(entry["revision"]), user
-
-
-def _is_whole(line: bytes) -> bool:
-    try:
-        _read(line)
-    except (ValueError, KeyError, TypeError):
-        return False
-    return True
+    return {line.cell_id for _, line in audit_files.intact(file)[0] if line.cell_id is not None}

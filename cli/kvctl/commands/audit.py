@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import hashlib
-import json
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NoReturn
 
 import click
 
@@ -17,11 +16,11 @@ from kvctl.groups import CommandGroup
 from kvctl.output import Columns, show, show_each
 from kvctl.parameters import FILE, POSITIVE
 from kvctl.settings import Command, Settings, pass_settings
-from kvraft.api import text_files
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from kvraft.backup.audit_files import Line
     from kvraft.client import AuditEntry
 
     _Row = tuple[int | None, AuditEntry]
@@ -57,7 +56,7 @@ def audit() -> None:
 
     \b
     kvctl audit list
-    kvctl audit export >> audit.jsonl
+    kvctl audit export -f audit.jsonl
     kvctl audit verify audit.jsonl
     """
 
@@ -153,9 +152,13 @@ def export(settings: Settings, *, since: int, file: Path | None, cell_id: int | 
     """Print audit entries as JSON Lines, oldest first.
 
     On a sharded cluster, the cells follow one another, and --since requires --cell. Nothing is written
-    unless every cell was read.
+    unless every cell was read. Prefer --file: a shell empties the target of '>' even if the export fails.
+
+    Each line also has the fields line, lines and checksum, by which 'kvctl audit verify' and 'kvraft restore'
+    detect a truncated or edited file. The export of an empty log is one line with the action "none".
 
     \b
+    kvctl audit export -f audit.jsonl
     kvctl audit export --since 1234 >> audit.jsonl
     """
     settings.output = "json"
@@ -167,9 +170,7 @@ def export(settings: Settings, *, since: int, file: Path | None, cell_id: int | 
                     "the cluster is sharded, and revisions are per cell: --since requires --cell"
                 )
             rows += ((each, entry) for entry in entries_after(own, since))
-    if file is None:
-        _show(settings, rows, _COLUMNS)
-    else:
+    if rows or file is not None or not since:
         write_export(file, rows)
 
 
@@ -181,22 +182,24 @@ def verify(settings: Settings, *, file: Path | None, cell_id: int | None) -> Non
     """Verify the hash chain of the audit log.
 
     With a FILE written by 'kvctl audit export', also checks the cluster's log against the exported entries.
-    Exits with code 1 if an entry is modified or missing. Export regularly: anyone who controls all nodes can
-    rewrite entries that have not been exported.
+    Exits with code 1 if an entry is modified or missing, or the file is edited, truncated or empty. Export
+    regularly: anyone who controls all nodes can rewrite entries that have not been exported.
 
     \b
     kvctl audit verify audit.jsonl
     """
     from kvraft.client.users.admin import first_broken
 
+    saved = [] if file is None else _read_export(file)
     with connect(settings) as client:
         logs = {each: entries_after(own, 0) for each, own in each_cell(settings, client, cell_id)}
+    if saved and not {line.cell_id or 0 for line in saved} & {each or 0 for each in logs}:
+        _fail(f"{file} has no entries of the cells that were checked")
     for each, entries in logs.items():
         prefix = "" if each is None else f"cell {each}: "
-        broken = first_broken(entries) or (_missing(entries, file, each or 0) if file is not None else None)
+        broken = first_broken(entries) or _missing(entries, saved, each or 0)
         if broken is not None:
-            click.echo(f"{prefix}entry {broken} was modified, or the previous entry is missing", err=True)
-            raise click.exceptions.Exit(1)
+            _fail(f"{prefix}entry {broken} was modified, or the previous entry is missing")
         newest = entries[-1] if entries else None
         summary = {
             **({} if each is None else {"cell_id": each}),
@@ -207,19 +210,34 @@ def verify(settings: Settings, *, file: Path | None, cell_id: int | None) -> Non
         show(settings, summary, f"{prefix}{len(entries)} entries verified; the newest is {summary['sha256']}")
 
 
-def _missing(entries: Sequence[AuditEntry], file: Path, cell_id: int) -> int | None:
-    """The revision of the first exported entry that is another one now. Those that are too old to be kept are
-    passed over."""
-    hashes = {entry.revision: entry.sha256.hex() for entry in entries}
-    oldest = entries[0].revision if entries else 0
-    for number, line in text_files.read_lines(file):
-        try:
-            saved = json.loads(line)
-            revision, sha256 = int(saved["revision"]), str(saved["sha256"]).lower()
-        except (ValueError, TypeError, KeyError, RecursionError):
-            raise click.UsageError(
-                f"line {number} of {file} is not an entry written by 'kvctl audit export'"
-            ) from None
-        if saved.get("cell_id", 0) == cell_id and revision >= oldest and hashes.get(revision) != sha256:
-            return revision
+def _read_export(file: Path) -> list[Line]:
+    from kvraft.backup import audit_files
+    from kvraft.backup.errors import BackupError
+
+    try:
+        lines = audit_files.read(file)
+    except BackupError as error:
+        _fail(str(error))
+    for number, line in lines:
+        if not line.sha256:
+            _fail(f"line {number} of {file} is not an entry written by 'kvctl audit export'")
+    return [line for _, line in lines]
+
+
+def _fail(problem: str) -> NoReturn:
+    click.echo(problem, err=True)
+    raise click.exceptions.Exit(1)
+
+
+def _missing(entries: Sequence[AuditEntry], saved: Sequence[Line], cell_id: int) -> int | None:
+    """Returns the revision of the first exported entry that the log lacks and should still have."""
+    hashes = {entry.revision: entry.sha256 for entry in entries}
+    oldest = entries[0].revision if entries and entries[0].previous_sha256 else 0
+    for line in saved:
+        if (
+            (line.cell_id or 0) == cell_id
+            and line.revision >= oldest
+            and hashes.get(line.revision) != line.sha256
+        ):
+            return line.revision
     return None

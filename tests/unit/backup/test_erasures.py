@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import hashlib
+import json
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -46,8 +48,9 @@ def test_a_list_that_was_cut_off_is_mended(tmp_path: Path) -> None:
     erasures = ErasureList(file, 1)
     erasures.note(entries)
     file.write_bytes(file.read_bytes()[:-40])
-    with pytest.raises(BackupError, match=r"line 2 of .* is truncated.* Remove it"):
+    with pytest.raises(BackupError, match=r"line 2 of .* is truncated.* Pass an intact"):
         erased_after(file, backup(0))
+    assert erased_after(file, backup(0), accept_resurrection=True) == {digest("dora")}
     assert erasures.note([*entries, erasure("fay", 3)]) == 1
     assert erased_after(file, backup(0)) == {digest("dora"), digest("eve"), digest("fay")}
     assert [path.name for path in tmp_path.iterdir()] == ["list"]
@@ -75,3 +78,39 @@ def test_what_is_no_text_is_refused(tmp_path: Path) -> None:
     (tmp_path / "list").write_bytes(b"\x80\xff\x00")
     with pytest.raises(BackupError, match="line 1: invalid byte"):
         erased_after(tmp_path / "list", backup(0))
+
+
+@pytest.mark.parametrize("kept", [(), (0,), (0, 1), (1, 2), (0, 2), (1, 0, 2)])
+def test_a_list_that_lacks_lines_is_refused(kept: tuple[int, ...], tmp_path: Path) -> None:
+    file = tmp_path / "chat.cell1-erasures.jsonl"
+    ErasureList(file, 1).note([erasure("dora", 1), erasure("eve", 2), erasure("fay", 3)])
+    lines = file.read_text().splitlines(keepends=True)
+    file.write_text("".join(lines[each] for each in kept))
+    with pytest.raises(BackupError, match=r"is empty|is truncated|are missing"):
+        erased_after(file, replace(backup(0), feature_level=3))
+
+
+def test_an_edited_list_is_refused(tmp_path: Path) -> None:
+    file = tmp_path / "list"
+    ErasureList(file, 1).note([erasure("dora", 1)])
+    file.write_text(file.read_text().replace(digest("dora").hex(), digest("eve").hex()))
+    with pytest.raises(BackupError, match=r"line 1 of .* was modified"):
+        erased_after(file, backup(0))
+
+
+def test_the_list_of_a_cell_without_erasures_is_accepted(tmp_path: Path) -> None:
+    file = tmp_path / "chat.cell1-erasures.jsonl"
+    ErasureList(file, 1).note([], creates=True)
+    assert erased_after(file, replace(backup(0), feature_level=3)) == set()
+    file.write_text("")  # as release 0.3.0 wrote it
+    assert erased_after(file, replace(backup(0), feature_level=2)) == set()
+
+
+def test_the_list_of_an_earlier_release_is_accepted_and_continued(tmp_path: Path) -> None:
+    file = tmp_path / "list"
+    line = {"revision": 1, "action": "erase-user", "user_id_sha256": digest("dora").hex()}
+    file.write_text(json.dumps(line | {"time": THEN.isoformat()}) + "\n")
+    assert erased_after(file, backup(0)) == {digest("dora")}
+    assert ErasureList(file, 1).note([erasure("dora", 1), erasure("eve", 2)]) == 0
+    assert erased_after(file, backup(0)) == {digest("dora"), digest("eve")}
+    assert len(file.read_text().splitlines()) == 2
