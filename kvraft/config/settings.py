@@ -63,7 +63,7 @@ class ServerConfig:
     thrift_ms: int = Settings().thrift_ms
     flush_interval_ms: int = NodeSettings().flush_interval_ms
     segment_bytes: int = 64 << 20
-    erasure_delay_ms: int | None = 1_800_000
+    erasure_delay_ms: int | None = None
     erasure_deadline_ms: int = NodeSettings().erasure_deadline_ms
     log_retained_bytes: int = NodeSettings().log_retained_bytes
     client_connections_max: int = 10_000

@@ -134,6 +134,7 @@ http:
     - {selector: kvraft.v1.AdminService.ExportUser, get: "/v1/users/{user_id}:export", response_body: lines}
     - {selector: kvraft.v1.AdminService.EraseUser, delete: "/v1/users/{user_id}"}
     - {selector: kvraft.v1.AdminService.GetErasure, get: "/v1/erasures/{erasure_id}"}
+    - {selector: kvraft.v1.AdminService.ForceRewrite, post: "/v1/erasures:forceRewrite", body: "*"}
     - {selector: kvraft.v1.AdminService.SuspendUser, post: "/v1/users/{user_id}:suspend", body: "*"}
     - {selector: kvraft.v1.AdminService.GetUserStatus, get: "/v1/users/{user_id}/status"}
     - {selector: kvraft.v1.AdminService.GetQuotas, get: "/v1/quotas"}

@@ -35,7 +35,7 @@ from kvraft.machine import (
 )
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.cells import commands as cell_commands
-from kvraft.machine.cells import foreign, routing, shard_answers
+from kvraft.machine.cells import foreign, named_users, residue, routing, shard_answers
 from kvraft.machine.cells.load import ShardLoad
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.clients import Clients, caller_of, fingerprint_of
@@ -236,6 +236,8 @@ class Machine:
             command = command_pb2.Command.FromString(data)
         except DecodeError:
             return Answer(self.revision, Failed(Reason.INVALID_ARGUMENT))
+        if self.shards is not None and self._level >= features.TARGETED_REWRITES:
+            self._trace(command, self.shards)
         self._caller = caller_of(command)
         fingerprint, known = self._recall(data, command)
         if known is not None:
@@ -256,6 +258,14 @@ class Machine:
         elif fingerprint:
             keyed_answers.remember(self._state, command, fingerprint, answer, self.clock_ms)
         return answer
+
+    def _trace(self, command: command_pb2.Command, table: bytes) -> None:
+        """Records the users that a command has brought into the log, even if it is refused."""
+        if untraced := named_users.untraced(self._state, table, command):
+            users = self._users(KvSpace(self._state, self.revision + 1, NOBODY))
+            residue.trace(users, untraced)
+            users.space.work += users.work
+            self._finish(users.space, DoneResult(), changed=users.changed)
 
     def _recall(self, data: bytes, command: command_pb2.Command) -> tuple[bytes, Answer | None]:
         """Returns the fingerprint of a deduplicated command, and its stored response if it is a retry."""

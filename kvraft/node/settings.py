@@ -38,7 +38,7 @@ class NodeSettings:
     """The memory table is flushed when it is this old or this large."""
     memory_bytes_max: int = 128 << 20
     """Past this committed entries wait for the flush."""
-    erasure_delay_ms: int | None = 1_800_000
+    erasure_delay_ms: int | None = None
     """How long after an erasure the files are rewritten; None: as the time budget allows (`erasures`)."""
     erasure_deadline_ms: int = 604_800_000
     """By when an erasure must have left the files, even if that exceeds the budget."""

@@ -39,7 +39,10 @@ OTHER_CELLS_MAX = 3
 """Asked for the map or their health at once, besides the home cell."""
 _OF_HOME = (
     *(f"/kvraft.v1.{name}Service/" for name in ("Kv", "Lease", "Cluster")),
-    *(f"/kvraft.v1.AdminService/{name}" for name in ("CheckState", "GetErasure", "ListAuditEntries")),
+    *(
+        f"/kvraft.v1.AdminService/{name}"
+        for name in ("CheckState", "ForceRewrite", "GetErasure", "ListAuditEntries")
+    ),
 )
 
 

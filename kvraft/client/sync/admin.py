@@ -16,6 +16,7 @@ class SyncAdmin(Blocking[Admin]):
     erase_user = blocking(Admin.erase_user)
     erasure = blocking(Admin.erasure)
     remote_erasure = blocking(Admin.remote_erasure)
+    force_rewrite = blocking(Admin.force_rewrite)
     suspend_user = blocking(Admin.suspend_user)
     unsuspend_user = blocking(Admin.unsuspend_user)
     user_status = blocking(Admin.user_status)

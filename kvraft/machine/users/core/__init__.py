@@ -11,6 +11,7 @@ incarnations, previews   the owners of a reused ID; effects that their users alr
 placement                which rows this cell serves
 quotas                   the cluster's limits on queue shares and history
 rewrites                 deletions that require a rewrite of the files
+traces                   the users of whom this cell's files may hold bytes
 timers                   an index of rows by deadline
 invariants               the findings of invariant checks
 """
