@@ -9,9 +9,10 @@ import pytest
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import MEMBERS_MAX, PAYLOAD_BYTES_MAX
 from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.results import Failed
-from kvraft.node.cells import router
+from kvraft.node.cells import host, router
 from kvraft.node.cells.single_writes import SingleWrites
 from kvraft.peers.channels import MESSAGE_BYTES_MAX
 from kvraft.v1 import push_pb2
@@ -145,8 +146,8 @@ def test_an_idempotency_key_is_checked_within_the_region() -> None:
 
     async def story(site: Site) -> None:
         for cell_id in (1, 2):
-            label = Command(cell={"change_map": {"label_cell": {"cell_id": cell_id, "region": "eu"}}})
-            assert succeeded(await site.node(0).propose(0, label.SerializeToString(), grows_state=False))
+            label = CellCommand(change_map={"label_cell": {"cell_id": cell_id, "region": "eu"}})
+            await host.apply(site.node(0).cells, 0, label)
         await asyncio.sleep(2)  # virtual time, in which the map reaches the cells
         before = len(site.world.cells[0].log)
         for number in range(20):

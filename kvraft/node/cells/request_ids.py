@@ -10,7 +10,7 @@ import hashlib
 from collections.abc import Sequence
 
 from kvraft.api.reasons import Reason
-from kvraft.api.shards import shard_of
+from kvraft.api.shards import SHARDS, shard_of
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import keyed_answers, shards
 from kvraft.machine.cells import earlier_keys
@@ -81,9 +81,10 @@ async def claim_key(
 
 
 def _owners_near(shard_map: ShardMap, shard: int) -> Sequence[int]:
-    """Returns the owner of each shard that is served in the same region as this one."""
+    """Returns the owner of each shard that is served in the same region as this one. Keys and feeds
+    count as served by cell 0."""
     regions = {cell.cell_id: cell.region for cell in shard_map.cells}
-    own = 0 if shard == shards.HOME else shard_map.owners[shard]
     if len(set(regions.values())) == 1:
         return shard_map.owners
+    own = shard_map.owners[shard] if shard < SHARDS else 0
     return [each for each in shard_map.owners if regions[each] == regions[own]] or [own]
