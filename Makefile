@@ -310,6 +310,10 @@ bench-chat: install $(PEERS)/chat $(if $(filter centrifugo jetstream,$(or $(CONT
 	@PATH=$(PEERS):$(PEERS)/redis/bin:$$PATH $(BIN)/python -m bench.chat --generator=$(PEERS)/chat \
 		$(SCENARIOS:%=--scenario=%) $(CONTENDERS:%=--contender=%) $(OPTIONS)
 
+.PHONY: bench-large-state
+bench-large-state: install $(PEERS)/chat ## Measure chat, restart and member replacement with a state 10 times the memory limit (needs cgroups; OPTIONS=--help)
+	$(BIN)/python -m bench.large_state --generator=$(PEERS)/chat $(OPTIONS)
+
 .PHONY: bench-latency
 bench-latency: install ## Measure end-to-end message latency, with and without failover
 	$(BIN)/python -m bench.latency

@@ -17,6 +17,10 @@ flush           `make bench-flush`: a put while the state is written to its file
 media           `make bench-media`: throughput and peak memory of a large upload and download
 seaweed         an S3-compatible server for it
 scale           `make scale`: what grows with the number of users
+large_state     `make bench-large-state`: a state 10 times the memory limit
+chat_state      builds that state
+memory_limit    limits the memory of each node for it
+row_sizes       the bytes of a user, a contact and a message, for capacity planning
 results         what `peers` and `cost` found, for each release
 python_load     the load of a program that uses the Python library
 push_worker     drains the push feed during a benchmark

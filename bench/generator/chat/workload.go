@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	mathrand "math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -26,6 +27,8 @@ type load struct {
 	// Messages per second, offered regardless of completions (open loop).
 	Rate  float64     `json:"rate"`
 	Retry retryPolicy `json:"retry"`
+	// If set, each user writes to so many others, and the conversations take turns in random order.
+	Peers int `json:"peers"`
 }
 
 type workload struct {
@@ -135,13 +138,17 @@ func (w *workload) exchange(ctx context.Context, due time.Time, sender *user, gr
 
 // Conversations returns at least count pairs of a sender and a recipient, and one for each user. Each user writes to
 // the next user, then to the one after that, and so on. No two pairs have the same users.
-func (w *workload) conversations(count int) (chan [2]*user, error) {
+func (w *workload) conversations(count int, isShuffled bool) (chan [2]*user, error) {
 	n := w.active
 	if n < 3 || count < 1 || count > n*((n-1)/2) {
-		return nil, fmt.Errorf("%d users cannot have %d messages in flight", n, count)
+		return nil, fmt.Errorf("%d users cannot have %d conversations", n, count)
 	}
 	idle := make(chan [2]*user, max(count, n))
-	for i := range cap(idle) {
+	order := mathrand.New(mathrand.NewPCG(1, 1)).Perm(cap(idle))
+	if !isShuffled {
+		slices.Sort(order)
+	}
+	for _, i := range order {
 		idle <- [2]*user{w.users[i%n], w.users[(i+1+i/n)%n]}
 	}
 	return idle, nil
@@ -153,7 +160,7 @@ func (w *workload) start(l load) error {
 	if !slices.Contains([]retryPolicy{backoff, drop, constant, immediate}, l.Retry) {
 		return fmt.Errorf("unknown retry policy %q", l.Retry)
 	}
-	idle, err := w.conversations(l.InFlight)
+	idle, err := w.conversations(max(l.InFlight, l.Peers*w.active), l.Peers > 0)
 	if err != nil {
 		return err
 	}
