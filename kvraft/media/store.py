@@ -135,8 +135,7 @@ class MediaStore:
 
     def _delete(self, prefix: str) -> None:
         if self._directory is None:
-            for listed in self._opened().list(prefix):
-                self._opened().delete([each["path"] for each in listed])
+            self._delete_parts(prefix)
             return
         directory = self._directory / prefix
         while directory.exists():  # another node may be deleting it too
@@ -144,6 +143,19 @@ class MediaStore:
                 shutil.rmtree(directory)  # obstore neither lists nor deletes its temporary files
         with contextlib.suppress(FileNotFoundError):
             fsync_directory(directory.parent)
+
+    def _delete_parts(self, prefix: str) -> None:
+        """A part that cannot be deleted does not keep the others."""
+        client, failure = self._opened(), None
+        for path in [each["path"] for listed in client.list(prefix) for each in listed]:
+            try:
+                client.delete(path)
+            except FileNotFoundError:
+                continue  # another node was first
+            except _library_error() as error:
+                failure = failure or error
+        if failure is not None:
+            raise failure
 
     def _names(self, prefix: str) -> list[bytes]:
         listed = self._opened().list_with_delimiter(prefix)["common_prefixes"]
@@ -173,6 +185,7 @@ def _bucket(settings: MediaSettings) -> S3Store:
     from obstore.store import S3Store
 
     config: Any = {"region": settings.s3_region} if settings.s3_region else {}
+    config["disable_bulk_delete"] = True  # not every store has DeleteObjects
     if settings.s3_endpoint:
         # Without credentials the client would ask a cloud's metadata service, which cannot be meant here.
         if not any(os.environ.get(name) for name in _CREDENTIALS):

@@ -22,6 +22,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaStoreRow
+from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import UserDataResult
 from kvraft.machine.users.media import media_rows
 from kvraft.media.settings import MediaSettings
@@ -33,7 +34,7 @@ from kvraft.rpc.rules import invalid
 POLL_S = 0.5
 FOLLOWER_POLLS = 10
 """A follower collects garbage that the leader has left for this many polls: the leader may have no store."""
-RETRY_S = 5.0
+RETRY_S, RETRY_S_MAX = 5.0, 60.0
 _BATCH = 64
 _DELETES_AT_ONCE = 4
 _NOT_SET = "`media_store` is not set; a cluster of several nodes needs one store that all of them share"
@@ -56,6 +57,10 @@ class MediaKeeper:
         self.store = MediaStore(settings)
         self.counts = Counter[str]()
         """For metrics: uploaded_bytes, downloaded_bytes, deleted_files, store_errors."""
+        self.undeletable: dict[bytes, tuple[float, float]] = {}
+        """The garbage entries that this node has failed to delete, with the time of that and the backoff."""
+        self._tried = b""
+        """The last entry of the garbage list that it has tried."""
         self._binding = asyncio.Lock()
         self._copy = MediaStoreRow()
         self._prefetch_s = 0.0
@@ -139,7 +144,7 @@ class MediaKeeper:
 
     async def delete_unknown(self) -> int:
         """Deletes the objects that the state does not list. Raises RequestError, StoreError."""
-        deleted = 0
+        deleted = failed = 0
         for shard in range(SHARDS):
             store_id = await self.owned_id()
             if names := await self.store.names(store_id, shard):
@@ -147,24 +152,29 @@ class MediaKeeper:
             for name in names:
                 self.check_lists_all()
                 if self._node.state.get(media_rows.OBJECTS + name) is None:
-                    await self.store.delete(store_id, name)
-                    deleted += 1
+                    is_deleted = await self._delete(store_id, name)
+                    deleted, failed = deleted + is_deleted, failed + (not is_deleted)
                 await asyncio.sleep(0)
+        if failed:
+            raise StoreError(f"{failed} unknown objects cannot be deleted; {deleted} others were")
         return deleted
 
     async def collect_garbage(self) -> None:
-        """Deletes the objects on the garbage list until it is cancelled."""
-        oldest, polls = None, 0
+        """Deletes the objects on the garbage list until it is cancelled. New entries precede retries."""
+        oldest, polls = list[bytes](), 0
         while self.settings.location:
             await self._prefetch_identity()
-            first = None if self._node.refusal else next(media_rows.garbage(self._node.state), None)
-            oldest, polls = first, polls + 1 if first == oldest else 0
-            if first is None or not (self._node.leads or polls >= FOLLOWER_POLLS):
+            first = [] if self._node.refusal else self._untried(1)
+            is_left = polls >= FOLLOWER_POLLS
+            oldest, polls = first, polls + 1 if first and (first == oldest or is_left) else 0
+            entries = self._untried(_BATCH) if first and (self._node.leads or is_left) else []
+            entries = entries or ([] if self._node.refusal else self._due_again())
+            if not entries:
                 await asyncio.sleep(POLL_S)
                 continue
             try:
                 with self.reporting():
-                    await self._collect()
+                    await self._collect(entries)
             except Exception as error:  # noqa: BLE001 - `request_error_of` logs unexpected errors
                 failure = request_error_of(error, self._node.fail, "media garbage collection")
                 _log.warning("media garbage not collected", reason=failure.reason.name)
@@ -178,14 +188,50 @@ class MediaKeeper:
             with suppress(RequestError):
                 await self._identity()
 
-    async def _collect(self) -> None:
-        while entries := list(islice(media_rows.garbage(self._node.state), _BATCH)):
-            store_id = await self.owned_id()
-            for first in range(0, len(entries), _DELETES_AT_ONCE):
-                names = [each[-media_rows.NAME_BYTES :] for each in entries[first : first + _DELETES_AT_ONCE]]
-                await asyncio.gather(*(self.store.delete(store_id, name) for name in names))
-            await self.write("forget_media", entries=entries)
-            self.counts["deleted_files"] += len(entries)
+    def _untried(self, count: int) -> list[bytes]:
+        """Returns the next entries of the garbage list, which grows only at its end."""
+        rows = self._node.state.scan(media_rows.GARBAGE + self._tried + b"\0", prefix_end(media_rows.GARBAGE))
+        return [row_key[len(media_rows.GARBAGE) :] for row_key, _ in islice(rows, count)]
+
+    def _due_again(self) -> list[bytes]:
+        """Returns a few of the entries that have failed. Forgets those that another node has deleted."""
+        due, now_s = list[bytes](), time.monotonic()
+        for entry, (failed_s, delay_s) in list(islice(self.undeletable.items(), _BATCH)):
+            if self._node.state.get(media_rows.GARBAGE + entry) is None:
+                del self.undeletable[entry]
+            elif now_s >= failed_s + delay_s:
+                due.append(entry)
+        return due[:_DELETES_AT_ONCE]
+
+    async def _collect(self, entries: list[bytes]) -> None:
+        store_id, deleted = await self.owned_id(), list[bytes]()
+        for first in range(0, len(entries), _DELETES_AT_ONCE):
+            some = entries[first : first + _DELETES_AT_ONCE]
+            results = await asyncio.gather(
+                *(self._delete(store_id, each[-media_rows.NAME_BYTES :]) for each in some)
+            )
+            for entry, is_deleted in zip(some, results, strict=True):
+                if is_deleted:
+                    deleted.append(entry)
+                else:
+                    _, delay_s = self.undeletable.pop(entry, (0.0, RETRY_S / 2))
+                    self.undeletable[entry] = time.monotonic(), min(2 * delay_s, RETRY_S_MAX)
+        if deleted:
+            await self.write("forget_media", entries=deleted)
+            self.counts["deleted_files"] += len(deleted)
+        for entry in deleted:
+            self.undeletable.pop(entry, None)
+        self._tried = max(self._tried, *entries)
+
+    async def _delete(self, store_id: bytes, name: bytes) -> bool:
+        """Returns whether an object is gone. A failure is logged and counted."""
+        try:
+            await self.store.delete(store_id, name)
+        except StoreError as error:
+            self.counts["store_errors"] += 1
+            _log.error("media store cannot delete an object", object=name.hex(), error=str(error))
+            return False
+        return True
 
     async def _bind(self, known_id: bytes) -> int:
         """Writes a new marker before it is recorded, so that the state never names a store without one."""
