@@ -1,7 +1,7 @@
 cimport cython
 
 from kvraft.machine.protowire cimport Reader, Writer
-from kvraft.machine.users.history cimport entries, history_rows, unread
+from kvraft.machine.users.history cimport history_rows, unread
 from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread, decode_thread
 
 @cython.final

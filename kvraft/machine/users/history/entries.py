@@ -7,7 +7,6 @@ rewrites the block, and nothing remains of removed text.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace as with_fields
 
 from kvraft.machine import work
 from kvraft.machine.users.core import keys
@@ -46,8 +45,10 @@ def scan(
             block = Block(log, row)
             indexes = range(block.index(after + 1), block.index(through + 1))
             yield from map(block.entry, reversed(indexes) if reverse else indexes)
-        elif (entry := decode_entry(row_key, row)).revision <= through:
-            yield entry
+        else:
+            entry = decode_entry(row_key, row)
+            if entry.revision <= through:
+                yield entry
 
 
 def _forward(state: StateReader, log: Place, after: int, through: int) -> Iterator[tuple[bytes, bytes]]:
@@ -141,7 +142,9 @@ def without_content(row_key: bytes, row: bytes) -> bytes:
     log = log_of_entries(row_key)
     if log is None:
         return row
-    bare = [with_fields(each, message=_ids(each.message)) for each in of_row(log, row_key, row)]
+    bare = of_row(log, row_key, row)
+    for entry in bare:
+        entry.message = _ids(entry.message)
     if not is_block(row):
         return bare[0].encode()
     ((revision, block),) = entry_blocks.rows(log, bare)

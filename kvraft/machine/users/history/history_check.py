@@ -12,7 +12,7 @@ from kvraft.machine.users.core.invariants import (
     UNREADABLE_ROW,
     Report,
 )
-from kvraft.machine.users.history import entries, gaps, history_rows, sizes, unread, versions
+from kvraft.machine.users.history import entries, entry_blocks, gaps, history_rows, sizes, unread, versions
 from kvraft.machine.users.history.history_rows import (
     DISAPPEARING,
     ENTRY,
@@ -39,6 +39,12 @@ def deadline(row: bytes) -> int:
 def packing_deadline(row: bytes) -> int:
     """Returns the deadline of its background timer."""
     return history_rows.decode_thread(row).packing_ms
+
+
+def further_entries(row_key: bytes, row: bytes) -> int:
+    """Given any readable row, returns how many history entries it has besides the first."""
+    log = history_rows.log_of_entries(row_key) if entry_blocks.is_block(row) else None
+    return 0 if log is None else entry_blocks.Block(log, row).count - 1
 
 
 class HistoryCheck:
