@@ -34,7 +34,7 @@ config: {}
 #  state_quota_bytes: 10000000000
 
 storage:
-  # Enough for about 6 GiB of state. Deduplication alone takes 2.1 GiB per 100 messages/s (docs/operating/disk-space.md).
+  # Enough for about 7 GB of state: a year of history at 1 message/s (docs/operating/capacity.md).
   size: 20Gi
   className: "" # the default storage class
 resources:
