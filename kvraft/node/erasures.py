@@ -135,11 +135,12 @@ class Erasures:
         """Returns the start of the rewrite for an erasure, given the end and duration of the previous one."""
         if not self._is_budgeted:
             return first_ms + self._delay_ms
-        earliest_ms = first_ms + self._delay_ms + pace.position * pace.turn_ms
+        earliest_ms = first_ms + self._delay_ms
         rested_ms = end_ms + duration_ms * (100 - BUDGET_PERCENT) // BUDGET_PERCENT
         # The last member ends one turn before the deadline.
         turns_ms = (pace.members - pace.position) * pace.turn_ms + max(pace.turn_ms, STAGGERED_MS_MIN)
-        return max(earliest_ms, min(rested_ms, first_ms + self._deadline_ms - turns_ms))
+        wanted_ms = max(earliest_ms + pace.position * pace.turn_ms, rested_ms)
+        return max(earliest_ms, min(wanted_ms, first_ms + self._deadline_ms - turns_ms))
 
     def expected_ms(
         self, state: StateReader, revision: int, pace: Pace, running: Cleaned | None

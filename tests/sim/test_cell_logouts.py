@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 import pytest
 
+from kvraft.api.limits import DAY_MS
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.internal.v1.row_pb2 import RevocationRow
@@ -108,5 +109,33 @@ def test_cells_stop_sending_a_logout_to_each_other() -> None:
         entries = [len(cell.log) for cell in site.world.cells]
         await asyncio.sleep(10)
         assert [len(cell.log) for cell in site.world.cells] == entries
+
+    on_three_cells(story)
+
+
+def test_the_record_of_an_erasure_is_not_resent_daily_but_reaches_a_cell_that_was_away() -> None:
+    async def pass_days(site: Site, days: int) -> None:
+        site.world.epoch_ms += days * DAY_MS
+        for cell_id in range(CELLS):
+            await site.apply(cell_id, record_operation={})
+        await asyncio.sleep(3)
+
+    def records(site: Site) -> list[RevocationRow]:
+        return [revocations.find(site.node(each).state, site.user(1)) for each in range(CELLS)]
+
+    async def story(site: Site) -> None:
+        site.hang(2, 10)
+        await site.apply(1, erase_user={"user_id": site.user(1)})
+        await asyncio.sleep(1)
+        await pass_days(site, 2)
+        assert [bool(each.erase_time_ms) for each in records(site)] == [True, True, False]
+        await asyncio.sleep(15)
+        assert all(each.erase_time_ms for each in records(site))
+        await pass_days(site, 2)
+        kept = records(site)
+        await pass_days(site, 700)
+        assert records(site) == kept
+        await pass_days(site, 40)
+        assert not any(each.erase_time_ms for each in records(site))
 
     on_three_cells(story)

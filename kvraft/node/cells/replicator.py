@@ -13,6 +13,7 @@ from kvraft.machine import leases, shards
 from kvraft.machine.cells import copies, directory, earlier_keys, residue
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.machine import read_memory
+from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys, traces
 from kvraft.node.cells.host import Host, apply
 from kvraft.storage.interfaces import StateReader
@@ -25,6 +26,7 @@ TRACES_MAX = 128
 """Rows in one command: at most 256 KiB."""
 KEYS_AT_ONCE = 500
 _DIGEST_BYTES = 16
+_KEPT = revocations.KEPT_INDEX, prefix_end(revocations.KEPT_INDEX)
 
 
 def auth_copy(state: StateReader) -> CellCommand:
@@ -77,10 +79,16 @@ class Revocations:
         """The records from there on that have been sent, by index key."""
         self._backlog: list[tuple[bytes, bytes]] = []
         """The earlier ranges of the index that have not been sent, newest first."""
+        self._sent_ms: int | None = None
+        """The replicated time of the last call that succeeded."""
 
     async def send(self) -> bool:
         """Returns whether there was anything to send. Raises RequestError."""
         state, records, backlog = self._host.state, dict[bytes, bytes](), []
+        clock_ms = read_memory(state)[1]
+        if self._sent_ms is None or clock_ms - self._sent_ms > revocations.RETENTION_MS // 2:
+            # Records that were never sent may have left the index.
+            self._backlog = [each for each in self._backlog if each[0] != _KEPT[0]] + [_KEPT]
         for start, end in ((self._start, prefix_end(keys.REVOCATION_INDEX)), *self._backlog):
             for key, _ in state.scan(start, end, reverse=True):
                 if len(records) == REVOCATIONS_MAX:
@@ -90,12 +98,14 @@ class Revocations:
                 if row is not None and row != self._sent.get(key):
                     records[key] = row
         if records:
-            now_key = keys.REVOCATION_INDEX + read_memory(state)[1].to_bytes(8)
+            now_key = keys.REVOCATION_INDEX + clock_ms.to_bytes(8)
             rows = [StateRow(key=key[-_DIGEST_BYTES:], value=row) for key, row in records.items()]
             await apply(self._host, self._cell_id, CellCommand(merge_revocations={"rows": rows}))
             self._start = now_key
-            self._sent = {key: row for key, row in (self._sent | records).items() if key >= now_key}
-        self._backlog = backlog
+            self._sent = {
+                key: row for key, row in (self._sent | records).items() if now_key <= key < _KEPT[0]
+            }
+        self._backlog, self._sent_ms = backlog, clock_ms
         return bool(records)
 
 

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import keys
+from kvraft.machine import features, keys
 from kvraft.machine.machine import BATCH_VERSION, Machine
+from kvraft.machine.space import KvSpace
+from kvraft.machine.users.core import rewrites
+from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.node.disk import ThreadedDisk
-from kvraft.node.erasures import Erasures, cleanable_revision
+from kvraft.node.erasures import Erasures, Pace, cleanable_revision
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
 from kvraft.storage.interfaces import Cleaned, Identity
@@ -20,6 +24,7 @@ from tests.fakes.memory_engine import MemoryEngine
 from tests.fakes.memory_log import MemoryLog
 
 DELAY_MS = 10_000
+MINUTE_MS, HOUR_MS, DAY_MS = 60_000, 3_600_000, 86_400_000
 ERASED_MS = 1_900_000_000_000
 IDENTITY = Identity(
     cluster_id=1, cluster_name="test", node_id=1, incarnation=1, founders=Configuration.of((1,))
@@ -30,7 +35,8 @@ class Node:
     """A state with a user."""
 
     def __init__(self) -> None:
-        self.state = LayeredState(MemoryEngine(), configuration=Configuration.of((1,)))
+        self.engine = MemoryEngine()
+        self.state = LayeredState(self.engine, configuration=Configuration.of((1,)))
         self.state.begin_cleaned(Cleaned(revision=0, time_ms=0))
         self.machine = Machine(self.state)
         self.erasures = Erasures(DELAY_MS)
@@ -137,6 +143,77 @@ def test_files_are_made_anew_although_there_are_always_answers_about_users(node:
             made_anew += 1
             node.erasures = Erasures(DELAY_MS)
     assert made_anew == 5
+
+
+def rewrites_of(duration_ms: int, hours: int, *, delay_ms: int | None = None, position: int = 0) -> list[int]:
+    """Returns the starts of a member's rewrites, if a user is erased every 5 hours and it restarts all the
+    time. Checks that no erasure misses its deadline, and that each start was announced."""
+    node, starts, step_ms = Node(), [], max(duration_ms // 4, 10 * MINUTE_MS)
+    while node.now_ms < ERASED_MS + hours * HOUR_MS:
+        if (node.now_ms - ERASED_MS) % (5 * HOUR_MS) < step_ms:
+            node.register("eve")
+            node.erase("eve")
+        erasures = Erasures(delay_ms)
+        erasures.begin(node.state)
+        if before := erasures.unanswered(node.state, node.now_ms):
+            node.do(command_pb2.Command(expire={"term": 1, "answers_before": before}))
+        pace = Pace(last=node.state.cleaned, duration_ms=duration_ms, position=position, members=3)
+        expected_ms = erasures.expected_ms(node.state, node.state.cleaned.revision + 1, pace, None)
+        is_due = erasures.are_due(node.state, node.now_ms, pace)
+        assert is_due == (expected_ms is not None and expected_ms <= node.now_ms)
+        if is_due:
+            starts.append(node.now_ms - ERASED_MS)
+            end_ms, revision = (
+                node.now_ms + duration_ms,
+                cleanable_revision(node.state, node.machine.revision),
+            )
+            assert not erasures.overdue_ms(end_ms)
+            node.engine.cleaned = Cleaned(revision=revision, time_ms=end_ms, duration_ms=duration_ms)
+        node.now_ms += step_ms
+    return starts
+
+
+def test_a_small_state_is_rewritten_30_minutes_after_each_erasure() -> None:
+    assert rewrites_of(4_000, 11, position=2) == [each * HOUR_MS + 30 * MINUTE_MS for each in (0, 5, 10)]
+
+
+def test_rewrites_take_5_percent_of_the_time_and_members_take_turns() -> None:
+    members = [rewrites_of(HOUR_MS, 45, position=each) for each in range(3)]
+    for starts in members:
+        assert [later - earlier for earlier, later in pairwise(starts)] == [20 * HOUR_MS] * 2
+    starts = sorted(start for each in members for start in each)
+    assert min(later - earlier for earlier, later in pairwise(starts)) >= HOUR_MS
+
+
+def test_the_deadline_overrides_the_budget() -> None:
+    first, second = rewrites_of(12 * HOUR_MS, 8 * 24)
+    assert 4 * DAY_MS < second - first < 7 * DAY_MS
+
+
+def test_an_explicit_delay_has_no_budget_and_no_turns() -> None:
+    assert rewrites_of(HOUR_MS, 12, delay_ms=HOUR_MS, position=2) == [HOUR_MS, 6 * HOUR_MS, 11 * HOUR_MS]
+
+
+@pytest.mark.parametrize("delay_ms", [None, DAY_MS])
+def test_a_forced_rewrite_covers_the_erasures_so_far(node: Node, delay_ms: int | None) -> None:
+    node.erasures = Erasures(delay_ms)
+    node.erasures.applied(node.erase(), ERASED_MS)
+    node.do(command_pb2.Command(user_data={"force_rewrite": {}}))
+    assert node.are_due(0)
+    node.engine.cleaned = Cleaned(revision=cleanable_revision(node.state, node.machine.revision), time_ms=0)
+    node.register("bob")
+    node.erase("bob")
+    node.erasures.begin(node.state)
+    assert not node.are_due(MINUTE_MS)
+
+
+def test_a_restart_does_not_postpone_the_deadline_for_the_users_of_other_cells(node: Node) -> None:
+    for day in range(3):
+        space = KvSpace(node.state, 10 + day)
+        rewrites.note(UserSpace(space, ERASED_MS + day * DAY_MS, Touched(), features.LATEST))
+    node.erasures = Erasures(None)
+    node.erasures.begin(node.state)
+    assert node.erasures.overdue_ms(ERASED_MS + 8 * DAY_MS) == DAY_MS
 
 
 def test_the_files_that_were_replaced_are_deleted(tmp_path: Path) -> None:

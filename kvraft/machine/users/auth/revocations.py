@@ -6,6 +6,10 @@ feature level `DURABLE_REVOCATION`, revocation times exist only in the user's ro
 
 Because every cell has a copy, the record also holds the time of the user's last erasure, which separates
 their messages from those of the next owner of the ID.
+
+A record that outlives its tokens leaves the index by write time, so that nothing rewrites or resends it:
+
+    1c 04 <keep until> <digest 16>      such records, whose `write_time_ms` is 0
 """
 
 from __future__ import annotations
@@ -36,6 +40,7 @@ DEVICES_MAX = 100
 """Per record. Beyond it, the oldest device revocation is widened to the whole user."""
 SWEEP_RECORDS_MAX = 500
 """Deleted by one command."""
+KEPT_INDEX = b"\x1c\x04"
 
 _U64 = struct.Struct(">Q")
 _DIGEST_BYTES = 16
@@ -209,8 +214,8 @@ def _store(space: UserSpace, user: bytes, new: row_pb2.RevocationRow) -> bytes:
 def _write(space: UserSpace, user: bytes, new: row_pb2.RevocationRow) -> bytes:
     previous, row = space.get(keys.REVOCATION + user), new.SerializeToString(deterministic=True)
     if previous is not None:
-        space.delete(_index_key(row_pb2.RevocationRow.FromString(previous).write_time_ms, user), keys.NO_ROW)
-    space.put(_index_key(space.clock_ms, user), keys.NO_ROW, None)
+        space.delete(_index_key_of(row_pb2.RevocationRow.FromString(previous), user), keys.NO_ROW)
+    space.put(_index_key_of(new, user), keys.NO_ROW, None)
     space.put(keys.REVOCATION + user, row, previous)
     return row
 
@@ -227,12 +232,12 @@ def has_expired(state: StateReader, clock_ms: int) -> bool:
 
 
 def sweep(space: UserSpace) -> None:
-    """Deletes a bounded number of records whose tokens have all expired. `keep_until_ms` renews a record."""
+    """Deletes a bounded number of records whose tokens have all expired, or keeps them until their time."""
     for index_key, row in list(islice(_expired(space.state, space.clock_ms), SWEEP_RECORDS_MAX)):
         user = index_key[-_DIGEST_BYTES:]
         stored = space.get(keys.REVOCATION + user)
         if (kept := row_pb2.RevocationRow.FromString(stored or b"")).keep_until_ms > space.clock_ms:
-            kept.write_time_ms = space.clock_ms
+            kept.write_time_ms = 0
             _write(space, user, kept)
             continue
         space.delete(index_key, row)
@@ -241,7 +246,15 @@ def sweep(space: UserSpace) -> None:
 
 
 def _expired(state: StateReader, clock_ms: int) -> Iterator[tuple[bytes, bytes]]:
-    return state.scan(keys.REVOCATION_INDEX, _index_key(max(0, clock_ms - RETENTION_MS)))
+    oldest = _U64.pack(max(0, clock_ms - RETENTION_MS))
+    for index in (keys.REVOCATION_INDEX, KEPT_INDEX):
+        yield from state.scan(index, index + oldest)
+
+
+def _index_key_of(stored: row_pb2.RevocationRow, user: bytes) -> bytes:
+    if stored.keep_until_ms and not stored.write_time_ms:
+        return KEPT_INDEX + _U64.pack(stored.keep_until_ms) + user
+    return _index_key(stored.write_time_ms, user)
 
 
 def _index_key(time_ms: int, user: bytes = b"") -> bytes:
