@@ -408,6 +408,12 @@ METRICS: tuple[Metric[Seen], ...] = (
         lambda seen: seen.subject.media.counts["deleted_files"],
     ),
     Metric(
+        GAUGE,
+        "kvraft_media_undeletable_files",
+        "Deleted media files that this node has failed to remove from the media store, and keeps retrying.",
+        lambda seen: len(seen.subject.media.undeletable),
+    ),
+    Metric(
         COUNTER,
         "kvraft_media_store_errors_total",
         "Failures of the media store on this node: unreachable, misconfigured or missing content.",
