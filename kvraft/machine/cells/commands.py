@@ -25,7 +25,7 @@ from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import DoneResult, Failed
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.auth import audit
-from kvraft.machine.users.core import outbox
+from kvraft.machine.users.core import outbox, traces
 from kvraft.machine.users.core.keys import BY_LEASE
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.storage.interfaces import StateReader
@@ -76,6 +76,8 @@ def apply(space: UserSpace, command: CellCommand) -> Generator[int, None, DoneRe
             earlier_keys.store(space, command.earlier_keys)
         case "merge_revocations":
             copies.merge_revocations(space, command.merge_revocations)
+        case "merge_traces":
+            copies.merge_traces(space, command.merge_traces)
         case "end_sessions":
             _end_sessions(space, command.end_sessions)
         case "hold":
@@ -128,6 +130,9 @@ def _join(space: UserSpace, row: CellRow) -> Failed | None:
     space.put(shards.CELL, stored.SerializeToString(deterministic=True), None)
     statuses = [shards.ABSENT if row.cell_id else shards.OWNED] * shards.FEED
     space.put(shards.TABLE, bytes((*statuses, shards.OWNED)), None)
+    if space.level >= features.TARGETED_REWRITES:
+        has_users = next(space.state.scan(shards.OWNERS, keys.prefix_end(shards.OWNERS)), None) is not None
+        traces.begin(space, space.clock_ms if has_users else 0)
     # This also makes every cell appear in an audit export, which a restore checks.
     audit.record(space, AuditEntry.ACTION_OPERATE, subject=f"cell {row.cell_id} joined")
     return None

@@ -26,7 +26,7 @@ from kvraft.machine.cells.move_digest import MoveDigest, body_hash
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import gateway_leases
-from kvraft.machine.users.core import rewrites
+from kvraft.machine.users.core import rewrites, traces
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import bodies
 from kvraft.machine.work import PAGE_BYTES
@@ -236,6 +236,8 @@ def _adopt(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
     is_clean = space.level >= features.MOVES_WITHOUT_REWRITE and row.seal.HasField("clean_notice_revision")
     if not is_clean or residue.notice(space.state).revision > row.seal.clean_notice_revision:
         rewrites.note(space)  # the imported rows and answers may be of a user who has just been erased
+    if traces.is_enabled(space) and not row.seal.has_traces:
+        traces.lose(space, space.clock_ms + traces.CLOCK_MARGIN_MS)
     floor = space.get(shards.SEQUENCE_FLOOR)
     if row.seal.sequence_floor > int.from_bytes(floor or b""):
         space.put(shards.SEQUENCE_FLOOR, row.seal.sequence_floor.to_bytes(8), floor)

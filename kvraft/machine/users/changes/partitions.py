@@ -195,7 +195,7 @@ class Partition:
             entry = decode_entry(row)
             if (redacted := contents.without_erased(entry, keys.seq_of_row(key), erased)) is not entry:
                 self.rewrite(key, redacted)
-        for row_key, _, left in due:
+        for row_key, user, left in due:
             previous = space.get(row_key)
             if end <= left.last:
                 space.put(row_key, Erasure(end, left.last).encode(), previous)
@@ -204,7 +204,7 @@ class Partition:
             elif previous is not None:
                 space.delete(row_key, previous)
                 self.head.erasures -= 1
-                rewrites.note(space)  # the files may have been rewritten since the erasure
+                rewrites.note_user(space, user)  # the files may have been rewritten since the erasure
 
     def wake_at(self, due_ms: int) -> None:
         """Makes the timer fire by this time."""
