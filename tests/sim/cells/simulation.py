@@ -27,6 +27,7 @@ from tests.sim.cells.nemesis import Nemesis, Operator
 from tests.sim.cells.ownership import Ownership
 from tests.sim.cells.sessions import GATEWAY_TTL_MS, Sessions
 from tests.sim.cells.virtual_loop import VirtualLoop
+from tests.sim.chat.packing import pack_eagerly
 from tests.sim.history import Violation
 
 FAULTS_S = 12
@@ -76,6 +77,7 @@ def _shrink_limits(world: World, patch: pytest.MonkeyPatch, *, has_small_outbox:
     """Makes a short run need several chunks, rounds, sweeps and batches."""
     chance = world.chance
     patch.setattr(mover, "CHUNK_ROWS", chance.choice((25, 100)))
+    pack_eagerly(patch)
     patch.setattr(gaps, "GAP_ROWS_MIN", 1)
     patch.setattr(mover, "FREEZE_ROWS_MAX", chance.choice((2, 50)))
     patch.setattr(moves, "SWEEP_WORK_MAX", chance.choice((40, 1_000)))
