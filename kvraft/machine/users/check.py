@@ -8,7 +8,7 @@ a finding: it stops the node.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from itertools import islice
+from itertools import islice, repeat
 
 from kvraft.machine import shards
 from kvraft.machine.users.accounts import account_check, conversation_check
@@ -104,6 +104,8 @@ class StateCheck(Report):
                         self._media.row(keys.owner_of_row(prefix), rest[1:], row)
                     else:
                         owner.row(rest, row)
+                        # Each entry of a block counts as a row, so that a step stays short.
+                        yield from repeat(None, history_check.further_entries(row_key, row))
                 except UNREADABLE as error:
                     self.found(UNREADABLE_ROW, owner.subject, f"row {row_key.hex()}: {error}")
         self._finish(owner)
