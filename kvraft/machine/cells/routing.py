@@ -9,7 +9,6 @@ from kvraft.api.operations import carried, operations
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import plain
 from kvraft.machine.results import Failed
 from kvraft.machine.shards import FEED, FROZEN, HOME, SERVED
 from kvraft.v1 import operation_pb2, user_data_pb2
@@ -63,10 +62,3 @@ def refusal(table: bytes, shard: int, has_request_id: bool) -> Failed | None:
         return MOVED
     status = table[shard]
     return None if status in SERVED else MOVING if status == FROZEN else MOVED
-
-
-def refusal_of_plain(table: bytes, command: plain.Plain, has_request_id: bool) -> Failed | None:
-    """Like `refusal`, for a scanned command."""
-    return refusal(
-        table, HOME if isinstance(command, plain.Put) else shard_of(command.user_id), has_request_id
-    )
