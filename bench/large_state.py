@@ -48,7 +48,7 @@ from kvraft.process import descriptors
 MIB = 1 << 20
 FACTOR = 10
 PAGES_PER_S = 20
-CONVERSATION_BYTES = 5_000
+CONVERSATION_BYTES = 4_600
 """About what one side of a stored conversation takes in the state file."""
 _REPLACE_S = 3_600.0
 _POLL_S = 0.05
