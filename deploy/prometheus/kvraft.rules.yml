@@ -144,6 +144,14 @@ groups:
           summary: "{{ $labels.job }}: timers are {{ $value | humanizeDuration }} overdue."
           runbook: docs/operating/monitoring.md#kvrafttimersoverdue
 
+      - alert: KvraftDevicesNearLimit
+        expr: max by (job) (kvraft_receivers) > 70000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $value | humanize }} devices are attached; the limit is 100k."
+          runbook: docs/operating/monitoring.md#kvraftdevicesnearlimit
+
       - alert: KvraftBackupOld
         expr: >-
           time() - max by (job) (kvraft_backup_timestamp_seconds)

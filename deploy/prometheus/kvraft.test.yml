@@ -274,6 +274,20 @@ tests:
               summary: "chat: timers are 8m 0s overdue."
               runbook: docs/operating/monitoring.md#kvrafttimersoverdue
 
+  - name: one cell has more than 70 % of the devices that it can attach
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_receivers{job="chat", instance="a"}', values: 71000x10}
+      - {series: 'kvraft_receivers{job="mail", instance="c"}', values: 70000x10}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: KvraftDevicesNearLimit
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat}
+            exp_annotations:
+              summary: "chat: 71k devices are attached; the limit is 100k."
+              runbook: docs/operating/monitoring.md#kvraftdevicesnearlimit
+
   - name: backups are not made any more
     interval: 1m
     input_series:

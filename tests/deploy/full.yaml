@@ -657,6 +657,15 @@ spec:
       for: 5m
       labels:
         severity: warning
+    - alert: KvraftDevicesNearLimit
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftdevicesnearlimit
+        summary: '{{ $labels.job }}: {{ $value | humanize }} devices are attached; the
+          limit is 100k.'
+      expr: max by (job) (kvraft_receivers) > 70000
+      for: 5m
+      labels:
+        severity: warning
     - alert: KvraftBackupOld
       annotations:
         runbook: docs/operating/monitoring.md#kvraftbackupold
