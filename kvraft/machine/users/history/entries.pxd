@@ -1,4 +1,5 @@
 from kvraft.machine.users.core.space cimport UserSpace
+from kvraft.machine.users.history.entry_blocks cimport Block, is_block
 from kvraft.machine.users.history.history_rows cimport Entry, Place, decode_entry
 
 cpdef Entry find(state, Place log, revision)

@@ -2,7 +2,7 @@ cimport cython
 
 from kvraft.machine.users.core.effects cimport Effect
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.history cimport entries, sizes, unread
+from kvraft.machine.users.history cimport entries, packing, sizes, unread
 from kvraft.machine.users.history.history_rows cimport Place, Thread, decode_thread, direct, encode_entry, group_view
 
 @cython.locals(place=Place, thread=Thread)
