@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+import signal
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -11,13 +14,16 @@ from kvraft.machine import features
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.history import entries, history_rows
+from kvraft.storage.interfaces import StateReader
+from kvraft.storage.state import open_state
 from tests.golden import logs
-from tests.golden.messenger import ARCHIVES, facts_of, name_of
+from tests.golden.messenger import ARCHIVES, HOLD_S, Messenger, facts_of, name_of
+from tests.golden.test_messengers import assert_whole, unpack
 from tests.golden.test_replay import logs_in
 from tests.unit.machine.users.history_store import HistoryStore
 
 
-def history_of(state: logs.DigestedState) -> tuple[list[tuple[bytes, history_rows.Entry]], int]:
+def history_of(state: StateReader) -> tuple[list[tuple[bytes, history_rows.Entry]], int]:
     """Returns all entries with the keys of their logs, and the number of their rows."""
     found, rows = [], 0
     for row_key, row in state.scan(b"", None):
@@ -59,3 +65,34 @@ def test_idle_history_is_packed_at_the_new_level_only(archive: Path) -> None:
         pages = sum(len(each.message) for _, each in before) // 4_096
         assert packed_rows <= len({thread for thread, _ in before}) + pages < rows / 2
         assert findings(state) == []
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("archive", [each for each in ARCHIVES if each.name == "single.tar.xz"], ids=name_of)
+def test_a_node_packs_its_directory_after_the_upgrade_and_users_see_the_same(
+    archive: Path, tmp_path: Path
+) -> None:
+    facts, m = facts_of(archive), Messenger(tmp_path, "single")
+    unpack(archive, tmp_path, "media", "cell")
+
+    async def revision() -> int:
+        async with m.cells.admin() as admin:
+            return (await admin.cluster.status()).header.revision
+
+    async def scenario() -> None:
+        async with m.running():
+            await m.start(facts["time"] + 2 * HOLD_S)
+            await assert_whole(m, facts)
+            before = await revision()
+            async with m.cells.admin() as admin, asyncio.timeout(30):
+                await admin.cluster.finalize_upgrade()
+                while await revision() == before:  # noqa: ASYNC110
+                    await asyncio.sleep(0.1)
+            await assert_whole(m, facts)
+            await m.stop(signal.SIGTERM)
+
+    asyncio.run(scenario())
+    (generation,) = (m.cells[0].data_directory(1) / "state").iterdir()
+    with closing(open_state(generation.parent, int(generation.name))) as state:
+        found, rows = history_of(state)
+    assert 0 < rows < len(found) / 2
