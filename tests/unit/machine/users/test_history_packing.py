@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from kvraft.machine.cells.foreign import without_content
 from kvraft.machine.space import KvSpace
+from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import timers
 from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.machine.users.history import entries, entry_blocks, history_rows, packing, sizes
@@ -221,6 +222,13 @@ def test_idle_history_is_packed_after_an_upgrade_and_delays_no_other_timer(
     store.settle()
     assert (len(rows_of(store)), everything(store)) == (1, before)
     assert store.findings() == []
+
+
+def test_a_step_of_check_is_bounded_by_entries_and_not_by_blocks() -> None:
+    check = StateCheck(packed(60)[0].state)
+    while check.step(10):
+        pass
+    assert check.checked_rows > 3 * 60  # each message is in two histories and one queue
 
 
 @pytest.mark.parametrize("damage", [lambda row: row[:-1], lambda row: row[:34] + b"\x09" + row[35:]])
