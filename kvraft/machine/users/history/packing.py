@@ -78,7 +78,7 @@ def _pack(space: UserSpace, thread_key: bytes) -> None:
 
 def _merge(space: UserSpace, place: Place, rows: list[tuple[bytes, bytes]]) -> None:
     """Replaces consecutive rows with as few as possible. An existing block is only appended to."""
-    builder, merged = Builder(place), []
+    builder, merged = Builder(place), list[tuple[bytes, bytes]]()
     for found in rows:
         if is_block(found[1]):
             _store(space, builder, merged)
