@@ -29,6 +29,7 @@ from kvraft.machine.machine import read_memory
 from kvraft.machine.users.core import rewrites
 from kvraft.machine.users.queues import bodies, sequences
 from kvraft.node.cells.host import Host, apply, read_map
+from kvraft.node.cells.replicator import Traces
 from kvraft.node.erasures import cleanable_revision
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import MOVE_PHASE_CLEANING, MOVE_PHASE_VERIFIED, ShardMove
@@ -171,6 +172,7 @@ class _Copy:
         """Of the bodies that were sent. Those of localized entries cancel out of the digest."""
         self._clean_at = 0
         """The snapshot's revision, if it has nothing left of an erased user."""
+        self._traces = Traces(host, move.destination)
 
     async def send_snapshot(self, view: StateReader) -> None:
         """Sends the rows as they were when the tracker began."""
@@ -236,9 +238,15 @@ class _Copy:
         with closing(await self._host.moment()) as view:
             await self._send(view, ((key, view.get(key)) for key in changed))
 
+    async def _send_traces(self) -> None:
+        if self._level >= features.TARGETED_REWRITES:
+            await self._traces.send()
+            self._seal.has_traces = True
+
     async def catch_up(self) -> None:
         """Sends the changes until few are left, and checks that the freeze can be short."""
         for _ in range(ROUNDS_MAX):
+            await self._send_traces()
             await self._send_changes()
             if len(self._tracker.changed) <= FREEZE_ROWS_MAX:
                 break
@@ -258,6 +266,7 @@ class _Copy:
         """Freezes the shards, sends the last changes and has the destination verify its copy."""
         host, seal, tracker = self._host, self._seal, self._tracker
         await apply(host, host.cell_id, _step(self._move, ShardCommand.STEP_FREEZE))
+        await self._send_traces()
         while tracker.changed:
             await self._send_changes()
         seal.revision, seal.clock_ms = read_memory(host.state)
