@@ -27,7 +27,7 @@ PERIOD_S = 30
 
 class Chat:
     """In each round, every user writes to another of the same initial cell, who receives and acknowledges it.
-    After the moves, most of cell 0's conversations cross cells, which adds load that the plan has not seen."""
+    After the moves, most of cell 0's conversations cross cells, which adds load that no plan has seen."""
 
     def __init__(self, cells: Cells, gateway: Front, circles: Sequence[Sequence[str]]) -> None:
         self.gateway, self.circles, self.rounds = gateway, circles, itertools.count()
