@@ -102,7 +102,8 @@ async def largest_owners(
 ) -> AsyncGenerator[cluster_pb2.ListLargestOwnersResponse, None]:
     """Yields progress reports and then the result. Raises RequestError, StorageError."""
     scan = LargestOwners(limit)
-    while not scan.is_done:
+    response = scan.response()
+    while not response.done:
         with views.open() as view:
             until_s = time.monotonic() + SNAPSHOT_S
             while True:
@@ -110,4 +111,5 @@ async def largest_owners(
                 await asyncio.sleep(cpu_s * (1 / CPU_SHARE - 1))
                 if scan.is_done or time.monotonic() >= until_s:
                     break
-        yield scan.response()
+        response = scan.response()
+        yield response
