@@ -155,6 +155,8 @@ class AlarmKind(StrEnum):
     """A certificate expires soon."""
     TLS_MISCONFIGURED = "tls-misconfigured"
     """A certificate or its renewal fails validation, or clients and peers share a CA."""
+    ERASURE_OVERDUE = "erasure-overdue"
+    """The member's files still hold erased data after the deadline."""
 
 
 _ALARM_KINDS = {
@@ -167,6 +169,7 @@ _ALARM_KINDS = {
     cluster_pb2.ALARM_KIND_CLOCK_SKEW: AlarmKind.CLOCK_SKEW,
     cluster_pb2.ALARM_KIND_CERTIFICATE_EXPIRING: AlarmKind.CERTIFICATE_EXPIRING,
     cluster_pb2.ALARM_KIND_TLS_MISCONFIGURED: AlarmKind.TLS_MISCONFIGURED,
+    cluster_pb2.ALARM_KIND_ERASURE_OVERDUE: AlarmKind.ERASURE_OVERDUE,
 }
 
 

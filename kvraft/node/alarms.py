@@ -86,6 +86,14 @@ class Alarms:
         for kind, problem in self._certificates.items():
             message = f"node {own}: {problem}; replace the files, which are reloaded without a restart"
             yield cluster_pb2.Alarm(kind=kind, member_id=own, message=message)
+        if overdue_ms := replica.upkeep.erasures.overdue_ms(replica.time_ms(now_ms)):
+            yield cluster_pb2.Alarm(
+                kind=cluster_pb2.ALARM_KIND_ERASURE_OVERDUE,
+                member_id=own,
+                message=f"the files of node {own} still hold erased data {overdue_ms / 1000:,.0f} s after "
+                "`erasure_deadline_ms`; their rewrite needs a leader, no frozen shard, and disk space for a "
+                "copy of the state",
+            )
         if replica.fence.refusal is not None:
             yield _diverged(
                 own,

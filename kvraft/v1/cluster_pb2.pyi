@@ -33,6 +33,7 @@ class AlarmKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALARM_KIND_NO_LEADER: _ClassVar[AlarmKind]
     ALARM_KIND_CERTIFICATE_EXPIRING: _ClassVar[AlarmKind]
     ALARM_KIND_TLS_MISCONFIGURED: _ClassVar[AlarmKind]
+    ALARM_KIND_ERASURE_OVERDUE: _ClassVar[AlarmKind]
 ROLE_UNSPECIFIED: Role
 ROLE_FOLLOWER: Role
 ROLE_PRE_CANDIDATE: Role
@@ -48,6 +49,7 @@ ALARM_KIND_MEMBER_DOWN: AlarmKind
 ALARM_KIND_NO_LEADER: AlarmKind
 ALARM_KIND_CERTIFICATE_EXPIRING: AlarmKind
 ALARM_KIND_TLS_MISCONFIGURED: AlarmKind
+ALARM_KIND_ERASURE_OVERDUE: AlarmKind
 
 class HashLogRequest(_message.Message):
     __slots__ = ("first_index", "last_index")

@@ -10,6 +10,7 @@ import pytest
 from kvraft.api import errors
 from kvraft.node.alarms import Alarms
 from kvraft.node.divergence import DigestAnswer, DigestComparison
+from kvraft.node.erasures import Erasures
 from kvraft.node.peer_refusals import PeerRefusals
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import Configuration
@@ -32,7 +33,8 @@ class Asked:
             fence=SimpleNamespace(refusal=None, digests=DigestComparison(16)),
             refusals=PeerRefusals(),
             growth=SimpleNamespace(own=Fullness.ROOMY, voters=dict),
-            upkeep=SimpleNamespace(shortage="has 5 MB of free disk"),
+            upkeep=SimpleNamespace(shortage="has 5 MB of free disk", erasures=Erasures(None)),
+            time_ms=lambda now_ms: now_ms,
             clock_skews=lambda _: {},
             time_ahead_ms=lambda _: 0,
             leader_id=OTHER,
@@ -77,6 +79,12 @@ def test_too_little_room_is_told_with_what_there_is_and_what_to_do(node: Asked, 
     assert named([alarm]) == [("SPACE_LOW" if fullness is Fullness.LOW else "NO_SPACE", OWN)]
     assert alarm.message.startswith("node 1 has 5 MB of free disk: ")
     assert re.search(r"free (the )?disk space .*on that node", alarm.message)
+
+
+def test_an_erasure_that_is_in_the_files_after_7_days_raises_an_alarm(node: Asked) -> None:
+    node.replica.upkeep.erasures.applied(5, node.now_ms)
+    assert node.alarms(after_ms=7 * 86_400_000) == []
+    assert named(node.alarms(after_ms=1)) == [("ERASURE_OVERDUE", OWN)]
 
 
 def test_an_alarm_has_the_time_when_it_began_and_ends_with_its_cause(node: Asked) -> None:

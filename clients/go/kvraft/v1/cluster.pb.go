@@ -115,21 +115,24 @@ const (
 	// This member rejected a certificate renewal, uses a certificate that fails validation, or trusts
 	// the same CA for clients and peers.
 	AlarmKind_ALARM_KIND_TLS_MISCONFIGURED AlarmKind = 9
+	// This member's files still hold erased data after `erasure_deadline_ms`.
+	AlarmKind_ALARM_KIND_ERASURE_OVERDUE AlarmKind = 10
 )
 
 // Enum value maps for AlarmKind.
 var (
 	AlarmKind_name = map[int32]string{
-		0: "ALARM_KIND_UNSPECIFIED",
-		1: "ALARM_KIND_NO_SPACE",
-		2: "ALARM_KIND_DIVERGED",
-		3: "ALARM_KIND_PEER_REFUSED",
-		4: "ALARM_KIND_CLOCK_SKEW",
-		5: "ALARM_KIND_SPACE_LOW",
-		6: "ALARM_KIND_MEMBER_DOWN",
-		7: "ALARM_KIND_NO_LEADER",
-		8: "ALARM_KIND_CERTIFICATE_EXPIRING",
-		9: "ALARM_KIND_TLS_MISCONFIGURED",
+		0:  "ALARM_KIND_UNSPECIFIED",
+		1:  "ALARM_KIND_NO_SPACE",
+		2:  "ALARM_KIND_DIVERGED",
+		3:  "ALARM_KIND_PEER_REFUSED",
+		4:  "ALARM_KIND_CLOCK_SKEW",
+		5:  "ALARM_KIND_SPACE_LOW",
+		6:  "ALARM_KIND_MEMBER_DOWN",
+		7:  "ALARM_KIND_NO_LEADER",
+		8:  "ALARM_KIND_CERTIFICATE_EXPIRING",
+		9:  "ALARM_KIND_TLS_MISCONFIGURED",
+		10: "ALARM_KIND_ERASURE_OVERDUE",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":          0,
@@ -142,6 +145,7 @@ var (
 		"ALARM_KIND_NO_LEADER":            7,
 		"ALARM_KIND_CERTIFICATE_EXPIRING": 8,
 		"ALARM_KIND_TLS_MISCONFIGURED":    9,
+		"ALARM_KIND_ERASURE_OVERDUE":      10,
 	}
 )
 
@@ -2144,7 +2148,7 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\rROLE_FOLLOWER\x10\x01\x12\x16\n" +
 	"\x12ROLE_PRE_CANDIDATE\x10\x02\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x03\x12\x0f\n" +
-	"\vROLE_LEADER\x10\x04*\xa8\x02\n" +
+	"\vROLE_LEADER\x10\x04*\xc8\x02\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13ALARM_KIND_NO_SPACE\x10\x01\x12\x17\n" +
@@ -2155,7 +2159,9 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x16ALARM_KIND_MEMBER_DOWN\x10\x06\x12\x18\n" +
 	"\x14ALARM_KIND_NO_LEADER\x10\a\x12#\n" +
 	"\x1fALARM_KIND_CERTIFICATE_EXPIRING\x10\b\x12 \n" +
-	"\x1cALARM_KIND_TLS_MISCONFIGURED\x10\t2\xfd\b\n" +
+	"\x1cALARM_KIND_TLS_MISCONFIGURED\x10\t\x12\x1e\n" +
+	"\x1aALARM_KIND_ERASURE_OVERDUE\x10\n" +
+	"2\xfd\b\n" +
 	"\x0eClusterService\x12J\n" +
 	"\x06Status\x12\x18.kvraft.v1.StatusRequest\x1a\x19.kvraft.v1.StatusResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12M\n" +
 	"\aHashLog\x12\x19.kvraft.v1.HashLogRequest\x1a\x1a.kvraft.v1.HashLogResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12L\n" +
