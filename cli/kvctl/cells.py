@@ -93,6 +93,19 @@ def each_cell(
                 yield cell.cell_id, own
 
 
+def mismatches(client: SyncClient) -> list[str]:
+    """Returns a line for each cell whose nodes respond, but do not hold what the shard map describes."""
+    from kvraft.client import KvraftError, PermissionDenied
+
+    try:
+        statuses = client.cells.list() if client.cells.shard_map(linearizable=False).is_sharded else ()
+    except KvraftError as error:
+        if not isinstance(error, PermissionDenied):
+            warn(f"cannot compare the cells with the shard map ({error.reason})")
+        return []
+    return [f"cell {each.cell.cell_id} is mismatched: {each.error}" for each in statuses if each.mismatched]
+
+
 def reachable_pages(read: Callable[..., PageT]) -> tuple[list[PageT], set[int]]:
     """Returns all pages of a list that spans cells, and the unavailable cells that they skip."""
     pages = [read(page_size=PAGE_SIZE_MAX, allow_partial=True)]

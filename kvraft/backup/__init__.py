@@ -11,5 +11,6 @@ Modules:
     retention  the retention policy
     shelf      the backup directory
     erasures   the list of erased users whose data the backups still contain
+    audit_files  the format of that list and of audit exports
     schedule   coordination of scheduled backups between nodes
 """

@@ -9,6 +9,7 @@ import grpc.aio
 
 from kvraft.api.shards import CELL_ID_MAX, MOVE_SHARDS_MAX, SHARDS
 from kvraft.client.arguments import check_number, checked
+from kvraft.client.cell_restore import CellRestore
 from kvraft.client.errors import DeadlineExceeded, KvraftError
 from kvraft.client.shard_map import CellStatus, CellUsage, HoldResult, ShardMap
 from kvraft.client.wire.attempts import is_retried
@@ -20,6 +21,8 @@ from kvraft.v1 import cell_pb2
 
 _LIST = Method("/kvraft.v1.CellService/ListCells", cell_pb2.ListCellsResponse.FromString)
 _ADD = Method("/kvraft.v1.CellService/AddCell", cell_pb2.AddCellResponse.FromString)
+_REJOIN = Method("/kvraft.v1.CellService/RejoinCell", cell_pb2.RejoinCellResponse.FromString)
+_RESTORE = Method("/kvraft.v1.CellService/GetCellRestore", cell_pb2.GetCellRestoreResponse.FromString)
 _DRAIN = Method("/kvraft.v1.CellService/DrainCell", cell_pb2.DrainCellResponse.FromString)
 _REMOVE = Method("/kvraft.v1.CellService/RemoveCell", cell_pb2.RemoveCellResponse.FromString)
 _MOVE = Method("/kvraft.v1.CellService/MoveShards", cell_pb2.MoveShardsResponse.FromString)
@@ -70,6 +73,25 @@ class Cells:
         check_number("cell_id", cell_id, 1, CELL_ID_MAX)
         request = cell_pb2.AddCellRequest(cell_id=cell_id, peer_addresses=peer_addresses)
         return ShardMap.of((await self._failover.call(_ADD, request)).shard_map)
+
+    async def rejoin(
+        self, cell_id: int, peer_addresses: Sequence[str] = (), *, allow_empty_shards: bool = False
+    ) -> int:
+        """Lets a cell that was restored or recovered alone rejoin the cluster, and returns its incarnation.
+        The addresses default to those in the map. It does not wait: poll `last_restore`, and call it again if
+        the cell keeps waiting. It is refused while the cell's earlier nodes are healthy and, unless
+        `allow_empty_shards`, if the cell lacks a shard that it owns."""
+        check_number("cell_id", cell_id, 0, CELL_ID_MAX)
+        request = cell_pb2.RejoinCellRequest(
+            cell_id=cell_id, peer_addresses=peer_addresses, allow_empty_shards=allow_empty_shards
+        )
+        return (await self._failover.call(_REJOIN, request)).incarnation
+
+    async def last_restore(self, cell_id: int) -> CellRestore | None:
+        """Returns the progress and the losses of a cell's last rejoin, or None if there was none."""
+        check_number("cell_id", cell_id, 0, CELL_ID_MAX)
+        response = await self._failover.call(_RESTORE, cell_pb2.GetCellRestoreRequest(cell_id=cell_id))
+        return CellRestore.of(response.restore) if response.HasField("restore") else None
 
     async def drain(self, cell_id: int, undo: bool = False) -> ShardMap:
         """Marks a cell as draining, so that it receives no shards, or with `undo` as open. Moves nothing."""

@@ -18,11 +18,11 @@ from kvraft.internal.v1 import cell_peer_pb2
 from kvraft.internal.v1.cell_peer_pb2 import CellEnvelope, CellReply
 from kvraft.internal.v1.cell_peer_pb2_grpc import CellPeerServiceStub
 from kvraft.machine import shards
-from kvraft.machine.cells import directory
+from kvraft.machine.cells import directory, restores
 from kvraft.machine.results import Answer
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.host import Proposed
-from kvraft.node.cells.retry import PATIENCE_S
+from kvraft.node.cells.retry import PATIENCE_S, TRANSIENT
 from kvraft.node.cells.tunnel import Tunnel
 from kvraft.peers import cell_answers, cell_tunnel, channels
 from kvraft.tls.credentials import CallerCredentials
@@ -85,7 +85,9 @@ class CellLinks:
     async def read_rows(
         self, cell_id: int, request: cell_peer_pb2.ReadRowsRequest
     ) -> cell_peer_pb2.ReadRowsResponse:
-        response: cell_peer_pb2.ReadRowsResponse = await self.call(cell_id, "ReadRows", request)
+        own = cell_peer_pb2.ReadRowsRequest()
+        own.CopyFrom(request)  # it gets an envelope, and the caller may send it to several cells at once
+        response: cell_peer_pb2.ReadRowsResponse = await self.call(cell_id, "ReadRows", own)
         return response
 
     async def describe(self, cell_id: int) -> cell_peer_pb2.DescribeResponse:
@@ -151,6 +153,33 @@ class CellLinks:
             call.cancel()
         raise RequestError.of(Reason.NO_LEADER, f"the backup of cell {cell_id} was interrupted")
 
+    async def rejoin(
+        self, cell_id: int, peer_addresses: Sequence[str], request: cell_peer_pb2.RejoinRequest
+    ) -> cell_peer_pb2.RejoinResponse:
+        request.envelope.CopyFrom(self.envelope(cell_id))
+        request.envelope.ClearField("incarnation")  # a mistyped address must not stop that node
+        addresses, failure = list(peer_addresses), None
+        for address in addresses:  # grows by the leader's
+            try:
+                response: cell_peer_pb2.RejoinResponse = await (await self._stub(address)).Rejoin(
+                    request, timeout=CALL_S
+                )
+            except (TimeoutError, grpc.aio.BaseError):
+                continue
+            if (error := cell_answers.error_of(response.reply)) is None:
+                return response
+            if error.reason not in TRANSIENT:
+                failure = error
+            elif response.reply.leader_address not in ("", *addresses):
+                addresses.append(response.reply.leader_address)
+        raise failure or RequestError.of(
+            Reason.NO_LEADER,
+            f"cell {cell_id} has no leader at {', '.join(peer_addresses)}, which must be its peer ports",
+        )
+
+    def addresses(self, cell_id: int) -> Sequence[str]:
+        return self._cell(cell_id).addresses
+
     def failing_since_s(self, cell_id: int) -> float | None:
         return self._cell(cell_id).failing_since_s
 
@@ -160,22 +189,21 @@ class CellLinks:
 
     def envelope(self, cell_id: int) -> CellEnvelope:
         """Returns the credentials for a call to a cell."""
-        own = shards.cell(self._cells.state)
-        secret = b"" if own is None else own.secret
-        return CellEnvelope(cell_id=cell_id, secret=secret, cluster_name=self._cluster_name)
+        envelope, state = CellEnvelope(cell_id=cell_id, cluster_name=self._cluster_name), self._cells.state
+        if (own := shards.cell(state)) is not None:
+            envelope.secret, envelope.source_cell_id = own.secret, own.cell_id
+            envelope.source_incarnation = restores.incarnation_of(state, own.cell_id)
+            if self._cell(cell_id).listed:
+                envelope.incarnation = restores.incarnation_of(state, cell_id)
+        return envelope
 
     async def connect(self, cell_id: int) -> tuple[str, CellPeerServiceStub]:
         """Returns a node of a cell that accepts connections. Raises RequestError."""
         cell, started_s, had_patience = self._cell(cell_id), time.monotonic(), self._patience_s(cell_id) > 0
         for _ in cell.addresses:
             address = cell.preferred = cell.preferred or cell.addresses[0]
-            if address not in self._stubs:
-                channel = self._open(address)
-                self._stubs[address] = channel, CellPeerServiceStub(channel)
-            channel, stub = self._stubs[address]
             try:
-                async with asyncio.timeout(CONNECT_S):
-                    await channel.channel_ready()
+                stub = await self._stub(address)
             except (TimeoutError, grpc.aio.BaseError):
                 self.note_failure(cell_id, address, started_s)
                 if had_patience and self._patience_s(cell_id) <= 0:
@@ -184,6 +212,16 @@ class CellLinks:
                 return address, stub
         remedy = "" if cell.addresses else "; after a restore, record the addresses with `kvctl cell add`"
         raise RequestError.of(Reason.NO_LEADER, f"no node of cell {cell_id} can be reached{remedy}")
+
+    async def _stub(self, address: str) -> CellPeerServiceStub:
+        """Connects to a node. Raises TimeoutError, grpc.aio.BaseError."""
+        if address not in self._stubs:
+            channel = self._open(address)
+            self._stubs[address] = channel, CellPeerServiceStub(channel)
+        channel, stub = self._stubs[address]
+        async with asyncio.timeout(CONNECT_S):
+            await channel.channel_ready()
+        return stub
 
     async def call(self, cell_id: int, method: str, request: Any, *, changes_state: bool = False) -> Any:
         """Makes one unary call, whose messages have an `envelope` and a `reply`. Raises RequestError."""
@@ -198,7 +236,10 @@ class CellLinks:
             raise (
                 errors.outcome_unknown(what) if changes_state else RequestError.of(Reason.NO_LEADER, what)
             ) from None
-        self.note_reply(cell_id, address, response.reply)
+        if isinstance(response, cell_peer_pb2.DescribeResponse) and response.is_refusing:
+            self.note_failure(cell_id, address)
+        else:
+            self.note_reply(cell_id, address, response.reply)
         return response
 
     def _patience_s(self, cell_id: int) -> float:
@@ -209,6 +250,8 @@ class CellLinks:
     def note_reply(self, cell_id: int, address: str, reply: CellReply) -> None:
         """Learns a cell's leader from a reply. Raises its error, if it has one."""
         cell, error = self._cell(cell_id), cell_answers.error_of(reply)
+        if reply.superseded_by:
+            self._cells.identity.note_superseded(reply.superseded_by)
         if error is not None and error.reason.action == "repeat elsewhere":
             self.note_failure(cell_id, address)
         elif error is None or error.applied == "no":

@@ -18,6 +18,7 @@ from kvraft.api.shards import SHARDS
 from kvraft.internal.v1 import cell_peer_pb2, cell_peer_pb2_grpc
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import shards
+from kvraft.machine.cells import restores
 from kvraft.node import ephemeral
 from kvraft.node.serving import Serving
 from kvraft.peers import cell_answers
@@ -76,8 +77,29 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
 
     async def Describe(self, request: cell_peer_pb2.DescribeRequest, _context: Any) -> Any:
         return await self._serve(
-            request.envelope, self._node.cells.endpoint.describe, cell_peer_pb2.DescribeResponse
+            request.envelope, self._node.cells.describe_own, cell_peer_pb2.DescribeResponse, examines=True
         )
+
+    async def Rejoin(self, request: cell_peer_pb2.RejoinRequest, _context: Any) -> Any:
+        async def rejoin() -> cell_peer_pb2.RejoinResponse:
+            node, cells = self._node, self._node.cells
+            if not cells.is_sharded:
+                raise _refused(f"the nodes of cell {cells.cell_id} are empty; restore the cell first")
+            self._check_ready(needs_leader=True)
+            response = cell_peer_pb2.RejoinResponse(
+                is_waiting=cells.identity.is_waiting,
+                incarnation=restores.incarnation_of(node.state, cells.cell_id),
+                is_approved=cells.identity.is_rejoin_approved,
+            )
+            table = (node.state.get(shards.TABLE) or b"")[:SHARDS]
+            response.shards.extend(shard for shard, status in enumerate(table) if status in shards.COMPLETE)
+            if request.approve and response.is_waiting:
+                for cell in request.cells:
+                    cells.links.introduce(cell.cell_id, [each.peer_address for each in cell.members])
+                cells.identity.is_rejoin_approved = True
+            return response
+
+        return await self._serve(request.envelope, rejoin, cell_peer_pb2.RejoinResponse, examines=True)
 
     async def HandOver(self, request: cell_peer_pb2.HandOverRequest, _context: Any) -> Any:
         async def hand_over() -> cell_peer_pb2.HandOverResponse:
@@ -104,6 +126,8 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
     async def BackUp(self, request: cell_peer_pb2.BackUpRequest, context: Any) -> None:
         async def send_parts() -> cell_peer_pb2.BackUpResponse:
             self._check_ready(needs_leader=False)
+            if (refusal := self._node.cells.refusal) is not None:
+                raise refusal
             async with aclosing(self._backup_parts(request.partial_id)) as parts:
                 async for part in parts:
                     async with asyncio.timeout(BACKUP_PART_S):  # the read snapshot pins pages meanwhile
@@ -131,15 +155,45 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
         envelope: cell_peer_pb2.CellEnvelope,
         call: Callable[[], Awaitable[Any]],
         empty: Callable[[], Any],
+        *,
+        examines: bool = False,
     ) -> Any:
+        """A call that only `examines` the cell is also served if that does not match its cluster."""
+        superseded_by = 0
         try:
             await self.authenticate(envelope)
+            if superseded_by := self._successor_of_caller(envelope):
+                raise RequestError.of(Reason.NO_LEADER, f"cell {envelope.source_cell_id} has been replaced")
+            self._compare_incarnation(envelope)
+            if not examines and (problem := self._node.cells.problem):
+                # During a rejoin, only the leader knows that it is approved.
+                is_follower = self._node.cells.identity.is_waiting and not self._node.leads
+                raise (
+                    RequestError.of(Reason.NOT_LEADER)
+                    if is_follower
+                    else RequestError.of(Reason.NO_LEADER, problem)
+                )
             response = await call()
         except RequestError as error:
             response = empty()
+            response.reply.superseded_by = superseded_by
             cell_answers.fill_error(response.reply, error)
         response.reply.leader_address = self._node.cells.endpoint.leader_address
         return response
+
+    def _successor_of_caller(self, envelope: cell_peer_pb2.CellEnvelope) -> int:
+        """Returns the incarnation that has replaced the caller's cell, or 0."""
+        if not envelope.HasField("source_cell_id"):
+            return 0
+        known = restores.incarnation_of(self._node.state, envelope.source_cell_id)
+        return known if known > envelope.source_incarnation else 0
+
+    def _compare_incarnation(self, envelope: cell_peer_pb2.CellEnvelope) -> None:
+        cells = self._node.cells
+        if cells.is_sharded and envelope.incarnation > restores.incarnation_of(
+            self._node.state, cells.cell_id
+        ):
+            cells.identity.note_superseded(envelope.incarnation)
 
     async def authenticate(self, envelope: cell_peer_pb2.CellEnvelope) -> None:
         """Raises RequestError unless the caller is a cell of this cluster, or this cell waits for one."""
@@ -151,7 +205,9 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
         own = shards.cell(self._node.state)
         if own is not None and not hmac.compare_digest(own.secret, envelope.secret):
             raise _refused(f"cell {cell_id} belongs to another cluster")
-        if own is None and (not cell_id or envelope.cluster_name != self._cluster_name):
+        if own is None and envelope.cluster_name == self._cluster_name and envelope.HasField("incarnation"):
+            self._node.cells.identity.note_expected()
+        elif own is None and (not cell_id or envelope.cluster_name != self._cluster_name):
             raise _refused(f"the node is not a cell of a cluster named {envelope.cluster_name!r}")
 
 

@@ -2,11 +2,12 @@
 
 Modules:
 
-    inspection   reads data directories and selects the most up-to-date one
-    new_cluster  creates a single-node cluster from a surviving node
-    numbering    the first revision of a restored or recovered cluster
-    restoring    creates a cluster from a backup
-    cells        restores one cell of a sharded cluster
-    terminal     the output of `kvraft inspect`, `recover` and `restore`
-    commands     their arguments and help
+    inspection    reads data directories and selects the most up-to-date one
+    new_cluster   creates a single-node cluster from a surviving node
+    numbering     the first revision of a restored or recovered cluster
+    restoring     creates a cluster from a backup
+    cells         restores one cell of a sharded cluster
+    moved_shards  adds the shards that moved to it after the backup
+    terminal      the output of `kvraft inspect`, `recover` and `restore`
+    commands      their arguments and help
 """

@@ -3,6 +3,8 @@
 The cells of one backup derive the same new secret. They therefore refuse the cells of the original cluster,
 and of any other backup, whose outboxes do not match theirs. The map loses its addresses, so that a restored
 cluster contacts no node until `kvctl cell add` names it.
+
+A cell that is restored alone keeps both, and waits for `kvctl cell rejoin` instead.
 """
 
 from __future__ import annotations
@@ -21,13 +23,15 @@ from kvraft.machine.users.core import keys
 from kvraft.storage.interfaces import StateTransaction
 
 
-def find_backup(path: Path, cell_id: int, key: bytes | None) -> tuple[Path, Backup]:
-    """Returns the verified file that a cell is restored from. Raises BackupError, OSError."""
+def find_backup(path: Path, cell_id: int, key: bytes | None, *, rejoin: bool = False) -> tuple[Path, Backup]:
+    """Returns the verified file that a cell is restored from; with `rejoin`, alone. Raises BackupError,
+    OSError."""
     cell_set = CellSet.read(path) if path.is_dir() else None
-    if cell_set is not None and cell_set.missing:
+    if cell_set is not None and cell_set.missing and not rejoin:
         raise BackupError(
             f"the backup is partial (missing cells: {', '.join(map(str, cell_set.missing))}), so its files "
-            "are not consistent with each other. Restore all cells from a complete backup"
+            "are not consistent with each other. Restore all cells from a complete backup, or this one "
+            "alone with --rejoin"
         )
     file = path if cell_set is None else cell_set.file(cell_id)
     with file.open("rb") as opened:
@@ -36,9 +40,11 @@ def find_backup(path: Path, cell_id: int, key: bytes | None) -> tuple[Path, Back
         cell_set.check(cell_id, backup)
     elif backup.cell is not None:
         raise BackupError(
-            f"the file holds only cell {backup.cell.cell_id} of a sharded cluster: restore every cell from "
+            f"the file holds only cell {backup.cell.cell_id} of a sharded cluster: restore from "
             "the directory that `kvctl backup create` wrote"
         )
+    elif rejoin:
+        raise BackupError("the backup is of an unsharded cluster; --rejoin needs that of a sharded one")
     elif cell_id:
         raise BackupError(f"the backup is of an unsharded cluster, which is cell 0, but `cell` is {cell_id}")
     return file, backup

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 import click
 
+from kvraft.api.shard_ranges import parse_ranges
 from kvraft.config.flags import config_flags, or_refuse, read_flags
 from kvraft.process.usage import check_python, refuse
 
@@ -17,6 +18,13 @@ CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 def _config_flags_of_restore(command: CommandT) -> CommandT:
     return config_flags(command, ("node_id", "cluster_name", "cell", "data_dir"))
+
+
+def _shard_ranges(_context: click.Context, _parameter: click.Parameter, text: str) -> list[int]:
+    try:
+        return parse_ranges(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
 
 
 _data_directory = click.Path(exists=True, file_okay=False, path_type=Path)
@@ -68,7 +76,8 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> Non
 
     Use this only if a majority of the voters is permanently lost. Stop the surviving nodes and choose the
     most up-to-date one with `kvraft inspect`. The command describes the possible data loss and asks for
-    confirmation. The previous data is kept in DATA_DIR/replaced.
+    confirmation. The previous data is kept in DATA_DIR/replaced. A cell of a sharded cluster serves after
+    `kvctl cell rejoin`.
 
     \b
     kvraft recover /var/lib/kvraft --unsafe-new-cluster
@@ -102,6 +111,21 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> Non
     is_flag=True,
     help="Allow a restore without complete --erasures. Users erased after the backup are restored.",
 )
+@click.option(
+    "--rejoin",
+    is_flag=True,
+    help="Restore only this cell of a sharded cluster whose other cells keep their data. It serves after "
+    "`kvctl cell rejoin`.",
+)
+@click.option(
+    "--take-shards",
+    "taken",
+    metavar="RANGES",
+    default="",
+    callback=_shard_ranges,
+    help="With --rejoin, also restore these shards, which moved to this cell after the backup, such as "
+    "7,512-575.",
+)
 @_config_flags_of_restore
 def restore(
     *,
@@ -109,6 +133,8 @@ def restore(
     key_file: Path | None,
     erasures: tuple[Path, ...],
     accept_resurrection: bool,
+    rejoin: bool,
+    taken: list[int],
     file: Path | None,
     initial_members: tuple[str, ...],
     insecure: bool,
@@ -120,13 +146,16 @@ def restore(
     node's configuration and an empty data directory. Then start that node, and start the other initial
     members with empty data directories; they receive the data by replication.
 
-    For a sharded cluster, FILE is the backup directory. Run this command once for each cell; the node's
-    `cell` setting selects the file.
+    For a sharded cluster, FILE is the backup directory. The node's `cell` setting selects the file. Run
+    this command once for each cell, or with --rejoin for one lost cell.
 
     \b
     kvraft restore monday.kvraft --config /etc/kvraft/kvraft.toml --node-id 1 --erasures erasures.jsonl
+    kvraft restore monday --config cell1.toml --node-id 1 --erasures erasures.jsonl --rejoin
     """
     check_python()
+    if taken and not rejoin:
+        refuse("--take-shards needs --rejoin")
     if not erasures and not accept_resurrection:
         refuse(
             "the backup may contain users who were erased later: pass --erasures to erase them again, or "
@@ -137,6 +166,12 @@ def restore(
 
     sys.exit(
         terminal.restore(
-            backup, config, key_file=key_file, erasures=erasures, accept_resurrection=accept_resurrection
+            backup,
+            config,
+            key_file=key_file,
+            erasures=erasures,
+            accept_resurrection=accept_resurrection,
+            rejoin=rejoin,
+            taken=taken,
         )
     )

@@ -18,9 +18,10 @@ from pathlib import Path
 from kvraft.api.limits import NUMBER_MAX
 from kvraft.backup.parts import BackupCell
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import shards
+from kvraft.machine import features, shards
+from kvraft.machine.cells import directory as shard_maps
 from kvraft.machine.machine import BATCH_VERSION, Machine, read_revision
-from kvraft.machine.new_beginning import begin_anew
+from kvraft.machine.new_beginning import await_rejoin, begin_anew, begin_incarnation
 from kvraft.machine.users.auth import revocations
 from kvraft.node import levels
 from kvraft.node.initial_members import new_incarnation
@@ -50,6 +51,8 @@ class NewCluster:
     revision: int
     replaced: Path
     """The data directory of the old node."""
+    waiting_cell: int | None = None
+    """Its cell, if that has to rejoin a sharded cluster."""
 
 
 def found_cluster(path: Path) -> NewCluster:
@@ -81,14 +84,22 @@ def _found(log: SegmentedLog, state: LayeredState, target: Path) -> NewCluster:
     _apply_all(log, state)
     incarnation = new_incarnation()
     configuration = _alone(state.applied.configuration, NodeId(old.node_id), incarnation)
-    if shards.cell(state) is None:  # the other cells of a sharded cluster may run an older version
+    if (cell := shards.cell(state)) is None:  # the other cells of a sharded cluster may run an older version
         configuration = replace(configuration, level=levels.OWN.level_max)
     identity = replace(
         old, cluster_id=secrets.randbelow(NUMBER_MAX), incarnation=incarnation, founders=configuration
     )
     generation = _copy(state, target / "state")
-    revision = begin_cluster(target, generation, identity, log.recovered.hard_state.term)
-    return NewCluster(identity=identity, member=configuration.records[0], revision=revision, replaced=target)
+    has_others = len(shard_maps.live_cells(shard_maps.read(state))) > 1
+    rejoins = has_others and configuration.level >= features.CELL_RESTORE
+    revision = begin_cluster(target, generation, identity, log.recovered.hard_state.term, rejoins=rejoins)
+    return NewCluster(
+        identity=identity,
+        member=configuration.records[0],
+        revision=revision,
+        replaced=target,
+        waiting_cell=cell.cell_id if cell is not None and rejoins else None,
+    )
 
 
 def begin_cluster(
@@ -99,15 +110,17 @@ def begin_cluster(
     commands: Iterable[bytes] = (),
     *,
     cell: BackupCell | None = None,
+    rejoins: bool = False,
 ) -> int:
     """Makes a state that was copied into `target` the first one of another cluster, and the log that goes on
-    from it, durable; `commands` are applied first. `cell` is set for a restored cell. Returns the revision.
-    Raises DataDirectoryError, StorageError."""
+    from it, durable; `commands` are applied first. `cell` is set for a restored cell, and `rejoins` if the
+    other cells keep their data. Returns the revision. Raises DataDirectoryError, StorageError."""
     with contextlib.closing(open_received(target / "state", generation)) as state:
         now_us = time.time_ns() // 1_000
-        if cell is not None:
+        if cell is not None and not rejoins:
             cells.disconnect(state, cell.hold_id)
-        begin_anew(state, first_revision(read_revision(state), now_us), now_us // 1_000)
+        begin = begin_incarnation if rejoins else begin_anew
+        begin(state, first_revision(read_revision(state), now_us), now_us // 1_000)
         applied = state.applied
         machine = Machine(state)
         batch = command_pb2.CommandBatch(
@@ -117,11 +130,13 @@ def begin_cluster(
         )
         for _ in machine.apply(batch.SerializeToString(), applied.term, identity.founders.level):
             pass
+        if rejoins:
+            await_rejoin(state)
         state.mark_applied(applied.index, applied.term, identity.founders)
         # The history begins with the node that starts here.
         state.freeze(trims_history=True)
         state.flush()
-        if revocations.has_issuers(state):
+        if not rejoins and revocations.has_issuers(state):
             # JWTs dated within the second of the restore are refused; none issued after it returns may be.
             left_s = revocations.reissue_time_ms(now_us // 1_000) / 1_000 - time.time()
             time.sleep(min(1.0, max(0.0, left_s)))

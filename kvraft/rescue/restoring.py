@@ -20,6 +20,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kvraft.api.limits import NUMBER_MAX
+from kvraft.api.shard_ranges import format_ranges
+from kvraft.backup.cell_set import CellSet
 from kvraft.backup.erasures import erased_after, lists_in
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup, read_parts, verify
@@ -34,7 +36,7 @@ from kvraft.node import levels
 from kvraft.node.initial_members import first_members, new_incarnation
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, SnapshotMetadata, Term
-from kvraft.rescue import cells
+from kvraft.rescue import cells, moved_shards
 from kvraft.rescue.new_cluster import begin_cluster
 from kvraft.storage.data_directory import FORMAT_VERSION, MIGRATED_FORMATS, DataDirectory
 from kvraft.storage.errors import DataDirectoryError, StorageError
@@ -65,13 +67,24 @@ def restore(
     key: bytes | None,
     erasures: Sequence[Path],
     accept_resurrection: bool = False,
+    rejoin: bool = False,
+    taken: Collection[int] = (),
 ) -> Restored:
-    """Makes the first node of a new cluster, in a data directory that is empty. Raises BackupError and
-    DataDirectoryError, both without having changed anything, StorageError, OSError."""
-    file, backup = cells.find_backup(path, config.cell, key)
+    """Makes the first node of a new cluster, in a data directory that is empty. With `rejoin`, it is one cell
+    of a running cluster, which also gets the shards `taken` from the backup's other files. Raises BackupError
+    and DataDirectoryError, both without having changed anything, StorageError, OSError."""
+    holders = _holders(path, config.cell, key, taken) if taken else {}
+    is_new = bool(holders) and config.cell not in CellSet.read(path).digests  # added after the backup
+    file, backup = cells.find_backup(path, min(holders) if is_new else config.cell, key, rejoin=rejoin)
     _check(backup)
+    if rejoin and backup.cluster_name != config.cluster_name:
+        raise BackupError(f"the backup is of cluster {backup.cluster_name}, not of {config.cluster_name}")
+    sources = {each: cells.find_backup(path, each, key, rejoin=True) for each in holders}
     erasures = lists_in(erasures, backup.cluster_name)
-    erased = {user for each in erasures for user in erased_after(each, backup)}
+    oldest = min((backup, *(each for _, each in sources.values())), key=lambda each: each.clock)
+    erased = set[bytes]()
+    for each in erasures:
+        erased |= erased_after(each, oldest, accept_resurrection=accept_resurrection)
     if not accept_resurrection:
         cells.check_covered(backup, erasures)
     with contextlib.closing(DataDirectory.open(config.data_dir)) as directory:
@@ -79,14 +92,21 @@ def restore(
             raise DataDirectoryError(f"{config.data_dir} already holds a node: use an empty directory")
         target = directory.begin_exchange()
         try:
-            generation = _receive(file, key, backup, target / "state")
+            generation = (
+                _empty_state(backup, target / "state")
+                if is_new
+                else _receive(file, key, backup, target / "state")
+            )
             with contextlib.closing(open_received(target / "state", generation)) as state:
+                for cell_id, (source_file, source) in sources.items():
+                    with _loaded(source_file, key, source, target / "source") as rows:
+                        moved_shards.Importer(state, oldest.clock).take(rows, config.cell, holders[cell_id])
                 erasures_again = list(_erasures(shards.served(state), erased))
-                revocations = [] if config.cell else list(_revocations(state))
+                revocations = [] if config.cell or rejoin else list(_revocations(state))
             identity = _identity(config)
             commands = [*erasures_again, *revocations]
             revision = begin_cluster(
-                target, generation, identity, Term(backup.term), commands, cell=backup.cell
+                target, generation, identity, Term(backup.term), commands, cell=backup.cell, rejoins=rejoin
             )
         except BaseException:
             directory.abandon_exchange()
@@ -107,21 +127,53 @@ def rehearse(file: Path, key: bytes | None, scratch: Path) -> None:
     with file.open("rb") as opened:
         backup = verify(opened, key)
     _check(backup)
-    shutil.rmtree(scratch, ignore_errors=True)
     try:
-        scratch.mkdir(mode=0o700)
-        generation = _receive(file, key, backup, scratch / "state")
-        with contextlib.closing(open_received(scratch / "state", generation)) as state:
+        with _loaded(file, key, backup, scratch) as state:
             check = StateCheck(state)
             while check.step(CHECKED_ROWS) and not check.findings:
                 pass
     except StorageError as error:
         raise BackupError(f"{file} cannot be loaded: {error}") from error
-    finally:
-        shutil.rmtree(scratch, ignore_errors=True)
     if check.findings:
         law, subject, detail = check.findings[0]
         raise BackupError(f"{file} is readable but violates a state invariant: {law}, {subject}: {detail}")
+
+
+@contextlib.contextmanager
+def _loaded(file: Path, key: bytes | None, backup: Backup, scratch: Path) -> Iterator[StateReader]:
+    """Yields the state of a backup, in a directory that is deleted afterwards."""
+    shutil.rmtree(scratch, ignore_errors=True)
+    try:
+        scratch.mkdir(mode=0o700)
+        generation = _receive(file, key, backup, scratch / "state")
+        with contextlib.closing(open_received(scratch / "state", generation)) as state:
+            yield state
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)
+
+
+def _holders(path: Path, cell_id: int, key: bytes | None, taken: Collection[int]) -> dict[int, set[int]]:
+    """Returns the shards to take from the file of each other cell."""
+    cell_set, left, holders = CellSet.read(path), set(taken), dict[int, set[int]]()
+    for each in sorted(cell_set.digests, key=lambda each: each != cell_id):
+        if left:
+            holders[each] = moved_shards.held(cell_set.file(each), key, left)
+            left -= holders[each]
+    if left:
+        raise BackupError(f"no file of the backup holds the shards {format_ranges(left)}")
+    return {each: held for each, held in holders.items() if held and each != cell_id}
+
+
+def _empty_state(backup: Backup, directory: Path) -> int:
+    """Like `_receive`, without any rows."""
+    directory.mkdir(mode=0o700)
+    receiver = receive_state(directory)
+    receiver.finish(_metadata(backup), 0)
+    return receiver.generation
+
+
+def _metadata(backup: Backup) -> SnapshotMetadata:
+    return SnapshotMetadata(index=Index(backup.index), term=Term(backup.term), configuration=Configuration())
 
 
 def _check(backup: Backup) -> None:
@@ -145,9 +197,7 @@ def _receive(file: Path, key: bytes | None, backup: Backup, directory: Path) -> 
         for part in read_parts(opened, key):
             if part.HasField("rows"):
                 receiver.write_rows(list(zip(part.rows.keys, part.rows.values, strict=True)))
-    metadata = SnapshotMetadata(
-        index=Index(backup.index), term=Term(backup.term), configuration=Configuration()
-    )
+    metadata = _metadata(backup)
     receiver.finish(metadata, backup.state_digest)
     if backup.data_format == FORMAT_VERSION:
         return receiver.generation

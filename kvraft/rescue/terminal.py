@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 
 import click
@@ -13,6 +13,7 @@ from kvraft.api.invitation import Invitation
 from kvraft.api.limits import NUMBER_MAX
 from kvraft.backup.errors import BackupError
 from kvraft.config.settings import ServerConfig
+from kvraft.machine import features
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.process import exit_codes
 from kvraft.raft.configuration import Configuration
@@ -24,6 +25,10 @@ from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageEr
 
 WORDS = "acknowledged writes may be lost"
 """What somebody has to type before a new cluster is made out of a survivor."""
+_SHARDED_WARNING = """
+In a sharded cluster below feature level 3, lost changes can also stop delivery between this cell and the
+others. Prefer to restore all cells from a backup (docs/operating/sharding.md).
+"""
 
 
 def show_directories(paths: Sequence[Path], *, as_json: bool, reads_all: bool) -> int:
@@ -169,6 +174,8 @@ def restore(
     key_file: Path | None,
     erasures: Sequence[Path],
     accept_resurrection: bool = False,
+    rejoin: bool = False,
+    taken: Collection[int] = (),
 ) -> int:
     """Makes the data directory of the first node of a new cluster. Returns the exit code."""
     if not config.initial_members:
@@ -176,7 +183,13 @@ def restore(
     try:
         key = None if key_file is None else key_file.read_bytes()
         restored = restoring.restore(
-            file, config, key=key, erasures=erasures, accept_resurrection=accept_resurrection
+            file,
+            config,
+            key=key,
+            erasures=erasures,
+            accept_resurrection=accept_resurrection,
+            rejoin=rejoin,
+            taken=taken,
         )
     except BackupError as error:
         return _refused(f"{file}: {error}; nothing was changed", exit_codes.CORRUPTION)
@@ -184,11 +197,11 @@ def restore(
         return _refused(str(error), exit_codes.DATA_DIRECTORY_REFUSED)
     except (StorageError, OSError) as error:
         return _refused(f"{error}. Fix the problem and run this command again", exit_codes.STORAGE_FAILURE)
-    click.echo(_what_was_restored(restored, config))
+    click.echo(_what_was_restored(restored, config, rejoin))
     return exit_codes.OK
 
 
-def _what_was_restored(restored: Restored, config: ServerConfig) -> str:
+def _what_was_restored(restored: Restored, config: ServerConfig, rejoin: bool) -> str:
     backup, identity = restored.backup, restored.identity
     others = [str(node_id) for node_id in sorted(config.initial_members) if node_id != config.node_id]
     text = f"""\
@@ -202,7 +215,9 @@ Cluster {identity.cluster_name} ({identity.cluster_id:016x}) starts with node {i
         text += f"""
 2. Start the other members ({", ".join(others)}) with empty data directories and the same
    initial_members. They receive a snapshot and then become voters."""
-    if backup.cell is not None:
+    if rejoin:
+        text += f"\n\n{_how_to_rejoin(config.cell)}"
+    elif backup.cell is not None:
         text += f"""
 
 This is cell {backup.cell.cell_id} of the cells {", ".join(map(str, backup.cell.cell_ids))}. Restore each of \
@@ -215,6 +230,12 @@ Tokens revoked: {restored.ended_tokens}, because the backup does not record late
 enabled, start node {identity.node_id} with `local_socket` and create new tokens through that socket
 (docs/operating/recovery.md)."""
     return text
+
+
+def _how_to_rejoin(cell_id: int) -> str:
+    return f"""\
+Cell {cell_id} serves nothing until it has rejoined its cluster. Once its first node is running, run this with
+the endpoints of a healthy cell: kvctl cell rejoin {cell_id} PEER_ADDRESS..."""
 
 
 def _refused(problem: str, code: int) -> int:
@@ -232,10 +253,7 @@ Acknowledged changes that reached only the other nodes will be lost: writes, mes
 erasures, so erased users may reappear. Unacknowledged writes may take effect. All sessions and leases end,
 and their attached keys are deleted. Acknowledged messages may be redelivered. If a majority of the nodes can
 still be started, start them instead: no data is lost that way.
-
-In a sharded cluster, lost changes can also stop delivery between this cell and the others. Prefer to restore
-all cells from a backup (docs/operating/sharding.md).
-"""
+{_SHARDED_WARNING if node.configuration.level < features.CELL_RESTORE else ""}"""
 
 
 def _what_next(founded: NewCluster) -> str:
@@ -247,11 +265,13 @@ def _what_next(founded: NewCluster) -> str:
         client_address=member.client_address,
         peer_address=member.peer_address,
     )
+    cell_id = founded.waiting_cell
+    rejoin = "" if cell_id is None else f"{_how_to_rejoin(cell_id)}\nDo so before step 3.\n\n"
     return f"""\
 Cluster {identity.cluster_name} ({identity.cluster_id:016x}) starts with node {identity.node_id} at revision \
 {founded.revision}.
 
-1. Move the data directories of all other old nodes aside, so that the old cluster cannot restart.
+{rejoin}1. Move the data directories of all other old nodes aside, so that the old cluster cannot restart.
 2. Start this node with its usual configuration, including TLS. If it uses `join`, replace only that value:
    --join {invitation.encode()}
 3. Add the others as new nodes: kvctl member add CLIENT_ADDRESS PEER_ADDRESS

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+from collections.abc import Sequence
 
 from kvraft.api.addresses import parse_address
 from kvraft.api.errors import RequestError
@@ -18,7 +19,7 @@ from kvraft.machine.cells import commands, copies, directory
 from kvraft.node.cells import holds, host
 from kvraft.node.cells.cells import Cells
 from kvraft.node.serving import Serving
-from kvraft.rpc.cells import upgrades
+from kvraft.rpc.cells import rejoins, upgrades
 from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.placement import PlacementMethods
@@ -46,6 +47,8 @@ class CellServicer(PlacementMethods):
         self, request: cell_pb2.GetShardMapRequest, _context: Context
     ) -> cell_pb2.GetShardMapResponse:
         cells = self._node.cells
+        if (refusal := cells.identity.refusal) is not None:
+            raise refusal  # clients and gateways would trust its outdated map
         shard_map = await self._current_map() if request.linearizable else cells.shard_map()
         return cell_pb2.GetShardMapResponse(header=self._header(), shard_map=shard_map, cell_id=cells.cell_id)
 
@@ -59,9 +62,11 @@ class CellServicer(PlacementMethods):
 
         async def status_of(cell: cell_pb2.Cell) -> cell_pb2.CellStatus:
             try:
-                status = await cells.describe(cell.cell_id)
+                status = (await cells.examine(cell.cell_id)).status
             except RequestError as error:
-                status = cell_pb2.CellStatus(cell=cell, error=str(error))
+                is_foreign = error.reason is Reason.CELL_CHANGE_REFUSED
+                status = cell_pb2.CellStatus(cell=cell, error=str(error), mismatched=is_foreign)
+            status.cell.incarnation = cell.incarnation
             status.cell.state, status.shard_count = cell.state, owners.count(cell.cell_id)
             status.cell.region = cell.region
             return status
@@ -97,6 +102,8 @@ class CellServicer(PlacementMethods):
         described = await _describe_new(cells, cell_id)
         if is_known and not described.joined:
             raise _refused(f"these nodes do not hold the data of cell {cell_id}; restore it, or use a new ID")
+        if described.status.mismatched:
+            raise _refused(described.status.error)
         upgrades.check_new_cell(cell_id, described, (await cells.describe(0)).feature_level)
         if not cells.is_sharded:
             own = (await cells.describe(0)).cell
@@ -112,6 +119,20 @@ class CellServicer(PlacementMethods):
             copied = CellCommand(copy_auth={"rows": page.rows}), CellCommand(copy_map=shard_map)
             await host.apply(cells, cell_id, CellCommand(join=row), *copied)
         return described.status.cell
+
+    async def RejoinCell(
+        self, request: cell_pb2.RejoinCellRequest, _context: Context
+    ) -> cell_pb2.RejoinCellResponse:
+        if request.peer_addresses:
+            _check_addresses(request.peer_addresses)
+        incarnation = await rejoins.approve(self._node.cells, request)
+        return cell_pb2.RejoinCellResponse(header=self._header(), incarnation=incarnation)
+
+    async def GetCellRestore(
+        self, request: cell_pb2.GetCellRestoreRequest, _context: Context
+    ) -> cell_pb2.GetCellRestoreResponse:
+        restore = await rejoins.report(self._node.cells, request.cell_id)
+        return cell_pb2.GetCellRestoreResponse(header=self._header(), restore=restore)
 
     async def DrainCell(
         self, request: cell_pb2.DrainCellRequest, _context: Context
@@ -198,8 +219,12 @@ async def _describe_new(cells: Cells, cell_id: int) -> DescribeResponse:
 def _check_new_cell(request: cell_pb2.AddCellRequest) -> None:
     if not 1 <= request.cell_id <= CELL_ID_MAX:
         raise invalid("cell_id", f"is {request.cell_id}; 1 to {CELL_ID_MAX:,} are allowed")
-    check_count("peer_addresses", request.peer_addresses, ADDRESSES_MAX)
-    for position, address in enumerate(request.peer_addresses):
+    _check_addresses(request.peer_addresses)
+
+
+def _check_addresses(peer_addresses: Sequence[str]) -> None:
+    check_count("peer_addresses", peer_addresses, ADDRESSES_MAX)
+    for position, address in enumerate(peer_addresses):
         try:
             parse_address(address)
         except ValueError as error:

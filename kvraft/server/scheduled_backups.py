@@ -140,7 +140,8 @@ class ScheduledBackups:
     async def look(self) -> None:
         """Does what is due. What fails is told and tried again, and hinders nothing else; only a broken disk
         of the node stops the node."""
-        if not self._node.leader_id:
+        # An empty or outdated cell must not replace good backups with its own.
+        if not self._node.leader_id or self._node.cells.identity.refusal is not None:
             return
         for duty, do in (
             ("updating the erasure list", self._note_erasures),

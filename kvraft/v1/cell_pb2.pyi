@@ -189,6 +189,82 @@ class AddCellResponse(_message.Message):
     shard_map: ShardMap
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., shard_map: _Optional[_Union[ShardMap, _Mapping]] = ...) -> None: ...
 
+class RejoinCellRequest(_message.Message):
+    __slots__ = ("cell_id", "peer_addresses", "allow_empty_shards")
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    PEER_ADDRESSES_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_EMPTY_SHARDS_FIELD_NUMBER: _ClassVar[int]
+    cell_id: int
+    peer_addresses: _containers.RepeatedScalarFieldContainer[str]
+    allow_empty_shards: bool
+    def __init__(self, cell_id: _Optional[int] = ..., peer_addresses: _Optional[_Iterable[str]] = ..., allow_empty_shards: _Optional[bool] = ...) -> None: ...
+
+class RejoinCellResponse(_message.Message):
+    __slots__ = ("header", "incarnation")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    incarnation: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., incarnation: _Optional[int] = ...) -> None: ...
+
+class GetCellRestoreRequest(_message.Message):
+    __slots__ = ("cell_id",)
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    cell_id: int
+    def __init__(self, cell_id: _Optional[int] = ...) -> None: ...
+
+class GetCellRestoreResponse(_message.Message):
+    __slots__ = ("header", "restore")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    RESTORE_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    restore: CellRestore
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., restore: _Optional[_Union[CellRestore, _Mapping]] = ...) -> None: ...
+
+class CellRestore(_message.Message):
+    __slots__ = ("cell_id", "incarnation", "state_time", "restore_time", "waiting", "repairing_cell_ids", "losses", "empty_shards", "released_shards", "erased_users", "repairs")
+    class Loss(_message.Message):
+        __slots__ = ("cell_id", "counted", "received_effects", "sent_effects")
+        CELL_ID_FIELD_NUMBER: _ClassVar[int]
+        COUNTED_FIELD_NUMBER: _ClassVar[int]
+        RECEIVED_EFFECTS_FIELD_NUMBER: _ClassVar[int]
+        SENT_EFFECTS_FIELD_NUMBER: _ClassVar[int]
+        cell_id: int
+        counted: bool
+        received_effects: int
+        sent_effects: int
+        def __init__(self, cell_id: _Optional[int] = ..., counted: _Optional[bool] = ..., received_effects: _Optional[int] = ..., sent_effects: _Optional[int] = ...) -> None: ...
+    class Repair(_message.Message):
+        __slots__ = ("kind", "count")
+        KIND_FIELD_NUMBER: _ClassVar[int]
+        COUNT_FIELD_NUMBER: _ClassVar[int]
+        kind: str
+        count: int
+        def __init__(self, kind: _Optional[str] = ..., count: _Optional[int] = ...) -> None: ...
+    CELL_ID_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    STATE_TIME_FIELD_NUMBER: _ClassVar[int]
+    RESTORE_TIME_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FIELD_NUMBER: _ClassVar[int]
+    REPAIRING_CELL_IDS_FIELD_NUMBER: _ClassVar[int]
+    LOSSES_FIELD_NUMBER: _ClassVar[int]
+    EMPTY_SHARDS_FIELD_NUMBER: _ClassVar[int]
+    RELEASED_SHARDS_FIELD_NUMBER: _ClassVar[int]
+    ERASED_USERS_FIELD_NUMBER: _ClassVar[int]
+    REPAIRS_FIELD_NUMBER: _ClassVar[int]
+    cell_id: int
+    incarnation: int
+    state_time: _timestamp_pb2.Timestamp
+    restore_time: _timestamp_pb2.Timestamp
+    waiting: bool
+    repairing_cell_ids: _containers.RepeatedScalarFieldContainer[int]
+    losses: _containers.RepeatedCompositeFieldContainer[CellRestore.Loss]
+    empty_shards: _containers.RepeatedScalarFieldContainer[int]
+    released_shards: _containers.RepeatedScalarFieldContainer[int]
+    erased_users: int
+    repairs: _containers.RepeatedCompositeFieldContainer[CellRestore.Repair]
+    def __init__(self, cell_id: _Optional[int] = ..., incarnation: _Optional[int] = ..., state_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., restore_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., waiting: _Optional[bool] = ..., repairing_cell_ids: _Optional[_Iterable[int]] = ..., losses: _Optional[_Iterable[_Union[CellRestore.Loss, _Mapping]]] = ..., empty_shards: _Optional[_Iterable[int]] = ..., released_shards: _Optional[_Iterable[int]] = ..., erased_users: _Optional[int] = ..., repairs: _Optional[_Iterable[_Union[CellRestore.Repair, _Mapping]]] = ...) -> None: ...
+
 class DrainCellRequest(_message.Message):
     __slots__ = ("cell_id", "undo")
     CELL_ID_FIELD_NUMBER: _ClassVar[int]

@@ -51,6 +51,16 @@ class CellServiceStub:
                 request_serializer=kvraft_dot_v1_dot_cell__pb2.AddCellRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_cell__pb2.AddCellResponse.FromString,
                 _registered_method=True)
+        self.RejoinCell = channel.unary_unary(
+                '/kvraft.v1.CellService/RejoinCell',
+                request_serializer=kvraft_dot_v1_dot_cell__pb2.RejoinCellRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_cell__pb2.RejoinCellResponse.FromString,
+                _registered_method=True)
+        self.GetCellRestore = channel.unary_unary(
+                '/kvraft.v1.CellService/GetCellRestore',
+                request_serializer=kvraft_dot_v1_dot_cell__pb2.GetCellRestoreRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_cell__pb2.GetCellRestoreResponse.FromString,
+                _registered_method=True)
         self.DrainCell = channel.unary_unary(
                 '/kvraft.v1.CellService/DrainCell',
                 request_serializer=kvraft_dot_v1_dot_cell__pb2.DrainCellRequest.SerializeToString,
@@ -117,6 +127,22 @@ class CellServiceServicer:
         """Adds a running, empty cell whose nodes are configured with this cell ID. The first call makes
         the cluster sharded, with itself as cell 0, which cannot be undone. For an existing cell, it
         records new addresses, as after a restore.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RejoinCell(self, request, context):
+        """Lets a cell that was restored or recovered alone rejoin the cluster, which fences its earlier
+        nodes. Refused while those are healthy. It does not wait: poll GetCellRestore, and repeat this
+        call if the cell keeps waiting, as after a leader change.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetCellRestore(self, request, context):
+        """Returns the progress and the losses of a cell's last rejoin.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -199,6 +225,16 @@ def add_CellServiceServicer_to_server(servicer, server):
                     servicer.AddCell,
                     request_deserializer=kvraft_dot_v1_dot_cell__pb2.AddCellRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_cell__pb2.AddCellResponse.SerializeToString,
+            ),
+            'RejoinCell': grpc.unary_unary_rpc_method_handler(
+                    servicer.RejoinCell,
+                    request_deserializer=kvraft_dot_v1_dot_cell__pb2.RejoinCellRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_cell__pb2.RejoinCellResponse.SerializeToString,
+            ),
+            'GetCellRestore': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetCellRestore,
+                    request_deserializer=kvraft_dot_v1_dot_cell__pb2.GetCellRestoreRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_cell__pb2.GetCellRestoreResponse.SerializeToString,
             ),
             'DrainCell': grpc.unary_unary_rpc_method_handler(
                     servicer.DrainCell,
@@ -324,6 +360,60 @@ class CellService:
             '/kvraft.v1.CellService/AddCell',
             kvraft_dot_v1_dot_cell__pb2.AddCellRequest.SerializeToString,
             kvraft_dot_v1_dot_cell__pb2.AddCellResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RejoinCell(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.CellService/RejoinCell',
+            kvraft_dot_v1_dot_cell__pb2.RejoinCellRequest.SerializeToString,
+            kvraft_dot_v1_dot_cell__pb2.RejoinCellResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetCellRestore(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.CellService/GetCellRestore',
+            kvraft_dot_v1_dot_cell__pb2.GetCellRestoreRequest.SerializeToString,
+            kvraft_dot_v1_dot_cell__pb2.GetCellRestoreResponse.FromString,
             options,
             channel_credentials,
             insecure,

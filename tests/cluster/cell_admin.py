@@ -7,9 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+from click.testing import CliRunner, Result
+
+from kvraft.rescue.commands import restore
 from tests.cli.served import run_at
 from tests.cluster.cells import Cells
-from tests.cluster.harness import tls_flags
+from tests.cluster.harness import Cluster, tls_flags
 
 
 async def kvctl(cells: Cells, *words: str | Path, exit_code: int = 0, at: int = 0) -> str:
@@ -27,3 +30,17 @@ async def back_up(cells: Cells, *words: str | Path, exit_code: int = 0, at: int 
     result = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, check=False)
     assert result.returncode == exit_code, result.stderr
     return result.stderr if exit_code else result.stdout
+
+
+def restore_cell(saved: Path, cell_id: int, cluster: Cluster, *flags: str) -> Result:
+    """Runs `kvraft restore` for node 1 of a cell."""
+    node = [
+        f"--cell={cell_id}",
+        "--node-id=1",
+        "--cluster-name=test",
+        f"--data-dir={cluster.data_directory(1)}",
+    ]
+    members = [
+        f"--initial-member={n}={m.client_address},{m.peer_address}" for n, m in cluster.members.items()
+    ]
+    return CliRunner().invoke(restore, [str(saved), *node, *members, *flags], catch_exceptions=False)

@@ -56,25 +56,25 @@ class Cells:
         self._nodes = nodes
         self._flags = [f"--media-store={directory / 'media'}", *flags]
         self._joined = joined
-        self._stack = AsyncExitStack()
+        self.stack = AsyncExitStack()
         self.clusters = {0: Cluster(directory / "cell0", nodes=nodes, flags=self._flags, auth=auth)}
         for cell_id in range(1, cells):
             self._configure(cell_id)
 
     async def __aenter__(self) -> Cells:
         async with AsyncExitStack() as stack:
-            self._stack = stack
+            self.stack = stack
             for result in await asyncio.gather(*map(self._enter, self), return_exceptions=True):
                 if isinstance(result, BaseException):
                     raise result
             if self._joined:
                 for cell_id in list(self.clusters)[1:]:
                     await self.add(cell_id)
-            self._stack = stack.pop_all()
+            self.stack = stack.pop_all()
         return self
 
     async def __aexit__(self, *error: Any) -> None:
-        await self._stack.__aexit__(*error)
+        await self.stack.__aexit__(*error)
 
     def __getitem__(self, cell_id: int) -> Cluster:
         return self.clusters[cell_id]
@@ -103,6 +103,20 @@ class Cells:
         cluster = self._configure(cell_id, *flags, nodes=nodes)
         await self._enter(cluster)
         return cluster
+
+    def rebuild(self, cell_id: int, *, nodes: int = 1, same_addresses: bool = False) -> Cluster:
+        """Replaces a cell with nodes that have no data and are not running. The old ones are left alone."""
+        old = self[cell_id]
+        new = _FurtherCell(old.directory.with_name(f"{old.directory.name}r"), nodes=nodes)
+        new.flags, new.certificates, new.auth = old.flags, old.certificates, old.auth
+        if same_addresses:
+            new.members = old.members
+        self.clusters[cell_id] = new
+        return new
+
+    async def boot(self, cluster: Cluster) -> None:
+        """Starts the nodes of `rebuild`."""
+        await self._enter(cluster)
 
     async def add(self, cell_id: int) -> None:
         """Adds a cell, starting it if it is new, and waits until all running nodes know it."""
@@ -214,7 +228,7 @@ class Cells:
             levels = [status.feature_level for status in await cluster.statuses()]
             return levels == [features.LATEST] * len(cluster.members)
 
-        await self._stack.enter_async_context(cluster)
+        await self.stack.enter_async_context(cluster)
         await eventually(has_level, "a new cell records its feature level")
 
     async def _propagated(self, shard_map: cell_pb2.ShardMap) -> None:

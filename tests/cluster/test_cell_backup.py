@@ -9,27 +9,13 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner, Result
 
 from kvraft.client import Client, DeadlineExceeded, FailedPrecondition, NotFound, Unauthenticated, Unavailable
-from kvraft.rescue.commands import restore
-from tests.cluster.cell_admin import back_up, kvctl
+from tests.cluster.cell_admin import back_up, kvctl, restore_cell
 from tests.cluster.cells import Cells
 from tests.cluster.harness import Cluster, eventually
 
 pytestmark = pytest.mark.slow
-
-
-def restore_cell(saved: Path, cell_id: int, cluster: Cluster, *flags: str) -> Result:
-    (member,) = cluster.members.values()
-    node = [
-        f"--cell={cell_id}",
-        "--node-id=1",
-        "--cluster-name=test",
-        f"--data-dir={cluster.data_directory(1)}",
-    ]
-    first = f"--initial-member=1={member.client_address},{member.peer_address}"
-    return CliRunner().invoke(restore, [str(saved), *node, first, *flags], catch_exceptions=False)
 
 
 async def texts_by_group(client: Client, user_id: str) -> dict[str, list[int]]:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from kvctl import shard_plan
+from kvctl import cell_rejoin, shard_plan
 from kvctl.audit_log import entries_after, write_export
 from kvctl.cells import CELL_ID, connect_cell, find_cell, refuse, sharded_map
 from kvctl.connection import checked, connect
@@ -29,7 +30,7 @@ _COLUMNS: Columns[CellStatus] = {
     "CELL": lambda each: each.cell.cell_id,
     "STATE": lambda each: each.cell.state,
     "SHARDS": lambda each: each.shard_count,
-    "LEADER": lambda each: "unreachable" if each.error else each.leader_id,
+    "LEADER": lambda each: _fault(each) if each.error else each.leader_id,
     "REVISION": lambda each: None if each.error else each.revision,
     "LEVEL": lambda each: None if each.error else each.feature_level,
     "OUTBOX": lambda each: None if each.error else each.outbox_entries,
@@ -40,7 +41,7 @@ _FIRST_CELL = "the cluster is now sharded: each backup is a directory, also for 
 
 @click.group(cls=CommandGroup)
 def cell() -> None:
-    """Add, list, drain and remove the cells of a cluster.
+    """Add, list, drain, remove and rejoin the cells of a cluster.
 
     A cell is one Raft group. An unsharded cluster is cell 0. See docs/operating/sharding.md.
 
@@ -62,7 +63,7 @@ def add(settings: Settings, *, cell_id: int, peers: tuple[str, ...]) -> None:
 
     Start its nodes first, with this cluster's name and --cell CELL. The new cell owns no shards until you
     move some to it. Adding the first cell makes the cluster sharded, which cannot be undone. For an existing
-    cell, this records new addresses, as needed after a restore.
+    cell, this records new addresses, as needed after a restore of all cells.
 
     \b
     kvctl cell add 1 10.0.1.1:7002 10.0.1.2:7002 10.0.1.3:7002
@@ -84,7 +85,8 @@ def list_(settings: Settings) -> None:
     """List the cells and their status.
 
     OUTBOX counts the cross-shard effects that a cell has yet to deliver. Exits with code 3 if a cell is
-    unreachable from the responding node.
+    unreachable from the responding node, or mismatched: its nodes are empty, have not rejoined after a
+    restore, or do not agree with the shard map.
 
     \b
     kvctl cell list
@@ -96,8 +98,51 @@ def list_(settings: Settings) -> None:
     show_each(
         settings, cells, {**_COLUMNS, "REGION": lambda each: each.cell.region} if has_regions else _COLUMNS
     )
-    if problems := [f"cell {each.cell.cell_id} is unreachable: {each.error}" for each in cells if each.error]:
+    if problems := [
+        f"cell {each.cell.cell_id} is {_fault(each)}: {each.error}" for each in cells if each.error
+    ]:
         raise Failure("\n".join(problems), exit_code=ExitCode.UNAVAILABLE, reason="UNHEALTHY")
+
+
+def _fault(status: CellStatus) -> str:
+    return "mismatched" if status.mismatched else "unreachable"
+
+
+@cell.command(cls=Command)
+@click.argument("cell_id", metavar="CELL", type=CELL_ID)
+@click.argument("peers", metavar="[PEER_ADDRESS]...", nargs=-1)
+@click.option(
+    "--allow-empty-shards",
+    is_flag=True,
+    help="Accept the loss of shards that the cell owns but has no data of.",
+)
+@click.option("--no-wait", is_flag=True, help="Only start the rejoin, as when several cells are restored.")
+@pass_settings
+def rejoin(
+    settings: Settings, *, cell_id: int, peers: tuple[str, ...], allow_empty_shards: bool, no_wait: bool
+) -> None:
+    """Return a restored or recovered cell to the cluster.
+
+    Run it after 'kvraft restore --rejoin' or 'kvraft recover', once the cell's first node is running, with a
+    healthy cell in --endpoints. Give the cell's peer addresses if they have changed. The command waits until
+    the cell serves and references between cells are repaired, and reports what was lost. It can be repeated.
+    It is refused while the cell's earlier nodes are healthy, and fences them otherwise.
+
+    \b
+    kvctl cell rejoin 1
+    kvctl --endpoints 10.0.1.1:7001 cell rejoin 0 10.0.9.1:7002
+    """
+    addresses = [address for each in peers for address in text_files.split_list(each)]
+    with connect(settings) as client, checked():
+        patient = client.with_timeout(settings.timeout_s + cell_rejoin.CHECKS_S)
+        approve = partial(patient.cells.rejoin, cell_id, addresses, allow_empty_shards=allow_empty_shards)
+        incarnation = approve()
+        if no_wait:
+            answer = {"cell_id": cell_id, "incarnation": incarnation}
+            show(settings, answer, f"cell {cell_id} is rejoining; repeat the command to wait for its report")
+            return
+        restore = cell_rejoin.wait(client, cell_id, incarnation, approve)
+    show(settings, restore, *cell_rejoin.report(restore))
 
 
 @cell.command(cls=Command)

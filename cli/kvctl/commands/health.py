@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvctl.cells import mismatches
 from kvctl.connection import connect
-from kvctl.endpoints import Health, healths, unhealthy
+from kvctl.endpoints import Health, answering, healths, unhealthy
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.output import show
@@ -25,7 +26,8 @@ def health(settings: Settings, *, cluster: bool) -> None:
     """Check cluster availability and the health of each node.
 
     Performs a linearizable read, which requires a leader and a quorum, and queries every endpoint. Exits with
-    code 3 if the read fails. To also fail when a single node is unhealthy, use 'kvctl status --check'.
+    code 3 if the read fails, or if a cell of a sharded cluster is mismatched (see 'kvctl cell list'). To also
+    fail when a single node is unhealthy, use 'kvctl status --check'.
 
     \b
     kvctl health
@@ -34,7 +36,10 @@ def health(settings: Settings, *, cluster: bool) -> None:
     endpoints = _members(settings) if cluster else None
     with connect(settings, endpoints=endpoints) as client:
         error, statuses = _serves(client), client.cluster.status_of_all()
-    failure, found = error or _leaderless(statuses.values()), healths(statuses)
+        leaderless = _leaderless(statuses.values())
+        mismatched = [] if leaderless or not answering(statuses) else mismatches(client)
+    failure = "; ".join(mismatched) or error or leaderless
+    found = healths(statuses)
     lines = [f"{each.endpoint}  {each.text}" for each in found]
     if failure is None:
         lines += ["the cluster serves", *filter(None, [unhealthy(found)])]

@@ -10,22 +10,20 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CellEnvelope(_message.Message):
-    __slots__ = ("cell_id", "secret", "cluster_name", "source_cell_id", "source_incarnation", "incarnation", "is_rejoin")
+    __slots__ = ("cell_id", "secret", "cluster_name", "source_cell_id", "source_incarnation", "incarnation")
     CELL_ID_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     SOURCE_CELL_ID_FIELD_NUMBER: _ClassVar[int]
     SOURCE_INCARNATION_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
-    IS_REJOIN_FIELD_NUMBER: _ClassVar[int]
     cell_id: int
     secret: bytes
     cluster_name: str
     source_cell_id: int
     source_incarnation: int
     incarnation: int
-    is_rejoin: bool
-    def __init__(self, cell_id: _Optional[int] = ..., secret: _Optional[bytes] = ..., cluster_name: _Optional[str] = ..., source_cell_id: _Optional[int] = ..., source_incarnation: _Optional[int] = ..., incarnation: _Optional[int] = ..., is_rejoin: _Optional[bool] = ...) -> None: ...
+    def __init__(self, cell_id: _Optional[int] = ..., secret: _Optional[bytes] = ..., cluster_name: _Optional[str] = ..., source_cell_id: _Optional[int] = ..., source_incarnation: _Optional[int] = ..., incarnation: _Optional[int] = ...) -> None: ...
 
 class CellError(_message.Message):
     __slots__ = ("reason", "message", "maybe_applied")
@@ -38,16 +36,14 @@ class CellError(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., maybe_applied: _Optional[bool] = ...) -> None: ...
 
 class CellReply(_message.Message):
-    __slots__ = ("error", "leader_address", "superseded_by", "is_mismatched")
+    __slots__ = ("error", "leader_address", "superseded_by")
     ERROR_FIELD_NUMBER: _ClassVar[int]
     LEADER_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     SUPERSEDED_BY_FIELD_NUMBER: _ClassVar[int]
-    IS_MISMATCHED_FIELD_NUMBER: _ClassVar[int]
     error: CellError
     leader_address: str
     superseded_by: int
-    is_mismatched: bool
-    def __init__(self, error: _Optional[_Union[CellError, _Mapping]] = ..., leader_address: _Optional[str] = ..., superseded_by: _Optional[int] = ..., is_mismatched: _Optional[bool] = ...) -> None: ...
+    def __init__(self, error: _Optional[_Union[CellError, _Mapping]] = ..., leader_address: _Optional[str] = ..., superseded_by: _Optional[int] = ...) -> None: ...
 
 class ProposeRequest(_message.Message):
     __slots__ = ("envelope", "command", "grows_state", "trace_parents")
@@ -165,16 +161,18 @@ class DescribeRequest(_message.Message):
     def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ...) -> None: ...
 
 class DescribeResponse(_message.Message):
-    __slots__ = ("reply", "status", "joined", "members")
+    __slots__ = ("reply", "status", "joined", "members", "is_refusing")
     REPLY_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     JOINED_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    IS_REFUSING_FIELD_NUMBER: _ClassVar[int]
     reply: CellReply
     status: _cell_pb2_1.CellStatus
     joined: bool
     members: _containers.RepeatedCompositeFieldContainer[_cluster_pb2.Member]
-    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., status: _Optional[_Union[_cell_pb2_1.CellStatus, _Mapping]] = ..., joined: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[_cluster_pb2.Member, _Mapping]]] = ...) -> None: ...
+    is_refusing: bool
+    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., status: _Optional[_Union[_cell_pb2_1.CellStatus, _Mapping]] = ..., joined: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[_cluster_pb2.Member, _Mapping]]] = ..., is_refusing: _Optional[bool] = ...) -> None: ...
 
 class TunnelRequest(_message.Message):
     __slots__ = ("opening", "request", "is_last", "renewed_token", "has_client_id")
@@ -242,6 +240,30 @@ class HandOverResponse(_message.Message):
     blocking: int
     reached: int
     def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., accepting: _Optional[int] = ..., blocking: _Optional[int] = ..., reached: _Optional[int] = ...) -> None: ...
+
+class RejoinRequest(_message.Message):
+    __slots__ = ("envelope", "approve", "cells")
+    ENVELOPE_FIELD_NUMBER: _ClassVar[int]
+    APPROVE_FIELD_NUMBER: _ClassVar[int]
+    CELLS_FIELD_NUMBER: _ClassVar[int]
+    envelope: CellEnvelope
+    approve: bool
+    cells: _containers.RepeatedCompositeFieldContainer[_cell_pb2_1.Cell]
+    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., approve: _Optional[bool] = ..., cells: _Optional[_Iterable[_Union[_cell_pb2_1.Cell, _Mapping]]] = ...) -> None: ...
+
+class RejoinResponse(_message.Message):
+    __slots__ = ("reply", "is_waiting", "incarnation", "is_approved", "shards")
+    REPLY_FIELD_NUMBER: _ClassVar[int]
+    IS_WAITING_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    IS_APPROVED_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_FIELD_NUMBER: _ClassVar[int]
+    reply: CellReply
+    is_waiting: bool
+    incarnation: int
+    is_approved: bool
+    shards: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., is_waiting: _Optional[bool] = ..., incarnation: _Optional[int] = ..., is_approved: _Optional[bool] = ..., shards: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class BackUpRequest(_message.Message):
     __slots__ = ("envelope", "partial_id")

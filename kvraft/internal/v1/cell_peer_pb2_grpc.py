@@ -70,6 +70,11 @@ class CellPeerServiceStub:
                 request_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.BackUpRequest.SerializeToString,
                 response_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.BackUpResponse.FromString,
                 _registered_method=True)
+        self.Rejoin = channel.unary_unary(
+                '/kvraft.internal.v1.CellPeerService/Rejoin',
+                request_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.RejoinRequest.SerializeToString,
+                response_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.RejoinResponse.FromString,
+                _registered_method=True)
 
 
 class CellPeerServiceServicer:
@@ -125,6 +130,13 @@ class CellPeerServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Rejoin(self, request, context):
+        """Examines a restored cell, or lets it rejoin its cluster. Served by its leader.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_CellPeerServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -162,6 +174,11 @@ def add_CellPeerServiceServicer_to_server(servicer, server):
                     servicer.BackUp,
                     request_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.BackUpRequest.FromString,
                     response_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.BackUpResponse.SerializeToString,
+            ),
+            'Rejoin': grpc.unary_unary_rpc_method_handler(
+                    servicer.Rejoin,
+                    request_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.RejoinRequest.FromString,
+                    response_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.RejoinResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -354,6 +371,33 @@ class CellPeerService:
             '/kvraft.internal.v1.CellPeerService/BackUp',
             kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.BackUpRequest.SerializeToString,
             kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.BackUpResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Rejoin(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.internal.v1.CellPeerService/Rejoin',
+            kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.RejoinRequest.SerializeToString,
+            kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.RejoinResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -10,6 +10,7 @@ feeds          routes the commands of push workers
 retry          the retry loop for reaching a cell
 breaker        fails calls to a cell that is down at once
 remote_rows    reads rows of other cells
+identity       notices that the node does not hold the cell that its cluster expects
 endpoint       serves the calls of other cells
 links          the interface of the calls to other cells
 tunnel         the interface that carries a client's call to another cell

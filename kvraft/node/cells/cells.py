@@ -20,6 +20,7 @@ from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
 from kvraft.internal.v1.cell_peer_pb2 import (
+    DescribeResponse,
     ProposeAllRequest,
     ReadRowsRequest,
     ReadRowsResponse,
@@ -34,6 +35,7 @@ from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.node.cells import host, router, urgent
 from kvraft.node.cells.breaker import Breaker
 from kvraft.node.cells.endpoint import Endpoint
+from kvraft.node.cells.identity import CellIdentity
 from kvraft.node.cells.links import Links
 from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions
@@ -68,6 +70,7 @@ class Cells:
         """As configured."""
         self.endpoint = Endpoint(node, lambda: self.cell_id, AddressBook(Configuration(), {}))
         self.breaker = Breaker(self)
+        self.identity = CellIdentity(self, node)
         self.usage = Usage(node)
         self.freeze_seconds = Histogram(REQUEST_SECONDS)
         self.proxied = Counter[str]()
@@ -95,12 +98,17 @@ class Cells:
 
     @property
     def refusal(self) -> RequestError | None:
-        """The error for every call for data while this cell waits to be added to its cluster."""
-        if not self.cell_id or self.is_sharded:
-            return None
+        """The error for every call for data while this cell is not a working part of its cluster."""
+        if (refusal := self.identity.refusal) is not None or not self.cell_id or self.is_sharded:
+            return refusal
         return RequestError.of(
             Reason.NO_LEADER, f"cell {self.cell_id} has not been added with `kvctl cell add`"
         )
+
+    @property
+    def problem(self) -> str:
+        """Why this node must not act for its cell (`CellIdentity.problem`), or an empty string."""
+        return self.identity.problem
 
     @property
     def node_refusal(self) -> RequestError | None:
@@ -284,10 +292,21 @@ class Cells:
         return await self.breaker.call(cell_id, lambda: self.links.read_rows(cell_id, request))
 
     async def describe(self, cell_id: int) -> CellStatus:
-        response = await (
-            self.endpoint.describe() if cell_id == self.cell_id else self.links.describe(cell_id)
-        )
+        response = await self.examine(cell_id)
+        if response.is_refusing:
+            raise RequestError.of(Reason.NO_LEADER, response.status.error)
         return response.status
+
+    async def examine(self, cell_id: int) -> DescribeResponse:
+        """Like `describe`, but also succeeds for a cell that does not match its cluster."""
+        return await (self.describe_own() if cell_id == self.cell_id else self.links.describe(cell_id))
+
+    async def describe_own(self) -> DescribeResponse:
+        """Returns the status of this cell. Raises RequestError."""
+        response = await self.endpoint.describe()
+        response.status.error = self.identity.mismatch
+        response.status.mismatched, response.is_refusing = bool(response.status.error), bool(self.problem)
+        return response
 
     async def optional(self, cell_id: int, attempt: Callable[[], Awaitable[T]]) -> T | None:
         return await self.breaker.optional(cell_id, attempt)

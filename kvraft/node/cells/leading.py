@@ -39,9 +39,13 @@ async def run(node: CellNode) -> None:
     """Runs until it is cancelled. Raises what stops the node."""
     cells = node.cells
     tasks: dict[tuple[int, int, str], asyncio.Task[None]] = {}
+    checks = asyncio.create_task(cells.identity.run())  # on every node
     try:
         while True:
+            if checks.done():
+                checks.result()
             is_leading = cells.is_sharded and node.knows_all_committed and node.refusal is None
+            is_leading = is_leading and not cells.problem
             wanted = {}
             if (
                 is_leading
@@ -58,7 +62,7 @@ async def run(node: CellNode) -> None:
                     tasks[key] = asyncio.create_task(make(key[-1]))
             await asyncio.sleep(LOOK_S if cells.is_sharded or cells.cell_id else 2 * LOOK_S)
     finally:
-        for task in tasks.values():
+        for task in (checks, *tasks.values()):
             task.cancel()
 
 

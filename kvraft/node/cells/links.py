@@ -12,6 +12,8 @@ from kvraft.internal.v1.cell_peer_pb2 import (
     ProposeAllRequest,
     ReadRowsRequest,
     ReadRowsResponse,
+    RejoinRequest,
+    RejoinResponse,
     TunnelRequest,
 )
 from kvraft.machine.results import Answer
@@ -38,6 +40,16 @@ class Links(Protocol):
 
     def backup(self, cell_id: int, partial_id: int = 0) -> AsyncGenerator[bytes, None]:
         """Yields the encoded parts of the backup of a cell, which must be held unless it is partial."""
+        ...
+
+    async def rejoin(
+        self, cell_id: int, peer_addresses: Sequence[str], request: RejoinRequest
+    ) -> RejoinResponse:
+        """Calls the leader of the nodes at these addresses, without changing where other calls go."""
+        ...
+
+    def addresses(self, cell_id: int) -> Sequence[str]:
+        """Returns the peer addresses at which a cell is called."""
         ...
 
     def failing_since_s(self, cell_id: int) -> float | None:

@@ -22,6 +22,7 @@ async def checks(node: Node) -> Mapping[str, bool]:
         "leader": node.leader_id is not None,
         "member": node.node_id in node.replica.raft.configuration.voters,
         "state": node.refusal is None,
+        "cell": node.cells.identity.refusal is None,
         "caught-up": is_caught_up,
         "not-stopping": not node.is_stopping,
     }
@@ -55,7 +56,7 @@ class ServingStatus:
             self._is_reading = True
             node.replica.read(now_ms=node.now_ms(), on_fresh=self._on_read)
             node.wake()
-        return self._is_caught_up
+        return self._is_caught_up and node.cells.identity.refusal is None
 
     def _on_read(self, error: RequestError | None) -> None:
         self._is_reading = False

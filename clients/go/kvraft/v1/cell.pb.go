@@ -1076,6 +1076,362 @@ func (x *AddCellResponse) GetShardMap() *ShardMap {
 	return nil
 }
 
+// Request for RejoinCell.
+type RejoinCellRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the cell, which may be 0.
+	CellId uint32 `protobuf:"varint,1,opt,name=cell_id,json=cellId,proto3" json:"cell_id,omitempty"`
+	// Peer addresses of up to 16 of its nodes. Default: those in the shard map.
+	PeerAddresses []string `protobuf:"bytes,2,rep,name=peer_addresses,json=peerAddresses,proto3" json:"peer_addresses,omitempty"`
+	// Whether the cell may lack shards that it owns. They are then empty, and their data is lost.
+	AllowEmptyShards bool `protobuf:"varint,3,opt,name=allow_empty_shards,json=allowEmptyShards,proto3" json:"allow_empty_shards,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *RejoinCellRequest) Reset() {
+	*x = RejoinCellRequest{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RejoinCellRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RejoinCellRequest) ProtoMessage() {}
+
+func (x *RejoinCellRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RejoinCellRequest.ProtoReflect.Descriptor instead.
+func (*RejoinCellRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *RejoinCellRequest) GetCellId() uint32 {
+	if x != nil {
+		return x.CellId
+	}
+	return 0
+}
+
+func (x *RejoinCellRequest) GetPeerAddresses() []string {
+	if x != nil {
+		return x.PeerAddresses
+	}
+	return nil
+}
+
+func (x *RejoinCellRequest) GetAllowEmptyShards() bool {
+	if x != nil {
+		return x.AllowEmptyShards
+	}
+	return false
+}
+
+// Response from RejoinCell.
+type RejoinCellResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header of the responding node.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The cell's new incarnation.
+	Incarnation   uint64 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RejoinCellResponse) Reset() {
+	*x = RejoinCellResponse{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RejoinCellResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RejoinCellResponse) ProtoMessage() {}
+
+func (x *RejoinCellResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RejoinCellResponse.ProtoReflect.Descriptor instead.
+func (*RejoinCellResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *RejoinCellResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *RejoinCellResponse) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
+// Request for GetCellRestore.
+type GetCellRestoreRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the cell.
+	CellId        uint32 `protobuf:"varint,1,opt,name=cell_id,json=cellId,proto3" json:"cell_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetCellRestoreRequest) Reset() {
+	*x = GetCellRestoreRequest{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetCellRestoreRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetCellRestoreRequest) ProtoMessage() {}
+
+func (x *GetCellRestoreRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetCellRestoreRequest.ProtoReflect.Descriptor instead.
+func (*GetCellRestoreRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *GetCellRestoreRequest) GetCellId() uint32 {
+	if x != nil {
+		return x.CellId
+	}
+	return 0
+}
+
+// Response from GetCellRestore.
+type GetCellRestoreResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header of the responding node.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Not set if the cell was never restored or recovered alone.
+	Restore       *CellRestore `protobuf:"bytes,2,opt,name=restore,proto3" json:"restore,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetCellRestoreResponse) Reset() {
+	*x = GetCellRestoreResponse{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetCellRestoreResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetCellRestoreResponse) ProtoMessage() {}
+
+func (x *GetCellRestoreResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetCellRestoreResponse.ProtoReflect.Descriptor instead.
+func (*GetCellRestoreResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *GetCellRestoreResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *GetCellRestoreResponse) GetRestore() *CellRestore {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
+}
+
+// The last time that a cell was restored or recovered alone.
+type CellRestore struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the cell.
+	CellId uint32 `protobuf:"varint,1,opt,name=cell_id,json=cellId,proto3" json:"cell_id,omitempty"`
+	// Its incarnation since then.
+	Incarnation uint64 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	// The time of the backup or of the survivor's last entry. The cell's later changes are lost.
+	StateTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=state_time,json=stateTime,proto3" json:"state_time,omitempty"`
+	// The time of the restore.
+	RestoreTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=restore_time,json=restoreTime,proto3" json:"restore_time,omitempty"`
+	// Whether the cell has yet to rejoin. Until then it serves nothing, and the lists below are empty.
+	Waiting bool `protobuf:"varint,5,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// The cells that are still repairing their references to it, or are unavailable.
+	RepairingCellIds []uint32 `protobuf:"varint,6,rep,packed,name=repairing_cell_ids,json=repairingCellIds,proto3" json:"repairing_cell_ids,omitempty"`
+	// One for each other cell.
+	Losses []*CellRestore_Loss `protobuf:"bytes,7,rep,name=losses,proto3" json:"losses,omitempty"`
+	// The shards that it owns, but had no data of.
+	EmptyShards []uint32 `protobuf:"varint,8,rep,packed,name=empty_shards,json=emptyShards,proto3" json:"empty_shards,omitempty"`
+	// The shards that had moved to other cells since `state_time`, and whose old data it has deleted.
+	ReleasedShards []uint32 `protobuf:"varint,9,rep,packed,name=released_shards,json=releasedShards,proto3" json:"released_shards,omitempty"`
+	// Number of users whom it erased again because the other cells knew of their erasure.
+	ErasedUsers uint64 `protobuf:"varint,10,opt,name=erased_users,json=erasedUsers,proto3" json:"erased_users,omitempty"`
+	// The references that were repaired in all cells, by kind.
+	Repairs       []*CellRestore_Repair `protobuf:"bytes,11,rep,name=repairs,proto3" json:"repairs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CellRestore) Reset() {
+	*x = CellRestore{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CellRestore) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CellRestore) ProtoMessage() {}
+
+func (x *CellRestore) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CellRestore.ProtoReflect.Descriptor instead.
+func (*CellRestore) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *CellRestore) GetCellId() uint32 {
+	if x != nil {
+		return x.CellId
+	}
+	return 0
+}
+
+func (x *CellRestore) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
+func (x *CellRestore) GetStateTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StateTime
+	}
+	return nil
+}
+
+func (x *CellRestore) GetRestoreTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RestoreTime
+	}
+	return nil
+}
+
+func (x *CellRestore) GetWaiting() bool {
+	if x != nil {
+		return x.Waiting
+	}
+	return false
+}
+
+func (x *CellRestore) GetRepairingCellIds() []uint32 {
+	if x != nil {
+		return x.RepairingCellIds
+	}
+	return nil
+}
+
+func (x *CellRestore) GetLosses() []*CellRestore_Loss {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+func (x *CellRestore) GetEmptyShards() []uint32 {
+	if x != nil {
+		return x.EmptyShards
+	}
+	return nil
+}
+
+func (x *CellRestore) GetReleasedShards() []uint32 {
+	if x != nil {
+		return x.ReleasedShards
+	}
+	return nil
+}
+
+func (x *CellRestore) GetErasedUsers() uint64 {
+	if x != nil {
+		return x.ErasedUsers
+	}
+	return 0
+}
+
+func (x *CellRestore) GetRepairs() []*CellRestore_Repair {
+	if x != nil {
+		return x.Repairs
+	}
+	return nil
+}
+
 // Request for DrainCell.
 type DrainCellRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1089,7 +1445,7 @@ type DrainCellRequest struct {
 
 func (x *DrainCellRequest) Reset() {
 	*x = DrainCellRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[13]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1101,7 +1457,7 @@ func (x *DrainCellRequest) String() string {
 func (*DrainCellRequest) ProtoMessage() {}
 
 func (x *DrainCellRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[13]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1114,7 +1470,7 @@ func (x *DrainCellRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCellRequest.ProtoReflect.Descriptor instead.
 func (*DrainCellRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{13}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DrainCellRequest) GetCellId() uint32 {
@@ -1144,7 +1500,7 @@ type DrainCellResponse struct {
 
 func (x *DrainCellResponse) Reset() {
 	*x = DrainCellResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[14]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1156,7 +1512,7 @@ func (x *DrainCellResponse) String() string {
 func (*DrainCellResponse) ProtoMessage() {}
 
 func (x *DrainCellResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[14]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1169,7 +1525,7 @@ func (x *DrainCellResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCellResponse.ProtoReflect.Descriptor instead.
 func (*DrainCellResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{14}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DrainCellResponse) GetHeader() *ResponseHeader {
@@ -1197,7 +1553,7 @@ type RemoveCellRequest struct {
 
 func (x *RemoveCellRequest) Reset() {
 	*x = RemoveCellRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[15]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1209,7 +1565,7 @@ func (x *RemoveCellRequest) String() string {
 func (*RemoveCellRequest) ProtoMessage() {}
 
 func (x *RemoveCellRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[15]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1222,7 +1578,7 @@ func (x *RemoveCellRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCellRequest.ProtoReflect.Descriptor instead.
 func (*RemoveCellRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{15}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RemoveCellRequest) GetCellId() uint32 {
@@ -1245,7 +1601,7 @@ type RemoveCellResponse struct {
 
 func (x *RemoveCellResponse) Reset() {
 	*x = RemoveCellResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[16]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1257,7 +1613,7 @@ func (x *RemoveCellResponse) String() string {
 func (*RemoveCellResponse) ProtoMessage() {}
 
 func (x *RemoveCellResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[16]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1270,7 +1626,7 @@ func (x *RemoveCellResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveCellResponse.ProtoReflect.Descriptor instead.
 func (*RemoveCellResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{16}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RemoveCellResponse) GetHeader() *ResponseHeader {
@@ -1304,7 +1660,7 @@ type MoveShardsRequest struct {
 
 func (x *MoveShardsRequest) Reset() {
 	*x = MoveShardsRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[17]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1316,7 +1672,7 @@ func (x *MoveShardsRequest) String() string {
 func (*MoveShardsRequest) ProtoMessage() {}
 
 func (x *MoveShardsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[17]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1329,7 +1685,7 @@ func (x *MoveShardsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardsRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{17}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MoveShardsRequest) GetFirstShard() uint32 {
@@ -1373,7 +1729,7 @@ type MoveShardsResponse struct {
 
 func (x *MoveShardsResponse) Reset() {
 	*x = MoveShardsResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[18]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1385,7 +1741,7 @@ func (x *MoveShardsResponse) String() string {
 func (*MoveShardsResponse) ProtoMessage() {}
 
 func (x *MoveShardsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[18]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1398,7 +1754,7 @@ func (x *MoveShardsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardsResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{18}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *MoveShardsResponse) GetHeader() *ResponseHeader {
@@ -1426,7 +1782,7 @@ type AbortMoveRequest struct {
 
 func (x *AbortMoveRequest) Reset() {
 	*x = AbortMoveRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[19]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1438,7 +1794,7 @@ func (x *AbortMoveRequest) String() string {
 func (*AbortMoveRequest) ProtoMessage() {}
 
 func (x *AbortMoveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[19]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1451,7 +1807,7 @@ func (x *AbortMoveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortMoveRequest.ProtoReflect.Descriptor instead.
 func (*AbortMoveRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{19}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AbortMoveRequest) GetShard() uint32 {
@@ -1474,7 +1830,7 @@ type AbortMoveResponse struct {
 
 func (x *AbortMoveResponse) Reset() {
 	*x = AbortMoveResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[20]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1486,7 +1842,7 @@ func (x *AbortMoveResponse) String() string {
 func (*AbortMoveResponse) ProtoMessage() {}
 
 func (x *AbortMoveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[20]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1499,7 +1855,7 @@ func (x *AbortMoveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortMoveResponse.ProtoReflect.Descriptor instead.
 func (*AbortMoveResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{20}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AbortMoveResponse) GetHeader() *ResponseHeader {
@@ -1529,7 +1885,7 @@ type LabelCellRequest struct {
 
 func (x *LabelCellRequest) Reset() {
 	*x = LabelCellRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[21]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1541,7 +1897,7 @@ func (x *LabelCellRequest) String() string {
 func (*LabelCellRequest) ProtoMessage() {}
 
 func (x *LabelCellRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[21]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1554,7 +1910,7 @@ func (x *LabelCellRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelCellRequest.ProtoReflect.Descriptor instead.
 func (*LabelCellRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{21}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *LabelCellRequest) GetCellId() uint32 {
@@ -1584,7 +1940,7 @@ type LabelCellResponse struct {
 
 func (x *LabelCellResponse) Reset() {
 	*x = LabelCellResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[22]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1952,7 @@ func (x *LabelCellResponse) String() string {
 func (*LabelCellResponse) ProtoMessage() {}
 
 func (x *LabelCellResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[22]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1965,7 @@ func (x *LabelCellResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelCellResponse.ProtoReflect.Descriptor instead.
 func (*LabelCellResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{22}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *LabelCellResponse) GetHeader() *ResponseHeader {
@@ -1641,7 +1997,7 @@ type LabelShardsRequest struct {
 
 func (x *LabelShardsRequest) Reset() {
 	*x = LabelShardsRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[23]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1653,7 +2009,7 @@ func (x *LabelShardsRequest) String() string {
 func (*LabelShardsRequest) ProtoMessage() {}
 
 func (x *LabelShardsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[23]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1666,7 +2022,7 @@ func (x *LabelShardsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelShardsRequest.ProtoReflect.Descriptor instead.
 func (*LabelShardsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{23}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *LabelShardsRequest) GetFirstShard() uint32 {
@@ -1703,7 +2059,7 @@ type LabelShardsResponse struct {
 
 func (x *LabelShardsResponse) Reset() {
 	*x = LabelShardsResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[24]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1715,7 +2071,7 @@ func (x *LabelShardsResponse) String() string {
 func (*LabelShardsResponse) ProtoMessage() {}
 
 func (x *LabelShardsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[24]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1728,7 +2084,7 @@ func (x *LabelShardsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelShardsResponse.ProtoReflect.Descriptor instead.
 func (*LabelShardsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{24}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LabelShardsResponse) GetHeader() *ResponseHeader {
@@ -1762,7 +2118,7 @@ type ShardUsage struct {
 
 func (x *ShardUsage) Reset() {
 	*x = ShardUsage{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[25]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1774,7 +2130,7 @@ func (x *ShardUsage) String() string {
 func (*ShardUsage) ProtoMessage() {}
 
 func (x *ShardUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[25]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1787,7 +2143,7 @@ func (x *ShardUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardUsage.ProtoReflect.Descriptor instead.
 func (*ShardUsage) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{25}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ShardUsage) GetShard() uint32 {
@@ -1829,7 +2185,7 @@ type GetShardUsageRequest struct {
 
 func (x *GetShardUsageRequest) Reset() {
 	*x = GetShardUsageRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[26]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1841,7 +2197,7 @@ func (x *GetShardUsageRequest) String() string {
 func (*GetShardUsageRequest) ProtoMessage() {}
 
 func (x *GetShardUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[26]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1854,7 +2210,7 @@ func (x *GetShardUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardUsageRequest.ProtoReflect.Descriptor instead.
 func (*GetShardUsageRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{26}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetShardUsageRequest) GetCellId() uint32 {
@@ -1885,7 +2241,7 @@ type GetShardUsageResponse struct {
 
 func (x *GetShardUsageResponse) Reset() {
 	*x = GetShardUsageResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[27]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1897,7 +2253,7 @@ func (x *GetShardUsageResponse) String() string {
 func (*GetShardUsageResponse) ProtoMessage() {}
 
 func (x *GetShardUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[27]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1910,7 +2266,7 @@ func (x *GetShardUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardUsageResponse.ProtoReflect.Descriptor instead.
 func (*GetShardUsageResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{27}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GetShardUsageResponse) GetHeader() *ResponseHeader {
@@ -1968,7 +2324,7 @@ type HoldCellsRequest struct {
 
 func (x *HoldCellsRequest) Reset() {
 	*x = HoldCellsRequest{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[28]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1980,7 +2336,7 @@ func (x *HoldCellsRequest) String() string {
 func (*HoldCellsRequest) ProtoMessage() {}
 
 func (x *HoldCellsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[28]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1993,7 +2349,7 @@ func (x *HoldCellsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldCellsRequest.ProtoReflect.Descriptor instead.
 func (*HoldCellsRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{28}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *HoldCellsRequest) GetDuration() *durationpb.Duration {
@@ -2025,7 +2381,7 @@ type HoldCellsResponse struct {
 
 func (x *HoldCellsResponse) Reset() {
 	*x = HoldCellsResponse{}
-	mi := &file_kvraft_v1_cell_proto_msgTypes[29]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2037,7 +2393,7 @@ func (x *HoldCellsResponse) String() string {
 func (*HoldCellsResponse) ProtoMessage() {}
 
 func (x *HoldCellsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cell_proto_msgTypes[29]
+	mi := &file_kvraft_v1_cell_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2050,7 +2406,7 @@ func (x *HoldCellsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldCellsResponse.ProtoReflect.Descriptor instead.
 func (*HoldCellsResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{29}
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *HoldCellsResponse) GetHeader() *ResponseHeader {
@@ -2072,6 +2428,134 @@ func (x *HoldCellsResponse) GetHeld() bool {
 		return x.Held
 	}
 	return false
+}
+
+// The cross-shard effects, such as messages and receipts, that the cell no longer has.
+type CellRestore_Loss struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the other cell.
+	CellId uint32 `protobuf:"varint,1,opt,name=cell_id,json=cellId,proto3" json:"cell_id,omitempty"`
+	// False if that cell was unavailable, or was restored too.
+	Counted bool `protobuf:"varint,2,opt,name=counted,proto3" json:"counted,omitempty"`
+	// Effects of that cell which the restored cell had applied.
+	ReceivedEffects uint64 `protobuf:"varint,3,opt,name=received_effects,json=receivedEffects,proto3" json:"received_effects,omitempty"`
+	// Effects of the restored cell which that cell has applied, and keeps.
+	SentEffects   uint64 `protobuf:"varint,4,opt,name=sent_effects,json=sentEffects,proto3" json:"sent_effects,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CellRestore_Loss) Reset() {
+	*x = CellRestore_Loss{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CellRestore_Loss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CellRestore_Loss) ProtoMessage() {}
+
+func (x *CellRestore_Loss) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CellRestore_Loss.ProtoReflect.Descriptor instead.
+func (*CellRestore_Loss) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{17, 0}
+}
+
+func (x *CellRestore_Loss) GetCellId() uint32 {
+	if x != nil {
+		return x.CellId
+	}
+	return 0
+}
+
+func (x *CellRestore_Loss) GetCounted() bool {
+	if x != nil {
+		return x.Counted
+	}
+	return false
+}
+
+func (x *CellRestore_Loss) GetReceivedEffects() uint64 {
+	if x != nil {
+		return x.ReceivedEffects
+	}
+	return 0
+}
+
+func (x *CellRestore_Loss) GetSentEffects() uint64 {
+	if x != nil {
+		return x.SentEffects
+	}
+	return 0
+}
+
+// The repairs of one kind.
+type CellRestore_Repair struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What was repaired, such as "memberships".
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// How many.
+	Count         uint64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CellRestore_Repair) Reset() {
+	*x = CellRestore_Repair{}
+	mi := &file_kvraft_v1_cell_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CellRestore_Repair) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CellRestore_Repair) ProtoMessage() {}
+
+func (x *CellRestore_Repair) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cell_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CellRestore_Repair.ProtoReflect.Descriptor instead.
+func (*CellRestore_Repair) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cell_proto_rawDescGZIP(), []int{17, 1}
+}
+
+func (x *CellRestore_Repair) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *CellRestore_Repair) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
 }
 
 var File_kvraft_v1_cell_proto protoreflect.FileDescriptor
@@ -2154,7 +2638,41 @@ const file_kvraft_v1_cell_proto_rawDesc = "" +
 	"\x0epeer_addresses\x18\x02 \x03(\tR\rpeerAddresses\"v\n" +
 	"\x0fAddCellResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
-	"\tshard_map\x18\x02 \x01(\v2\x13.kvraft.v1.ShardMapR\bshardMap\"?\n" +
+	"\tshard_map\x18\x02 \x01(\v2\x13.kvraft.v1.ShardMapR\bshardMap\"\x81\x01\n" +
+	"\x11RejoinCellRequest\x12\x17\n" +
+	"\acell_id\x18\x01 \x01(\rR\x06cellId\x12%\n" +
+	"\x0epeer_addresses\x18\x02 \x03(\tR\rpeerAddresses\x12,\n" +
+	"\x12allow_empty_shards\x18\x03 \x01(\bR\x10allowEmptyShards\"i\n" +
+	"\x12RejoinCellResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12 \n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\"0\n" +
+	"\x15GetCellRestoreRequest\x12\x17\n" +
+	"\acell_id\x18\x01 \x01(\rR\x06cellId\"}\n" +
+	"\x16GetCellRestoreResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
+	"\arestore\x18\x02 \x01(\v2\x16.kvraft.v1.CellRestoreR\arestore\"\xa5\x05\n" +
+	"\vCellRestore\x12\x17\n" +
+	"\acell_id\x18\x01 \x01(\rR\x06cellId\x12 \n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x129\n" +
+	"\n" +
+	"state_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tstateTime\x12=\n" +
+	"\frestore_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\vrestoreTime\x12\x18\n" +
+	"\awaiting\x18\x05 \x01(\bR\awaiting\x12,\n" +
+	"\x12repairing_cell_ids\x18\x06 \x03(\rR\x10repairingCellIds\x123\n" +
+	"\x06losses\x18\a \x03(\v2\x1b.kvraft.v1.CellRestore.LossR\x06losses\x12!\n" +
+	"\fempty_shards\x18\b \x03(\rR\vemptyShards\x12'\n" +
+	"\x0freleased_shards\x18\t \x03(\rR\x0ereleasedShards\x12!\n" +
+	"\ferased_users\x18\n" +
+	" \x01(\x04R\verasedUsers\x127\n" +
+	"\arepairs\x18\v \x03(\v2\x1d.kvraft.v1.CellRestore.RepairR\arepairs\x1a\x87\x01\n" +
+	"\x04Loss\x12\x17\n" +
+	"\acell_id\x18\x01 \x01(\rR\x06cellId\x12\x18\n" +
+	"\acounted\x18\x02 \x01(\bR\acounted\x12)\n" +
+	"\x10received_effects\x18\x03 \x01(\x04R\x0freceivedEffects\x12!\n" +
+	"\fsent_effects\x18\x04 \x01(\x04R\vsentEffects\x1a2\n" +
+	"\x06Repair\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"?\n" +
 	"\x10DrainCellRequest\x12\x17\n" +
 	"\acell_id\x18\x01 \x01(\rR\x06cellId\x12\x12\n" +
 	"\x04undo\x18\x02 \x01(\bR\x04undo\"x\n" +
@@ -2232,11 +2750,14 @@ const file_kvraft_v1_cell_proto_rawDesc = "" +
 	"\x11MOVE_PHASE_FROZEN\x10\x02\x12\x18\n" +
 	"\x14MOVE_PHASE_RECEIVING\x10\x03\x12\x17\n" +
 	"\x13MOVE_PHASE_VERIFIED\x10\x04\x12\x17\n" +
-	"\x13MOVE_PHASE_CLEANING\x10\x052\xf0\a\n" +
+	"\x13MOVE_PHASE_CLEANING\x10\x052\xb2\t\n" +
 	"\vCellService\x12Y\n" +
 	"\vGetShardMap\x12\x1d.kvraft.v1.GetShardMapRequest\x1a\x1e.kvraft.v1.GetShardMapResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12U\n" +
 	"\tListCells\x12\x1b.kvraft.v1.ListCellsRequest\x1a\x1c.kvraft.v1.ListCellsResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x01(\x02\x90\x02\x01\x12Q\n" +
-	"\aAddCell\x12\x19.kvraft.v1.AddCellRequest\x1a\x1a.kvraft.v1.AddCellResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x02\x90\x02\x02\x12W\n" +
+	"\aAddCell\x12\x19.kvraft.v1.AddCellRequest\x1a\x1a.kvraft.v1.AddCellResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x02\x90\x02\x02\x12Z\n" +
+	"\n" +
+	"RejoinCell\x12\x1c.kvraft.v1.RejoinCellRequest\x1a\x1d.kvraft.v1.RejoinCellResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x03\x90\x02\x02\x12d\n" +
+	"\x0eGetCellRestore\x12 .kvraft.v1.GetCellRestoreRequest\x1a!.kvraft.v1.GetCellRestoreResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x01(\x03\x90\x02\x01\x12W\n" +
 	"\tDrainCell\x12\x1b.kvraft.v1.DrainCellRequest\x1a\x1c.kvraft.v1.DrainCellResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x02\x90\x02\x02\x12Z\n" +
 	"\n" +
 	"RemoveCell\x12\x1c.kvraft.v1.RemoveCellRequest\x1a\x1d.kvraft.v1.RemoveCellResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x02\x90\x02\x02\x12Z\n" +
@@ -2262,43 +2783,50 @@ func file_kvraft_v1_cell_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_cell_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kvraft_v1_cell_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_kvraft_v1_cell_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_kvraft_v1_cell_proto_goTypes = []any{
-	(CellState)(0),                // 0: kvraft.v1.CellState
-	(MovePhase)(0),                // 1: kvraft.v1.MovePhase
-	(*CellMember)(nil),            // 2: kvraft.v1.CellMember
-	(*Cell)(nil),                  // 3: kvraft.v1.Cell
-	(*ShardMove)(nil),             // 4: kvraft.v1.ShardMove
-	(*RegionRange)(nil),           // 5: kvraft.v1.RegionRange
-	(*ShardMap)(nil),              // 6: kvraft.v1.ShardMap
-	(*GetShardMapRequest)(nil),    // 7: kvraft.v1.GetShardMapRequest
-	(*GetShardMapResponse)(nil),   // 8: kvraft.v1.GetShardMapResponse
-	(*MoveProgress)(nil),          // 9: kvraft.v1.MoveProgress
-	(*CellStatus)(nil),            // 10: kvraft.v1.CellStatus
-	(*ListCellsRequest)(nil),      // 11: kvraft.v1.ListCellsRequest
-	(*ListCellsResponse)(nil),     // 12: kvraft.v1.ListCellsResponse
-	(*AddCellRequest)(nil),        // 13: kvraft.v1.AddCellRequest
-	(*AddCellResponse)(nil),       // 14: kvraft.v1.AddCellResponse
-	(*DrainCellRequest)(nil),      // 15: kvraft.v1.DrainCellRequest
-	(*DrainCellResponse)(nil),     // 16: kvraft.v1.DrainCellResponse
-	(*RemoveCellRequest)(nil),     // 17: kvraft.v1.RemoveCellRequest
-	(*RemoveCellResponse)(nil),    // 18: kvraft.v1.RemoveCellResponse
-	(*MoveShardsRequest)(nil),     // 19: kvraft.v1.MoveShardsRequest
-	(*MoveShardsResponse)(nil),    // 20: kvraft.v1.MoveShardsResponse
-	(*AbortMoveRequest)(nil),      // 21: kvraft.v1.AbortMoveRequest
-	(*AbortMoveResponse)(nil),     // 22: kvraft.v1.AbortMoveResponse
-	(*LabelCellRequest)(nil),      // 23: kvraft.v1.LabelCellRequest
-	(*LabelCellResponse)(nil),     // 24: kvraft.v1.LabelCellResponse
-	(*LabelShardsRequest)(nil),    // 25: kvraft.v1.LabelShardsRequest
-	(*LabelShardsResponse)(nil),   // 26: kvraft.v1.LabelShardsResponse
-	(*ShardUsage)(nil),            // 27: kvraft.v1.ShardUsage
-	(*GetShardUsageRequest)(nil),  // 28: kvraft.v1.GetShardUsageRequest
-	(*GetShardUsageResponse)(nil), // 29: kvraft.v1.GetShardUsageResponse
-	(*HoldCellsRequest)(nil),      // 30: kvraft.v1.HoldCellsRequest
-	(*HoldCellsResponse)(nil),     // 31: kvraft.v1.HoldCellsResponse
-	(*ResponseHeader)(nil),        // 32: kvraft.v1.ResponseHeader
-	(*timestamppb.Timestamp)(nil), // 33: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 34: google.protobuf.Duration
+	(CellState)(0),                 // 0: kvraft.v1.CellState
+	(MovePhase)(0),                 // 1: kvraft.v1.MovePhase
+	(*CellMember)(nil),             // 2: kvraft.v1.CellMember
+	(*Cell)(nil),                   // 3: kvraft.v1.Cell
+	(*ShardMove)(nil),              // 4: kvraft.v1.ShardMove
+	(*RegionRange)(nil),            // 5: kvraft.v1.RegionRange
+	(*ShardMap)(nil),               // 6: kvraft.v1.ShardMap
+	(*GetShardMapRequest)(nil),     // 7: kvraft.v1.GetShardMapRequest
+	(*GetShardMapResponse)(nil),    // 8: kvraft.v1.GetShardMapResponse
+	(*MoveProgress)(nil),           // 9: kvraft.v1.MoveProgress
+	(*CellStatus)(nil),             // 10: kvraft.v1.CellStatus
+	(*ListCellsRequest)(nil),       // 11: kvraft.v1.ListCellsRequest
+	(*ListCellsResponse)(nil),      // 12: kvraft.v1.ListCellsResponse
+	(*AddCellRequest)(nil),         // 13: kvraft.v1.AddCellRequest
+	(*AddCellResponse)(nil),        // 14: kvraft.v1.AddCellResponse
+	(*RejoinCellRequest)(nil),      // 15: kvraft.v1.RejoinCellRequest
+	(*RejoinCellResponse)(nil),     // 16: kvraft.v1.RejoinCellResponse
+	(*GetCellRestoreRequest)(nil),  // 17: kvraft.v1.GetCellRestoreRequest
+	(*GetCellRestoreResponse)(nil), // 18: kvraft.v1.GetCellRestoreResponse
+	(*CellRestore)(nil),            // 19: kvraft.v1.CellRestore
+	(*DrainCellRequest)(nil),       // 20: kvraft.v1.DrainCellRequest
+	(*DrainCellResponse)(nil),      // 21: kvraft.v1.DrainCellResponse
+	(*RemoveCellRequest)(nil),      // 22: kvraft.v1.RemoveCellRequest
+	(*RemoveCellResponse)(nil),     // 23: kvraft.v1.RemoveCellResponse
+	(*MoveShardsRequest)(nil),      // 24: kvraft.v1.MoveShardsRequest
+	(*MoveShardsResponse)(nil),     // 25: kvraft.v1.MoveShardsResponse
+	(*AbortMoveRequest)(nil),       // 26: kvraft.v1.AbortMoveRequest
+	(*AbortMoveResponse)(nil),      // 27: kvraft.v1.AbortMoveResponse
+	(*LabelCellRequest)(nil),       // 28: kvraft.v1.LabelCellRequest
+	(*LabelCellResponse)(nil),      // 29: kvraft.v1.LabelCellResponse
+	(*LabelShardsRequest)(nil),     // 30: kvraft.v1.LabelShardsRequest
+	(*LabelShardsResponse)(nil),    // 31: kvraft.v1.LabelShardsResponse
+	(*ShardUsage)(nil),             // 32: kvraft.v1.ShardUsage
+	(*GetShardUsageRequest)(nil),   // 33: kvraft.v1.GetShardUsageRequest
+	(*GetShardUsageResponse)(nil),  // 34: kvraft.v1.GetShardUsageResponse
+	(*HoldCellsRequest)(nil),       // 35: kvraft.v1.HoldCellsRequest
+	(*HoldCellsResponse)(nil),      // 36: kvraft.v1.HoldCellsResponse
+	(*CellRestore_Loss)(nil),       // 37: kvraft.v1.CellRestore.Loss
+	(*CellRestore_Repair)(nil),     // 38: kvraft.v1.CellRestore.Repair
+	(*ResponseHeader)(nil),         // 39: kvraft.v1.ResponseHeader
+	(*timestamppb.Timestamp)(nil),  // 40: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),    // 41: google.protobuf.Duration
 }
 var file_kvraft_v1_cell_proto_depIdxs = []int32{
 	0,  // 0: kvraft.v1.Cell.state:type_name -> kvraft.v1.CellState
@@ -2306,62 +2834,73 @@ var file_kvraft_v1_cell_proto_depIdxs = []int32{
 	3,  // 2: kvraft.v1.ShardMap.cells:type_name -> kvraft.v1.Cell
 	4,  // 3: kvraft.v1.ShardMap.moves:type_name -> kvraft.v1.ShardMove
 	5,  // 4: kvraft.v1.ShardMap.regions:type_name -> kvraft.v1.RegionRange
-	32, // 5: kvraft.v1.GetShardMapResponse.header:type_name -> kvraft.v1.ResponseHeader
+	39, // 5: kvraft.v1.GetShardMapResponse.header:type_name -> kvraft.v1.ResponseHeader
 	6,  // 6: kvraft.v1.GetShardMapResponse.shard_map:type_name -> kvraft.v1.ShardMap
 	1,  // 7: kvraft.v1.MoveProgress.phase:type_name -> kvraft.v1.MovePhase
-	33, // 8: kvraft.v1.MoveProgress.phase_time:type_name -> google.protobuf.Timestamp
+	40, // 8: kvraft.v1.MoveProgress.phase_time:type_name -> google.protobuf.Timestamp
 	3,  // 9: kvraft.v1.CellStatus.cell:type_name -> kvraft.v1.Cell
-	33, // 10: kvraft.v1.CellStatus.time:type_name -> google.protobuf.Timestamp
+	40, // 10: kvraft.v1.CellStatus.time:type_name -> google.protobuf.Timestamp
 	9,  // 11: kvraft.v1.CellStatus.moves:type_name -> kvraft.v1.MoveProgress
-	32, // 12: kvraft.v1.ListCellsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	39, // 12: kvraft.v1.ListCellsResponse.header:type_name -> kvraft.v1.ResponseHeader
 	10, // 13: kvraft.v1.ListCellsResponse.cells:type_name -> kvraft.v1.CellStatus
-	32, // 14: kvraft.v1.AddCellResponse.header:type_name -> kvraft.v1.ResponseHeader
+	39, // 14: kvraft.v1.AddCellResponse.header:type_name -> kvraft.v1.ResponseHeader
 	6,  // 15: kvraft.v1.AddCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	32, // 16: kvraft.v1.DrainCellResponse.header:type_name -> kvraft.v1.ResponseHeader
-	6,  // 17: kvraft.v1.DrainCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	32, // 18: kvraft.v1.RemoveCellResponse.header:type_name -> kvraft.v1.ResponseHeader
-	6,  // 19: kvraft.v1.RemoveCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	32, // 20: kvraft.v1.MoveShardsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	6,  // 21: kvraft.v1.MoveShardsResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	32, // 22: kvraft.v1.AbortMoveResponse.header:type_name -> kvraft.v1.ResponseHeader
-	6,  // 23: kvraft.v1.AbortMoveResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	32, // 24: kvraft.v1.LabelCellResponse.header:type_name -> kvraft.v1.ResponseHeader
-	6,  // 25: kvraft.v1.LabelCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	32, // 26: kvraft.v1.LabelShardsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	6,  // 27: kvraft.v1.LabelShardsResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	34, // 28: kvraft.v1.ShardUsage.period:type_name -> google.protobuf.Duration
-	32, // 29: kvraft.v1.GetShardUsageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27, // 30: kvraft.v1.GetShardUsageResponse.shards:type_name -> kvraft.v1.ShardUsage
-	34, // 31: kvraft.v1.HoldCellsRequest.duration:type_name -> google.protobuf.Duration
-	32, // 32: kvraft.v1.HoldCellsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	6,  // 33: kvraft.v1.HoldCellsResponse.shard_map:type_name -> kvraft.v1.ShardMap
-	7,  // 34: kvraft.v1.CellService.GetShardMap:input_type -> kvraft.v1.GetShardMapRequest
-	11, // 35: kvraft.v1.CellService.ListCells:input_type -> kvraft.v1.ListCellsRequest
-	13, // 36: kvraft.v1.CellService.AddCell:input_type -> kvraft.v1.AddCellRequest
-	15, // 37: kvraft.v1.CellService.DrainCell:input_type -> kvraft.v1.DrainCellRequest
-	17, // 38: kvraft.v1.CellService.RemoveCell:input_type -> kvraft.v1.RemoveCellRequest
-	19, // 39: kvraft.v1.CellService.MoveShards:input_type -> kvraft.v1.MoveShardsRequest
-	21, // 40: kvraft.v1.CellService.AbortMove:input_type -> kvraft.v1.AbortMoveRequest
-	23, // 41: kvraft.v1.CellService.LabelCell:input_type -> kvraft.v1.LabelCellRequest
-	25, // 42: kvraft.v1.CellService.LabelShards:input_type -> kvraft.v1.LabelShardsRequest
-	28, // 43: kvraft.v1.CellService.GetShardUsage:input_type -> kvraft.v1.GetShardUsageRequest
-	30, // 44: kvraft.v1.CellService.HoldCells:input_type -> kvraft.v1.HoldCellsRequest
-	8,  // 45: kvraft.v1.CellService.GetShardMap:output_type -> kvraft.v1.GetShardMapResponse
-	12, // 46: kvraft.v1.CellService.ListCells:output_type -> kvraft.v1.ListCellsResponse
-	14, // 47: kvraft.v1.CellService.AddCell:output_type -> kvraft.v1.AddCellResponse
-	16, // 48: kvraft.v1.CellService.DrainCell:output_type -> kvraft.v1.DrainCellResponse
-	18, // 49: kvraft.v1.CellService.RemoveCell:output_type -> kvraft.v1.RemoveCellResponse
-	20, // 50: kvraft.v1.CellService.MoveShards:output_type -> kvraft.v1.MoveShardsResponse
-	22, // 51: kvraft.v1.CellService.AbortMove:output_type -> kvraft.v1.AbortMoveResponse
-	24, // 52: kvraft.v1.CellService.LabelCell:output_type -> kvraft.v1.LabelCellResponse
-	26, // 53: kvraft.v1.CellService.LabelShards:output_type -> kvraft.v1.LabelShardsResponse
-	29, // 54: kvraft.v1.CellService.GetShardUsage:output_type -> kvraft.v1.GetShardUsageResponse
-	31, // 55: kvraft.v1.CellService.HoldCells:output_type -> kvraft.v1.HoldCellsResponse
-	45, // [45:56] is the sub-list for method output_type
-	34, // [34:45] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	39, // 16: kvraft.v1.RejoinCellResponse.header:type_name -> kvraft.v1.ResponseHeader
+	39, // 17: kvraft.v1.GetCellRestoreResponse.header:type_name -> kvraft.v1.ResponseHeader
+	19, // 18: kvraft.v1.GetCellRestoreResponse.restore:type_name -> kvraft.v1.CellRestore
+	40, // 19: kvraft.v1.CellRestore.state_time:type_name -> google.protobuf.Timestamp
+	40, // 20: kvraft.v1.CellRestore.restore_time:type_name -> google.protobuf.Timestamp
+	37, // 21: kvraft.v1.CellRestore.losses:type_name -> kvraft.v1.CellRestore.Loss
+	38, // 22: kvraft.v1.CellRestore.repairs:type_name -> kvraft.v1.CellRestore.Repair
+	39, // 23: kvraft.v1.DrainCellResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 24: kvraft.v1.DrainCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	39, // 25: kvraft.v1.RemoveCellResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 26: kvraft.v1.RemoveCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	39, // 27: kvraft.v1.MoveShardsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 28: kvraft.v1.MoveShardsResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	39, // 29: kvraft.v1.AbortMoveResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 30: kvraft.v1.AbortMoveResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	39, // 31: kvraft.v1.LabelCellResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 32: kvraft.v1.LabelCellResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	39, // 33: kvraft.v1.LabelShardsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 34: kvraft.v1.LabelShardsResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	41, // 35: kvraft.v1.ShardUsage.period:type_name -> google.protobuf.Duration
+	39, // 36: kvraft.v1.GetShardUsageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	32, // 37: kvraft.v1.GetShardUsageResponse.shards:type_name -> kvraft.v1.ShardUsage
+	41, // 38: kvraft.v1.HoldCellsRequest.duration:type_name -> google.protobuf.Duration
+	39, // 39: kvraft.v1.HoldCellsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	6,  // 40: kvraft.v1.HoldCellsResponse.shard_map:type_name -> kvraft.v1.ShardMap
+	7,  // 41: kvraft.v1.CellService.GetShardMap:input_type -> kvraft.v1.GetShardMapRequest
+	11, // 42: kvraft.v1.CellService.ListCells:input_type -> kvraft.v1.ListCellsRequest
+	13, // 43: kvraft.v1.CellService.AddCell:input_type -> kvraft.v1.AddCellRequest
+	15, // 44: kvraft.v1.CellService.RejoinCell:input_type -> kvraft.v1.RejoinCellRequest
+	17, // 45: kvraft.v1.CellService.GetCellRestore:input_type -> kvraft.v1.GetCellRestoreRequest
+	20, // 46: kvraft.v1.CellService.DrainCell:input_type -> kvraft.v1.DrainCellRequest
+	22, // 47: kvraft.v1.CellService.RemoveCell:input_type -> kvraft.v1.RemoveCellRequest
+	24, // 48: kvraft.v1.CellService.MoveShards:input_type -> kvraft.v1.MoveShardsRequest
+	26, // 49: kvraft.v1.CellService.AbortMove:input_type -> kvraft.v1.AbortMoveRequest
+	28, // 50: kvraft.v1.CellService.LabelCell:input_type -> kvraft.v1.LabelCellRequest
+	30, // 51: kvraft.v1.CellService.LabelShards:input_type -> kvraft.v1.LabelShardsRequest
+	33, // 52: kvraft.v1.CellService.GetShardUsage:input_type -> kvraft.v1.GetShardUsageRequest
+	35, // 53: kvraft.v1.CellService.HoldCells:input_type -> kvraft.v1.HoldCellsRequest
+	8,  // 54: kvraft.v1.CellService.GetShardMap:output_type -> kvraft.v1.GetShardMapResponse
+	12, // 55: kvraft.v1.CellService.ListCells:output_type -> kvraft.v1.ListCellsResponse
+	14, // 56: kvraft.v1.CellService.AddCell:output_type -> kvraft.v1.AddCellResponse
+	16, // 57: kvraft.v1.CellService.RejoinCell:output_type -> kvraft.v1.RejoinCellResponse
+	18, // 58: kvraft.v1.CellService.GetCellRestore:output_type -> kvraft.v1.GetCellRestoreResponse
+	21, // 59: kvraft.v1.CellService.DrainCell:output_type -> kvraft.v1.DrainCellResponse
+	23, // 60: kvraft.v1.CellService.RemoveCell:output_type -> kvraft.v1.RemoveCellResponse
+	25, // 61: kvraft.v1.CellService.MoveShards:output_type -> kvraft.v1.MoveShardsResponse
+	27, // 62: kvraft.v1.CellService.AbortMove:output_type -> kvraft.v1.AbortMoveResponse
+	29, // 63: kvraft.v1.CellService.LabelCell:output_type -> kvraft.v1.LabelCellResponse
+	31, // 64: kvraft.v1.CellService.LabelShards:output_type -> kvraft.v1.LabelShardsResponse
+	34, // 65: kvraft.v1.CellService.GetShardUsage:output_type -> kvraft.v1.GetShardUsageResponse
+	36, // 66: kvraft.v1.CellService.HoldCells:output_type -> kvraft.v1.HoldCellsResponse
+	54, // [54:67] is the sub-list for method output_type
+	41, // [41:54] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_cell_proto_init() }
@@ -2377,7 +2916,7 @@ func file_kvraft_v1_cell_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_cell_proto_rawDesc), len(file_kvraft_v1_cell_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   30,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,17 +26,19 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	CellService_GetShardMap_FullMethodName   = "/kvraft.v1.CellService/GetShardMap"
-	CellService_ListCells_FullMethodName     = "/kvraft.v1.CellService/ListCells"
-	CellService_AddCell_FullMethodName       = "/kvraft.v1.CellService/AddCell"
-	CellService_DrainCell_FullMethodName     = "/kvraft.v1.CellService/DrainCell"
-	CellService_RemoveCell_FullMethodName    = "/kvraft.v1.CellService/RemoveCell"
-	CellService_MoveShards_FullMethodName    = "/kvraft.v1.CellService/MoveShards"
-	CellService_AbortMove_FullMethodName     = "/kvraft.v1.CellService/AbortMove"
-	CellService_LabelCell_FullMethodName     = "/kvraft.v1.CellService/LabelCell"
-	CellService_LabelShards_FullMethodName   = "/kvraft.v1.CellService/LabelShards"
-	CellService_GetShardUsage_FullMethodName = "/kvraft.v1.CellService/GetShardUsage"
-	CellService_HoldCells_FullMethodName     = "/kvraft.v1.CellService/HoldCells"
+	CellService_GetShardMap_FullMethodName    = "/kvraft.v1.CellService/GetShardMap"
+	CellService_ListCells_FullMethodName      = "/kvraft.v1.CellService/ListCells"
+	CellService_AddCell_FullMethodName        = "/kvraft.v1.CellService/AddCell"
+	CellService_RejoinCell_FullMethodName     = "/kvraft.v1.CellService/RejoinCell"
+	CellService_GetCellRestore_FullMethodName = "/kvraft.v1.CellService/GetCellRestore"
+	CellService_DrainCell_FullMethodName      = "/kvraft.v1.CellService/DrainCell"
+	CellService_RemoveCell_FullMethodName     = "/kvraft.v1.CellService/RemoveCell"
+	CellService_MoveShards_FullMethodName     = "/kvraft.v1.CellService/MoveShards"
+	CellService_AbortMove_FullMethodName      = "/kvraft.v1.CellService/AbortMove"
+	CellService_LabelCell_FullMethodName      = "/kvraft.v1.CellService/LabelCell"
+	CellService_LabelShards_FullMethodName    = "/kvraft.v1.CellService/LabelShards"
+	CellService_GetShardUsage_FullMethodName  = "/kvraft.v1.CellService/GetShardUsage"
+	CellService_HoldCells_FullMethodName      = "/kvraft.v1.CellService/HoldCells"
 )
 
 // CellServiceClient is the client API for CellService service.
@@ -55,6 +57,12 @@ type CellServiceClient interface {
 	// the cluster sharded, with itself as cell 0, which cannot be undone. For an existing cell, it
 	// records new addresses, as after a restore.
 	AddCell(ctx context.Context, in *AddCellRequest, opts ...grpc.CallOption) (*AddCellResponse, error)
+	// Lets a cell that was restored or recovered alone rejoin the cluster, which fences its earlier
+	// nodes. Refused while those are healthy. It does not wait: poll GetCellRestore, and repeat this
+	// call if the cell keeps waiting, as after a leader change.
+	RejoinCell(ctx context.Context, in *RejoinCellRequest, opts ...grpc.CallOption) (*RejoinCellResponse, error)
+	// Returns the progress and the losses of a cell's last rejoin.
+	GetCellRestore(ctx context.Context, in *GetCellRestoreRequest, opts ...grpc.CallOption) (*GetCellRestoreResponse, error)
 	// Marks a cell as draining, so that no shard can move to it. It moves no shards by itself.
 	DrainCell(ctx context.Context, in *DrainCellRequest, opts ...grpc.CallOption) (*DrainCellResponse, error)
 	// Removes a draining cell that owns no shards. Its ID is never used again.
@@ -109,6 +117,26 @@ func (c *cellServiceClient) AddCell(ctx context.Context, in *AddCellRequest, opt
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(AddCellResponse)
 	err := c.cc.Invoke(ctx, CellService_AddCell_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *cellServiceClient) RejoinCell(ctx context.Context, in *RejoinCellRequest, opts ...grpc.CallOption) (*RejoinCellResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RejoinCellResponse)
+	err := c.cc.Invoke(ctx, CellService_RejoinCell_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *cellServiceClient) GetCellRestore(ctx context.Context, in *GetCellRestoreRequest, opts ...grpc.CallOption) (*GetCellRestoreResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetCellRestoreResponse)
+	err := c.cc.Invoke(ctx, CellService_GetCellRestore_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -211,6 +239,12 @@ type CellServiceServer interface {
 	// the cluster sharded, with itself as cell 0, which cannot be undone. For an existing cell, it
 	// records new addresses, as after a restore.
 	AddCell(context.Context, *AddCellRequest) (*AddCellResponse, error)
+	// Lets a cell that was restored or recovered alone rejoin the cluster, which fences its earlier
+	// nodes. Refused while those are healthy. It does not wait: poll GetCellRestore, and repeat this
+	// call if the cell keeps waiting, as after a leader change.
+	RejoinCell(context.Context, *RejoinCellRequest) (*RejoinCellResponse, error)
+	// Returns the progress and the losses of a cell's last rejoin.
+	GetCellRestore(context.Context, *GetCellRestoreRequest) (*GetCellRestoreResponse, error)
 	// Marks a cell as draining, so that no shard can move to it. It moves no shards by itself.
 	DrainCell(context.Context, *DrainCellRequest) (*DrainCellResponse, error)
 	// Removes a draining cell that owns no shards. Its ID is never used again.
@@ -249,6 +283,12 @@ func (UnimplementedCellServiceServer) ListCells(context.Context, *ListCellsReque
 }
 func (UnimplementedCellServiceServer) AddCell(context.Context, *AddCellRequest) (*AddCellResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AddCell not implemented")
+}
+func (UnimplementedCellServiceServer) RejoinCell(context.Context, *RejoinCellRequest) (*RejoinCellResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RejoinCell not implemented")
+}
+func (UnimplementedCellServiceServer) GetCellRestore(context.Context, *GetCellRestoreRequest) (*GetCellRestoreResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetCellRestore not implemented")
 }
 func (UnimplementedCellServiceServer) DrainCell(context.Context, *DrainCellRequest) (*DrainCellResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DrainCell not implemented")
@@ -345,6 +385,42 @@ func _CellService_AddCell_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(CellServiceServer).AddCell(ctx, req.(*AddCellRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CellService_RejoinCell_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RejoinCellRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CellServiceServer).RejoinCell(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CellService_RejoinCell_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CellServiceServer).RejoinCell(ctx, req.(*RejoinCellRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CellService_GetCellRestore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetCellRestoreRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CellServiceServer).GetCellRestore(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CellService_GetCellRestore_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CellServiceServer).GetCellRestore(ctx, req.(*GetCellRestoreRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -511,6 +587,14 @@ var CellService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AddCell",
 			Handler:    _CellService_AddCell_Handler,
+		},
+		{
+			MethodName: "RejoinCell",
+			Handler:    _CellService_RejoinCell_Handler,
+		},
+		{
+			MethodName: "GetCellRestore",
+			Handler:    _CellService_GetCellRestore_Handler,
 		},
 		{
 			MethodName: "DrainCell",

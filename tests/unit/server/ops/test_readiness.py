@@ -30,6 +30,7 @@ class Follower:
         self.configuration = Configuration.of((1, 2, 3))
         self.fence = SimpleNamespace(refusal=None)
         self.applying = SimpleNamespace()
+        self.machine, self.time_ms = SimpleNamespace(shards=None), lambda now_ms: now_ms
         self.settings = NodeSettings()
         self.reads = Reads(self.settings, 0)
         self.commit_index = Index(36)
