@@ -207,6 +207,10 @@ ROUND_TRIP_MS ?= 80
 region-drill: install ## Measure logins and chats in a region far from cell 0 (Linux; ROUND_TRIP_MS=80)
 	@$(BIN)/python -m tests.cluster.region_drill $(ROUND_TRIP_MS)
 
+.PHONY: cell-restore-drill
+cell-restore-drill: install ## Destroy one of three cells under chat load, restore only it and verify all (SCENARIOS='cell cell-0 recover')
+	@$(BIN)/python -m tests.cluster.cell_restore_drill $(SCENARIOS)
+
 $(VENV)/.installed-fuzz: $(VENV)/.installed
 	@$(PIP_INSTALL) '.[fuzz]'
 	@touch $@

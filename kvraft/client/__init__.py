@@ -28,6 +28,7 @@ Modules:
     lazily, releases     import of services on first use; release of held resources
     cluster, rates       status, membership, maintenance and throughput
     cells, shard_map     cells and shard moves
+    cell_restore         the outcome of restoring one cell
     backup_stream        backup downloads
     auth                 authentication and RBAC
     kv/                  reads, writes, transactions and watches
@@ -234,6 +235,7 @@ _NAMES = {
         "ShardMove",
         "ShardUsage",
     ),
+    "cell_restore": ("CellLoss", "CellRestore"),
     "sync.client": ("SyncClient",),
     "sync.iterating": ("SyncIterator",),
     "sync.lease": ("SyncHeldLease",),

@@ -14,6 +14,8 @@ from kvraft.client.auth import Users
 from kvraft.client.auth import WhoAmIResult
 from kvraft.client.backup_stream import BackupChunk
 from kvraft.client.backup_stream import BackupStream
+from kvraft.client.cell_restore import CellLoss
+from kvraft.client.cell_restore import CellRestore
 from kvraft.client.client import Client
 from kvraft.client.cluster import AddMemberResult
 from kvraft.client.cluster import Alarm
@@ -304,7 +306,9 @@ __all__ = [
     "BlockedPage",
     "BlockedUser",
     "Cell",
+    "CellLoss",
     "CellMember",
+    "CellRestore",
     "CellState",
     "CellStatus",
     "CellUsage",

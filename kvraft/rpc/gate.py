@@ -106,7 +106,8 @@ def _authorize(operation: Operation, request: Message | None, call: Call) -> Non
         except RequestError as refusal:
             _log_refusal(call, operation, refusal)
             raise
-    if operation.resource != operation_pb2.RESOURCE_NODE and (refused := call.shut()) is not None:
+    refused = None if operation.resource == operation_pb2.RESOURCE_NODE else call.shut()
+    if refused is not None and operation.name != "RejoinCell":  # every cell may be waiting to rejoin
         raise refused
     if operation.since and operation.since > (level := call.level()):
         raise levels.too_low(operation.since, level)

@@ -14,6 +14,8 @@ class SyncCells(Blocking[Cells]):
     shard_map = blocking(Cells.shard_map)
     list = blocking(Cells.list)
     add = blocking(Cells.add)
+    rejoin = blocking(Cells.rejoin)
+    last_restore = blocking(Cells.last_restore)
     drain = blocking(Cells.drain)
     remove = blocking(Cells.remove)
     move = blocking(Cells.move)

@@ -85,8 +85,8 @@ class Breaker:
     def _needs_probe(self, cell_id: int) -> bool:
         cells = self._cells
         return (
-            cells.links.failing_since_s(cell_id) is not None
-            and cells.node_refusal is None
+            cells.node_refusal is None  # first: a node that has stopped has no state to read
+            and cells.links.failing_since_s(cell_id) is not None
             and any(cell.cell_id == cell_id for cell in directory.live_cells(cells.shard_map()))
         )
 
