@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from dataclasses import replace
 import stat
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,7 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from kvctl.root import kvctl
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, rewrites
 from kvraft.node.erasures import ErasureProgress
 from tests.cli.served import Served, serving
 
@@ -68,6 +69,22 @@ def test_an_erasure_is_followed_until_all_nodes_are_clean(
         f"0 of 1 nodes are clean; waiting for {endpoint}",
         "1 of 1 nodes are clean",
     ]
+
+
+def test_wait_shows_when_the_rewrite_is_due_and_now_forces_it(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, due = served.node.node, replace(DIRTY, rewrite_ms=1_900_000_000_000)
+    monkeypatch.setattr("kvctl.commands.user.POLL_S", 0.01)
+    progress = iter([due, CLEAN])
+    node.erasure = lambda _: next(progress)
+    assert "rewrite is due at 2030-03-17" in served.run("user", "erase", "alice", "--yes", "--wait").stderr
+    assert not rewrites.forced(node.state)[0]
+    node.erasure = lambda _: CLEAN if rewrites.forced(node.state)[0] else due
+    assert "was erased, but" in served.run("user", "erasure", "5", "--now").stderr  # at feature level 1
+    node.told.feature_level = 3
+    assert served.run("user", "erasure", "5", "--now").exit_code == 0
+    assert rewrites.forced(node.state)[0]
 
 
 def test_how_far_an_erasure_is(served: Served) -> None:

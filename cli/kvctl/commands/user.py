@@ -315,7 +315,7 @@ def _wait(
         # One poll later, a rewrite also covers the outbox entries of the erasure.
         unforced, seen = (seen & pending.keys()) - forced, set(pending)
         if force is not None and unforced:
-            force([endpoint for endpoint, _ in unforced])
+            _force(force, [endpoint for endpoint, _ in unforced])
             forced |= unforced
         elif force is None and pending:
             text += f"; the last rewrite is due at {time_text(max(pending.values()))}"
@@ -326,6 +326,20 @@ def _wait(
             show(settings, objects_of(answers), without=("header",))
             return
         time.sleep(POLL_S)
+
+
+def _force(force: Callable[[list[str]], object], endpoints: list[str]) -> None:
+    from kvraft.client import KvraftError
+
+    try:
+        force(endpoints)
+    except KvraftError as error:
+        raise Failure(
+            f"the user was erased, but the rewrite could not be forced: {error}",
+            exit_code=ExitCode.NOT_FOUND,
+            reason="NOT_CLEAN",
+            applied="unknown",
+        ) from None
 
 
 def _is_clean(answer: Erasure | KvraftError) -> bool:

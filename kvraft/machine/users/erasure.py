@@ -93,19 +93,9 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
         for row_key, row in queues.rows_in_steps(space.state, *left):
             space.delete(row_key, row)
             yield 0
-    revoked_ms = {device.device_id: device.revoke_time.ToMilliseconds() for device in found[0].devices}
-    is_logout = space.level >= features.REMOVAL_REVOKES and revocations.has_issuers(space.state)
-    revoked_ms[""] = space.clock_ms if is_logout else found[0].revoke_time_ms
-    revocations.record(space, user_id, revoked_ms)
-    if revocations.suspension_end_ms(space.state, user_id, space.clock_ms):
-        revocations.suspend(space, user_id, 0)  # the next owner of the ID inherits nothing
-    revocations.record_erasure(space, user_id)
+    is_logout = _revoke(space, user_id, found[0])
     audit.record(space, admin_pb2.AuditEntry.ACTION_ERASE_USER, user_id=user_id, note=request.note)
-    report = Effect(space, "erasure", True)
-    if traces.is_enabled(space):
-        user = ErasedUser(digest=revocations.digest(user_id), create_ms=found[0].create_ms)
-        traces.add(space, user.digest)  # the outbox may name the user after the rewrite
-        report = Effect(space, "erased_user", user)
+    report = _report(space, user_id, found[0])
     yield from recording.erased(space, user_id)
     effects.send(space, user_id, [effects.HOME], report)
     space.touched.erased = space.revision
@@ -114,6 +104,27 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     if is_logout:
         response.revoke_time.FromMilliseconds(space.clock_ms)
     return response
+
+
+def _revoke(space: UserSpace, user_id: str, user: row_pb2.UserRow) -> bool:
+    """Writes the revocation record. Returns whether it revokes all of the user's tokens."""
+    revoked_ms = {device.device_id: device.revoke_time.ToMilliseconds() for device in user.devices}
+    is_logout = space.level >= features.REMOVAL_REVOKES and revocations.has_issuers(space.state)
+    revoked_ms[""] = space.clock_ms if is_logout else user.revoke_time_ms
+    revocations.record(space, user_id, revoked_ms)
+    if revocations.suspension_end_ms(space.state, user_id, space.clock_ms):
+        revocations.suspend(space, user_id, 0)  # the next owner of the ID inherits nothing
+    revocations.record_erasure(space, user_id)
+    return is_logout
+
+
+def _report(space: UserSpace, user_id: str, user: row_pb2.UserRow) -> Effect:
+    """Traces the user, whom the outbox may name after the rewrite. Returns the effect for cell 0."""
+    if not traces.is_enabled(space):
+        return Effect(space, "erasure", True)
+    erased = ErasedUser(digest=revocations.digest(user_id), create_ms=user.create_ms)
+    traces.add(space, erased.digest)
+    return Effect(space, "erased_user", erased)
 
 
 def _work_of(state: StateReader, user_id: str, user: row_pb2.UserRow) -> int:
