@@ -124,6 +124,16 @@ def remove(space: UserSpace, log: Place, revision: int) -> None:
         _rewrite(space, log, found, [each for each in block.entries() if each.revision != revision])
 
 
+def unpack(space: UserSpace, log: Place, revision: int) -> None:
+    """Gives an entry that exists, and the others of its block, rows of their own. Removing them one by one
+    then needs no rewrite for each."""
+    row_key, row = _row_of(space, log, revision)
+    if is_block(row):
+        space.delete(row_key, row)
+        for entry in Block(log, row).entries():
+            space.put(log.key(ENTRY, entry.revision), entry.encode(), None)
+
+
 def _row_of(space: UserSpace, log: Place, revision: int) -> tuple[bytes, bytes]:
     found = _row_from(space.state, log, revision)
     assert found is not None, f"entry {log.key(ENTRY, revision).hex()} is missing"

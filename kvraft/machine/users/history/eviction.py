@@ -10,7 +10,7 @@ from itertools import islice
 
 from kvraft.machine.users.core import timers
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import log_sweep, removals, sizes, threads
+from kvraft.machine.users.history import entries, log_sweep, removals, sizes, threads
 from kvraft.machine.users.history.history_rows import (
     BLOCK_BYTES,
     COUNTED,
@@ -75,6 +75,7 @@ def _free_block(space: UserSpace, place: Place, log: Thread) -> bool:
     while (entry := removals.oldest(space, place, log)) is not None:
         if log.blocks() < blocks:
             return True
+        entries.unpack(space, place, entry.revision)
         removals.remove_oldest(space, place, log, entry)
         space.touched.evicted += 1
     return False

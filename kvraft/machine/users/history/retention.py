@@ -90,6 +90,8 @@ def trim(space: UserSpace, place: Place, log: Thread, limits: Limits, entries_ma
         expire_ms = space.clock_ms if is_surplus else entry.accept_ms + age_ms
         if expire_ms > space.clock_ms or not entries_max:
             return max(expire_ms, space.clock_ms)
+        if remaining > count:  # every further message will displace one
+            entries.unpack(space, place, entry.revision)
         removals.remove_oldest(space, place, log, entry)
         entries_max -= 1
     return 0

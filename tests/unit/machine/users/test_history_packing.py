@@ -169,6 +169,17 @@ def test_retention_removes_single_entries_of_a_block() -> None:
     assert store.findings() == []
 
 
+def test_a_send_to_a_full_conversation_rewrites_no_block() -> None:
+    store, _ = packed(12, size=900)
+    settings = {"history_retention": {"max_messages": 12}}
+    store.do("update_user_settings", settings_pb2.UpdateUserSettingsRequest(user_id="ada", settings=settings))
+    blocks = set(rows_of(store))
+    for number in range(6):
+        store.post("ada", "bob", f"m{number}")
+        assert set(filter(entry_blocks.is_block, rows_of(store))) < blocks
+    assert len(store.texts("ada", "bob")) == 12
+
+
 @pytest.mark.parametrize("revision", [500, 1_500, 41_500, 42_500, 59_500])
 def test_a_late_entry_takes_its_place_among_full_blocks(revision: int) -> None:
     store, written = HistoryStore(), chat(60)
