@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import RestoreReport
 from kvraft.machine.cells import copies, directory, restores
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import group_rows, keys, previews
+from kvraft.machine.users.core import conversation_rows, group_rows, keys, previews
 from kvraft.machine.users.push import token_claims
 from kvraft.machine.users.queues import push_feed, queues
 from kvraft.v1 import group_pb2, history_pb2, push_pb2
-from tests.sim.cells import at_rest, rollbacks
+from tests.sim.cells import at_rest, restoring, rollbacks
 from tests.sim.cells.chatting import ANN, BOB, CY, FORWARD, Chat
 from tests.sim.cells.cluster import Cell, Rows
+from tests.sim.cells.mutants import RESTORE_MUTANTS, Mutant
+from tests.sim.cells.simulation import run
 from tests.sim.cells.site import Site, on_three_cells
+from tests.sim.history import Violation
 
 
 class Story(Chat):
@@ -144,6 +149,7 @@ async def test_a_restored_member_gets_what_waited_and_reads_the_rest_from_histor
     assert await chat.unread(BOB) == [4]
 
 
+@pytest.mark.nightly
 @story
 async def test_a_restored_group_takes_over_the_later_joins_and_departures(chat: Story) -> None:
     dan, eve = Site.user(1, 1), Site.user(2, 1)
@@ -212,6 +218,7 @@ async def test_cell_0_takes_the_newer_map_auth_rows_and_suspensions(chat: Story)
     assert chat.received(left) == ["kept"]
 
 
+@pytest.mark.nightly
 @story
 async def test_two_cells_are_restored_together(chat: Story) -> None:
     await chat.create_team()
@@ -232,6 +239,7 @@ async def test_two_cells_are_restored_together(chat: Story) -> None:
     assert chat.received(CY) == ["kept", "lost", "after"]
 
 
+@pytest.mark.nightly
 @story
 async def test_a_cell_rejoins_while_a_third_is_down(chat: Story) -> None:
     await chat.create_team()
@@ -249,6 +257,7 @@ async def test_a_cell_rejoins_while_a_third_is_down(chat: Story) -> None:
     assert [each.is_counted for each in report.restore.losses] == [True, False]
 
 
+@pytest.mark.nightly
 @story
 async def test_the_old_incarnation_is_fenced_when_it_returns(chat: Story) -> None:
     await chat.create_team()
@@ -265,6 +274,7 @@ async def test_the_old_incarnation_is_fenced_when_it_returns(chat: Story) -> Non
     chat.world.replaced.clear()
 
 
+@pytest.mark.nightly
 @story
 async def test_previews_of_lost_entries_do_not_stay(chat: Story) -> None:
     backup = await chat.back_up(1)
@@ -279,6 +289,7 @@ async def test_previews_of_lost_entries_do_not_stay(chat: Story) -> None:
     assert await chat.history(CY, BOB) == ["lost"]
 
 
+@pytest.mark.nightly
 @story
 async def test_a_direct_read_marker_returns_from_the_peer(chat: Story) -> None:
     await chat.send(CY, BOB, "read")
@@ -289,6 +300,7 @@ async def test_a_direct_read_marker_returns_from_the_peer(chat: Story) -> None:
     assert (_repairs(report), await chat.unread(BOB)) == ({"read markers": 1}, [0])
 
 
+@pytest.mark.nightly
 @story
 async def test_a_push_token_stays_with_its_later_holder(chat: Story) -> None:
     token = push_pb2.PushToken(provider="fcm", token="shared")
@@ -302,6 +314,50 @@ async def test_a_push_token_stays_with_its_later_holder(chat: Story) -> None:
     assert push_feed.find(chat.state_of(CY), CY, "phone").token == token
 
 
+@pytest.mark.nightly
+@story
+async def test_a_restored_file_gets_the_later_shares(chat: Story) -> None:
+    uri = await chat.upload(BOB)
+    await chat.send(BOB, ANN, "deleted", uri)
+    backup = await chat.back_up(1)
+    await chat.send(BOB, CY, "later", uri)
+    await chat.delete(BOB, ANN, "deleted")
+    await chat.drain()
+    report = await chat.roll_back(1, backup)
+    await asyncio.sleep(1)
+    assert _repairs(report) == {"media shares": 2}
+    assert [await chat.can_read(BOB, each) for each in (ANN, CY)] == [False, True]
+
+
+@pytest.mark.nightly
+@story
+async def test_members_keep_the_file_of_a_message_that_their_group_has_lost(chat: Story) -> None:
+    await chat.create_team()
+    uri = await chat.upload(BOB)
+    backup = await chat.back_up(0)
+    await chat.send(BOB, "team", "lost", uri)
+    await chat.drain()
+    report = await chat.roll_back(0, backup)
+    await asyncio.sleep(15)
+    assert _repairs(report) == {"media shares": 1}
+    assert await chat.can_read(BOB, CY)
+
+
+@pytest.mark.nightly
+@story
+async def test_messages_keep_disappearing_on_the_restored_side(chat: Story) -> None:
+    backup = await chat.back_up(1)
+    settings = {"disappear_after": {"seconds": 3_600}}
+    await chat.site.apply(
+        0, update_conversation_settings={"user_id": BOB, "peer_id": CY, "settings": settings}
+    )
+    await chat.drain()
+    report = await chat.roll_back(1, backup)
+    assert _repairs(report) == {"conversation settings": 1}
+    assert conversation_rows.find(chat.state_of(BOB), BOB, CY, "").disappear_after.seconds == 3_600
+
+
+@pytest.mark.nightly
 def test_the_check_finds_a_cell_that_went_back_without_an_incarnation() -> None:
     async def steps(site: Site) -> None:
         chat = Story(site)
@@ -319,3 +375,29 @@ def test_the_check_finds_a_cell_that_went_back_without_an_incarnation() -> None:
         }
 
     on_three_cells(steps)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("seed", range(1, 31))
+def test_the_invariants_hold_under_faults(seed: int) -> None:
+    result = run(seed, story=restoring.story)
+    if result.failure is not None:
+        raise result.failure
+    assert result.events["cell restored"]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("mutant", RESTORE_MUTANTS, ids=lambda each: each.name)
+def test_a_known_bug_is_found(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
+    mutant.inject(monkeypatch)
+    failures = (run(seed, story=restoring.story).failure for seed in range(1, 31))
+    assert isinstance(next(filter(None, failures), None), Violation)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("seed", [5, 10, 15])
+def test_the_check_raises_no_false_alarm_under_load_and_faults(seed: int) -> None:
+    result = run(seed)
+    if result.failure is not None:
+        raise result.failure
+    assert result.events["references compared"]

@@ -153,7 +153,7 @@ class ResumeCommand(_message.Message):
     def __init__(self, shard_map: _Optional[_Union[_cell_pb2.ShardMap, _Mapping]] = ..., losses: _Optional[_Iterable[_Union[RestoreRow.Loss, _Mapping]]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class Reference(_message.Message):
-    __slots__ = ("member", "token", "channel", "direct")
+    __slots__ = ("member", "token", "channel", "direct", "share", "setting")
     class Member(_message.Message):
         __slots__ = ("group_id", "user_id", "listed_revision")
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]
@@ -192,11 +192,15 @@ class Reference(_message.Message):
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     CHANNEL_FIELD_NUMBER: _ClassVar[int]
     DIRECT_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    SETTING_FIELD_NUMBER: _ClassVar[int]
     member: Reference.Member
     token: Reference.Token
     channel: Reference.Channel
     direct: Reference.Direct
-    def __init__(self, member: _Optional[_Union[Reference.Member, _Mapping]] = ..., token: _Optional[_Union[Reference.Token, _Mapping]] = ..., channel: _Optional[_Union[Reference.Channel, _Mapping]] = ..., direct: _Optional[_Union[Reference.Direct, _Mapping]] = ...) -> None: ...
+    share: Effect.MediaShare
+    setting: Reference.Direct
+    def __init__(self, member: _Optional[_Union[Reference.Member, _Mapping]] = ..., token: _Optional[_Union[Reference.Token, _Mapping]] = ..., channel: _Optional[_Union[Reference.Channel, _Mapping]] = ..., direct: _Optional[_Union[Reference.Direct, _Mapping]] = ..., share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., setting: _Optional[_Union[Reference.Direct, _Mapping]] = ...) -> None: ...
 
 class RepairCount(_message.Message):
     __slots__ = ("kind", "count")

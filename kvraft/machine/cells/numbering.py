@@ -25,12 +25,13 @@ def advance_shard(space: UserSpace, shard: int, restore: RestoreRow) -> Iterator
         lost.lost_after = earlier.lost_after  # the backup was taken before that loss was repaired
     placement.put_restore_row(space, shard, lost)
     for row_key in placement.owners(space.state, shard):
-        owner_id, kind = keys.owner_of_row(row_key), keys.kind_of_row(row_key)
+        kind = keys.kind_of_row(row_key)
         if kind is keys.RowKind.GROUP_HISTORY:
-            repairs.skip_numbers(space, owner_id)
+            repairs.skip_numbers(space, keys.owner_of_row(row_key))
         elif kind is keys.RowKind.USER:
-            for device_id in register_devices(space, owner_id):
-                queue = OpenQueue(space, owner_id, device_id)
+            user_id = keys.owner_of_row(row_key)
+            for device_id in register_devices(space, user_id):
+                queue = OpenQueue(space, user_id, device_id)
                 queue.ask_to_synchronize(missed.ANY, restore.state_revision)
                 queue.close()
         yield 0

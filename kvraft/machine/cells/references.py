@@ -11,20 +11,24 @@ from typing import NamedTuple
 
 from kvraft.api.shards import SHARDS, shard_of
 from kvraft.internal.v1.cell_pb2 import Reference
+from kvraft.machine import shards
 from kvraft.machine.cells import inbox, routing
+from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
-from kvraft.machine.users.core import effects, group_rows, journal, keys, outbox, placement
+from kvraft.machine.users.accounts import conversation_settings
+from kvraft.machine.users.core import conversation_rows, effects, group_rows, journal, keys, outbox, placement
 from kvraft.machine.users.core.invariants import COUNTER_LAW, DANGLING_REFERENCE, Finding, queue_subject
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import repairs
 from kvraft.machine.users.history import conversations, history_rows, unread
 from kvraft.machine.users.history.history_rows import DIRECT, THREAD, Place
+from kvraft.machine.users.media import media_repairs, media_rows
 from kvraft.machine.users.push import push_tokens, token_claims
 from kvraft.machine.users.queues import push_feed
 from kvraft.storage.interfaces import StateReader
 
 MEMBERSHIPS, VIEWS, MARKERS = "memberships", "history views", "read markers"
-TOKENS, PREVIEWS = "push tokens", "previews"
+TOKENS, PREVIEWS, SHARES, SETTINGS = "push tokens", "previews", "media shares", "conversation settings"
 """The kinds of repairs."""
 
 
@@ -37,35 +41,52 @@ class Difference(NamedTuple):
     repair: Reference
 
 
-def of_shard(state: StateReader, shard: int, *, is_complete: bool) -> Iterator[Reference | None]:
-    """Yields the references of a shard, and None for each owner. The state may change meanwhile. Without
-    `is_complete`, it omits those that have no repair."""
+def of_shard(state: StateReader, shard: int, *, is_repair: bool) -> Iterator[Reference | None]:
+    """Yields the references of a shard, and None for each other step. The state may change meanwhile.
+
+    Only a repair gets those whose ends may differ for other reasons, and only a check those without one."""
     for row_key, row in list(state.scan(outbox.inbox_key(0, shard), outbox.inbox_key(SHARDS, shard))):
-        if is_complete or len(row) > outbox.APPLIED_BYTES:
+        if not is_repair or len(row) > outbox.APPLIED_BYTES:
             yield Reference(channel={"source": int.from_bytes(row_key[-2:]), "destination": shard})
     is_unrepaired = placement.is_unrepaired(placement.restore_row(state, shard))
     for prefix in placement.owners(state, shard):
         yield None
-        owner_id, kind = keys.owner_of_row(prefix), keys.kind_of_row(prefix)
-        if kind is keys.RowKind.GROUP:
-            for user_id in group_rows.member_ids(state, owner_id):
-                yield Reference(member={"group_id": owner_id, "user_id": user_id})
+        kind = keys.kind_of_row(prefix)
+        if kind is keys.RowKind.MEDIA_LINK:
+            shares = (media_repairs.of_link(*row) for row in _rows(state, prefix))
+            yield from (None if each is None else Reference(share=each) for each in shares)
+        elif kind is keys.RowKind.GROUP:
+            group_id = keys.owner_of_row(prefix)
+            for user_id in group_rows.member_ids(state, group_id):
+                yield Reference(member={"group_id": group_id, "user_id": user_id})
         elif kind is keys.RowKind.USER:
-            yield from _of_user(state, owner_id, is_unrepaired)
+            user_id = keys.owner_of_row(prefix)
+            yield from _of_user(state, user_id)
+            for peer_id in _peers(state, prefix + THREAD) if is_unrepaired else ():
+                yield Reference(direct={"user_id": user_id, "peer_id": peer_id})
+            for peer_id in _peers(state, prefix + conversation_rows.TAG) if is_repair else ():
+                yield Reference(setting={"user_id": user_id, "peer_id": peer_id})
 
 
-def _of_user(state: StateReader, user_id: str, is_unrepaired: bool) -> Iterator[Reference]:
+def _rows(state: StateReader, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
+    start, end = prefix, prefix_end(prefix)
+    while (found := next(state.scan(start, end), None)) is not None:
+        yield found
+        start = found[0] + b"\0"
+
+
+def _peers(state: StateReader, prefix: bytes) -> Iterator[str]:
+    return (keys.last_part(row_key, prefix + DIRECT) for row_key, _ in _rows(state, prefix + DIRECT))
+
+
+def _of_user(state: StateReader, user_id: str) -> Iterator[Reference]:
     for group_id in list(group_rows.of_user(state, user_id)):
         yield Reference(member={"group_id": group_id, "user_id": user_id})
     for device_id, row in list(push_feed.of_user(state, user_id)):
         for kind in push_tokens.KINDS:
             if push_feed.token_of(row, kind).token:
                 yield Reference(token={"user_id": user_id, "device_id": device_id, "kind": kind})
-    start, end = keys.of_user_range(user_id, THREAD + DIRECT)
-    prefix = start
-    while is_unrepaired and (found := next(state.scan(start, end), None)) is not None:
-        start = found[0] + b"\0"
-        yield Reference(direct={"user_id": user_id, "peer_id": keys.last_part(found[0], prefix)})
+    yield from (Reference(share=each) for each in media_repairs.of_user(state, user_id))
 
 
 def ends(state: StateReader, reference: Reference) -> tuple[int, int]:
@@ -73,8 +94,13 @@ def ends(state: StateReader, reference: Reference) -> tuple[int, int]:
     match reference.WhichOneof("kind"):
         case "member":
             return shard_of(reference.member.group_id), shard_of(reference.member.user_id)
-        case "direct":
-            return shard_of(reference.direct.user_id), shard_of(reference.direct.peer_id)
+        case "direct" | "setting" as kind:
+            direct = getattr(reference, kind)
+            return shard_of(direct.user_id), shard_of(direct.peer_id)
+        case "share":
+            return media_rows.shard_of_message(reference.share.message), shards.of_row(
+                reference.share.file
+            ) or 0
         case "token":
             claim = _claim(state, reference.token)
             return shard_of(reference.token.user_id), 0 if claim is None else shard_of(claim.token.hex())
@@ -88,16 +114,11 @@ def compare(state: StateReader, reference: Reference, shard: int) -> Difference 
         case "member":
             return _compare_member(state, reference.member, shard)
         case "direct":
-            user_id, peer_id = reference.direct.user_id, reference.direct.peer_id
-            if marker := _lost_marker(
-                state, history_rows.direct(user_id, peer_id), history_rows.direct(peer_id, user_id)
-            ):
-                finding = Finding(
-                    COUNTER_LAW, f"user {user_id}", f"has lost the read marker {marker} for {peer_id!r}"
-                )
-                repair = Reference(direct={"user_id": user_id, "peer_id": peer_id, "read_revision": marker})
-                return Difference(MARKERS, finding, repair)
-            return None
+            return _compare_marker(state, reference.direct)
+        case "setting":
+            return _compare_setting(state, reference)
+        case "share":
+            return _compare_share(state, reference.share, shard)
         case "token":
             return _compare_token(state, reference)
         case _:
@@ -132,6 +153,42 @@ def _compare_member(state: StateReader, reference: Reference.Member, shard: int)
         detail = f"has lost the read marker {marker} for group {group_id!r}"
         return Difference(MARKERS, Finding(COUNTER_LAW, subject, detail), repair)
     return None
+
+
+def _compare_marker(state: StateReader, direct: Reference.Direct) -> Difference | None:
+    user_id, peer_id = direct.user_id, direct.peer_id
+    marker = _lost_marker(state, history_rows.direct(user_id, peer_id), history_rows.direct(peer_id, user_id))
+    if not marker:
+        return None
+    finding = Finding(COUNTER_LAW, f"user {user_id}", f"has lost the read marker {marker} for {peer_id!r}")
+    return Difference(
+        MARKERS, finding, Reference(direct={"user_id": user_id, "peer_id": peer_id, "read_revision": marker})
+    )
+
+
+def _compare_setting(state: StateReader, reference: Reference) -> Difference | None:
+    user_id, peer_id = reference.setting.user_id, reference.setting.peer_id
+    own = conversation_rows.load(state, user_id, conversation_rows.name_of(peer_id, ""))
+    if not 0 < own.version // 2 < placement.restore_row(state, shard_of(peer_id)).incarnation:
+        return None
+    peers = conversation_rows.load(state, peer_id, conversation_rows.name_of(user_id, ""))
+    if peers.version >= own.version or peers.incoming_ms == own.incoming_ms:
+        return None
+    detail = f"has lost version {own.version} of the settings for {user_id!r}"
+    return Difference(SETTINGS, Finding(COUNTER_LAW, f"user {peer_id}", detail), reference)
+
+
+def _compare_share(state: StateReader, share: media_repairs.Share, shard: int) -> Difference | None:
+    link, copy = media_repairs.find(state, share)
+    reporter = shards.of_row(share.file) if link is None else media_rows.shard_of_message(share.message)
+    if shard != reporter or media_repairs.agree(share, link, copy):
+        return None
+    repair = Reference(share=share)
+    if copy is not None:
+        repair.share.row.CopyFrom(copy)
+    user_id, media_id = media_rows.ids_of(share.file)
+    detail = f"the share of file {media_id!r} does not match the link of message {share.message.hex()}"
+    return Difference(SHARES, Finding(DANGLING_REFERENCE, f"user {user_id}", detail), repair)
 
 
 def _lost_marker(state: StateReader, view: Place, log: Place) -> int:
@@ -185,6 +242,10 @@ def repair(space: UserSpace, reference: Reference) -> Failed | None:
             repairs.repair(space, reference.member)
         case "direct":
             _restore_marker(space, reference.direct)
+        case "setting":
+            conversation_settings.resend(space, reference.setting.user_id, reference.setting.peer_id)
+        case "share":
+            media_repairs.repair(space, reference.share)
         case "token":
             if (held := _claim(space.state, reference.token)) is not None:
                 token_claims.claim(space, reference.token.user_id, held)  # the later registration wins

@@ -25,20 +25,20 @@ from kvraft.internal.v1.cell_pb2 import (
     RestoreRow,
     StateRow,
 )
-from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
+from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
 from kvraft.machine import features, shards
 from kvraft.machine.cells import copies, directory, inbox, rejoining, restores
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import keys, outbox
 from kvraft.machine.users.core.rows import users_after
 from kvraft.node.cells.cells import Cells
-from kvraft.node.cells.host import Host, apply, read_map
+from kvraft.node.cells.host import RoutingHost, apply, read_map
 from kvraft.node.cells.replicator import REVOCATIONS_MAX
 from kvraft.node.cells.retry import Retries
 from kvraft.v1.cell_pb2 import MOVE_PHASE_FROZEN, MOVE_PHASE_VERIFIED, Cell, ShardMap
 
 USERS_AT_ONCE = 1_000
-_RANGES_AT_ONCE, _CHANNEL_ROWS_AT_ONCE = 32, 128
+_RANGES_AT_ONCE, _CHANNEL_ROWS_AT_ONCE = 128, 64
 
 _Range = tuple[bytes, bytes]
 
@@ -56,7 +56,7 @@ class Peer(NamedTuple):
 class Announcement:
     """Tells one cell of this cell's incarnation. It may have been down at the rejoin, or be added later."""
 
-    def __init__(self, host: Host, cell_id: int) -> None:
+    def __init__(self, host: RoutingHost, cell_id: int) -> None:
         self._host, self._cell_id = host, cell_id
         self._is_sent = False
 
@@ -75,7 +75,16 @@ def _refused(cause: str) -> RequestError:
     return RequestError.of(Reason.CELL_CHANGE_REFUSED, cause)
 
 
-async def _own_cell(host: Host) -> Cell:
+async def _read(host: RoutingHost, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse:
+    """A rejoin makes many calls, and would never end if each failure made it start over."""
+    return await Retries(host).run(partial(host.read_rows, cell_id, request))
+
+
+async def _apply(host: RoutingHost, command: CellCommand) -> None:
+    await Retries(host).run(partial(apply, host, host.cell_id, command))
+
+
+async def _own_cell(host: RoutingHost) -> Cell:
     cell = (await host.describe(host.cell_id)).cell
     cell.incarnation = restores.incarnation_of(host.state, host.cell_id)
     return cell
@@ -135,21 +144,21 @@ async def _visit_peers(cells: Cells) -> dict[int, Peer]:
     return {cell_id: peers[cell_id] for cell_id in sorted(others().intersection(peers))}
 
 
-async def _read_peer(host: Host, cell_id: int) -> Peer:
+async def _read_peer(host: RoutingHost, cell_id: int) -> Peer:
     every_move = {"start": shards.MOVES, "end": prefix_end(shards.MOVES), "limit": shards.HOME}
     request = ReadRowsRequest(keys=[restores.OWN, shards.TABLE, shards.MAP], ranges=[every_move])
-    response = await host.read_rows(cell_id, request)
+    response = await _read(host, cell_id, request)
     restore, table, shard_map = (row.value for row in response.rows)
     moves = [MoveRow.FromString(row.value) for row in response.pages[0].rows]
     is_waiting = RestoreRow.FromString(restore).is_waiting
     return Peer(response.revision, is_waiting, table, ShardMap.FromString(shard_map), moves)
 
 
-async def _pages(host: Host, cell_id: int, rows: _Range, limit: int) -> AsyncIterator[list[StateRow]]:
+async def _pages(host: RoutingHost, cell_id: int, rows: _Range, limit: int) -> AsyncIterator[list[StateRow]]:
     start, end = rows
     while True:
         request = ReadRowsRequest(ranges=[{"start": start, "end": end, "limit": limit}])
-        (page,) = (await host.read_rows(cell_id, request)).pages
+        (page,) = (await _read(host, cell_id, request)).pages
         if page.rows:
             yield list(page.rows)
         if not page.more:
@@ -157,28 +166,27 @@ async def _pages(host: Host, cell_id: int, rows: _Range, limit: int) -> AsyncIte
         start = page.rows[-1].key + b"\0"
 
 
-async def _copy_rows(host: Host, cell_id: int) -> None:
+async def _copy_rows(host: RoutingHost, cell_id: int) -> None:
     """Takes a cell's auth rows, incarnations and revocations, as far as they are newer."""
 
     async def auth_row() -> bytes:
-        return (await host.read_rows(cell_id, ReadRowsRequest(keys=[keys.AUTH]))).rows[0].value
+        return (await _read(host, cell_id, ReadRowsRequest(keys=[keys.AUTH]))).rows[0].value
 
     if (before := await auth_row()) != (host.state.get(keys.AUTH) or b""):
         rows = [row async for page in _pages(host, cell_id, copies.AUTH_ROWS, 1 << 20) for row in page]
         if await auth_row() != before:
             raise _refused(f"the auth rows of cell {cell_id} changed while they were read")
-        await apply(host, host.cell_id, CellCommand(copy_auth={"rows": rows}))
+        await _apply(host, CellCommand(copy_auth={"rows": rows}))
     async for page in _pages(host, cell_id, restores.INCARNATIONS, REVOCATIONS_MAX):
         for restored_id, incarnation in (restores.decode_incarnation(row.key, row.value) for row in page):
             if restored_id != host.cell_id and incarnation > restores.incarnation_of(host.state, restored_id):
-                await apply(
+                await _apply(
                     host,
-                    host.cell_id,
                     CellCommand(restored={"cell_id": restored_id, "incarnation": incarnation}),
                 )
     async for page in _pages(host, cell_id, (keys.REVOCATION, prefix_end(keys.REVOCATION)), REVOCATIONS_MAX):
         rows = [StateRow(key=row.key.removeprefix(keys.REVOCATION), value=row.value) for row in page]
-        await apply(host, host.cell_id, CellCommand(merge_revocations={"rows": rows}))
+        await _apply(host, CellCommand(merge_revocations={"rows": rows}))
 
 
 def rebuild_map(own: Cell, peers: Mapping[int, Peer]) -> ShardMap:
@@ -217,7 +225,7 @@ def _owner(shard: int, listed: int, peers: Mapping[int, Peer]) -> int:
     return listed if listed in holders or (is_listed_waiting and not holders) else min(holders, default=0)
 
 
-async def _erase_again(host: Host, shard_map: ShardMap) -> None:
+async def _erase_again(host: RoutingHost, shard_map: ShardMap) -> None:
     last = ""
     if next(host.state.scan(keys.REVOCATION, prefix_end(keys.REVOCATION)), None) is None:
         return
@@ -228,11 +236,13 @@ async def _erase_again(host: Host, shard_map: ShardMap) -> None:
                 shard_map.owners[shard_of(user_id)] == host.cell_id
                 and table[shard_of(user_id)] == shards.FROZEN
             ):
-                await apply(host, host.cell_id, CellCommand(erase_again={"user_ids": [user_id]}))
+                await _apply(host, CellCommand(erase_again={"user_ids": [user_id]}))
         await asyncio.sleep(0)
 
 
-async def _count_loss(host: Host, shard_map: ShardMap, cell_id: int, peer: Peer | None) -> RestoreRow.Loss:
+async def _count_loss(
+    host: RoutingHost, shard_map: ShardMap, cell_id: int, peer: Peer | None
+) -> RestoreRow.Loss:
     """Compares the ends of the channels to and from a cell, which stand still while this cell waits."""
     loss = RestoreRow.Loss(cell_id=cell_id, is_counted=peer is not None and not peer.is_waiting)
     own = {shard for shard, owner in enumerate([*shard_map.owners, 0]) if owner == host.cell_id}
@@ -246,7 +256,7 @@ async def _count_loss(host: Host, shard_map: ShardMap, cell_id: int, peer: Peer 
     return loss
 
 
-async def _add_channels(host: Host, loss: RestoreRow.Loss, peer: Peer, own: set[int]) -> None:
+async def _add_channels(host: RoutingHost, loss: RestoreRow.Loss, peer: Peer, own: set[int]) -> None:
     cell_id = loss.cell_id
     served = [shard for shard in range(shards.HOME + 1) if peer.table[shard] in shards.SERVED]
     span = range(min(own), max(own) + 1)
@@ -265,7 +275,7 @@ async def _add_channels(host: Host, loss: RestoreRow.Loss, peer: Peer, own: set[
 
 
 async def _channel_rows(
-    host: Host, cell_id: int, ranges: dict[_Range, int]
+    host: RoutingHost, cell_id: int, ranges: dict[_Range, int]
 ) -> AsyncIterator[tuple[int, int, bytes]]:
     """Yields the channel ends in some ranges of a cell's shards: the shard, the other shard and the row."""
     while ranges:
@@ -273,7 +283,7 @@ async def _channel_rows(
         request = ReadRowsRequest(
             ranges=[{"start": start, "end": end, "limit": _CHANNEL_ROWS_AT_ONCE} for start, end in wanted]
         )
-        response = await host.read_rows(cell_id, request)
+        response = await _read(host, cell_id, request)
         for (start, end), page in zip(wanted, response.pages, strict=False):
             shard = ranges.pop((start, end))
             for row in page.rows:
@@ -286,7 +296,7 @@ async def _channel_rows(
 async def report(cells: Cells, cell_id: int) -> RestoreReport | None:
     """Returns the outcome of a cell's last restore so far, or None if it was never restored alone. Raises
     RequestError if that cell is unavailable."""
-    own = await Retries(cells).run(lambda: cells.read_rows(cell_id, ReadRowsRequest(keys=[restores.OWN])))
+    own = await _read(cells, cell_id, ReadRowsRequest(keys=[restores.OWN]))
     if not own.rows[0].HasField("value"):
         return None
     result, counts = RestoreReport(restore=RestoreRow.FromString(own.rows[0].value)), Counter[str]()

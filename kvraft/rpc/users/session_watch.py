@@ -13,6 +13,7 @@ from contextlib import aclosing
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.machine.cells import restores
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.core.space import SessionEnd
 from kvraft.node.serving import Serving
@@ -56,6 +57,7 @@ class SessionWatch:
         """Serves a watch until the caller is gone. Raises RequestError, also when the node stops."""
         bounds, *more_bounds = watched_rows(request)
         hub = self._node.watches
+        first_revision = request.from_revision or self._node.revision + 1
         ready = asyncio.Event()
         stream = hub.open_stream(ready.set)
         taken = deliveries(
@@ -73,10 +75,19 @@ class SessionWatch:
             )
             async with aclosing(taken):
                 async for delivery in taken:
+                    self._check_complete(first_revision)
                     for response in self._responses(delivery, request.from_revision):
                         await self._send(context, response)
         finally:
             stream.close()
+
+    def _check_complete(self, first_revision: int) -> None:
+        """A cell that was restored alone has lost sessions without an event, so watchers must list again."""
+        if first_revision <= (incarnation := restores.latest_incarnation(self._node.state)):
+            message = "a cell has been restored, and the events before that are incomplete"
+            raise RequestError.of(
+                Reason.COMPACTED, message, metadata={"oldest_revision": str(incarnation + 1)}
+            )
 
     async def _send(self, context: Context, response: session_pb2.WatchSessionsResponse) -> None:
         try:

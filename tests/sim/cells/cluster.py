@@ -71,7 +71,7 @@ class World:
         self, seed: int, show: Callable[[str], None] | None, *, cells: int = 0, level: int = features.LATEST
     ) -> None:
         """`cells`: how many, or 0 for 3 or 4. `level`: their feature level."""
-        self.level = level
+        self.seed, self.level = seed, level
         self.chance = chance = random.Random(seed)
         self.loop = asyncio.get_running_loop()
         self.show = show

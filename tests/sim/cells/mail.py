@@ -244,9 +244,12 @@ class Mail:
                 self._taken_prekeys.add(name)
 
     def _may_be_cancelled(self, name: object, user_id: str) -> bool:
-        """A scheduled message is dropped if its sender was erased or the recipient left the group."""
-        sender_id = self._scheduled.get(name)
-        return bool(sender_id) and (sender_id in self._erased or user_id not in self.sent[name].followers)
+        """A scheduled message is dropped if its sender was erased or either user left the group."""
+        if not (sender_id := self._scheduled.get(name)):
+            return False
+        sent = self.sent[name]
+        has_sender_left = bool(sent.group_id) and sender_id not in sent.followers
+        return sender_id in self._erased or has_sender_left or user_id not in sent.followers
 
     def check_at_rest(self) -> None:
         if applied := self._refused.intersection(self._results):

@@ -10,13 +10,27 @@ from typing import NamedTuple
 import pytest
 
 from kvraft.machine import shards
-from kvraft.machine.cells import commands, copies, directory, inbox, indexes, moves, residue, routing
+from kvraft.machine.cells import (
+    commands,
+    copies,
+    directory,
+    inbox,
+    indexes,
+    moves,
+    numbering,
+    references,
+    rejoining,
+    residue,
+    restores,
+    routing,
+)
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.core import outbox, timers
+from kvraft.machine.users.groups import repairs
 from kvraft.machine.users.queues import bodies
-from kvraft.node.cells import leading, mover, parts, remote_rows, router
+from kvraft.node.cells import leading, mover, parts, rejoin, remote_rows, router
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.replicator import LeaseWatch
 
@@ -292,3 +306,47 @@ LISTS_STALL = _mutant(
     "a list waits for its slowest command", _edit(router.Write._stall, "self._is_stalled = True", "pass")
 )
 """These two show only in the stories of `test_cell_outages`."""
+
+RESTORE_MUTANTS = (
+    _mutant(
+        "restored channels reuse their numbers",
+        _edit(numbering.advance_shard, "outbox.renumber(space, shard, restore.incarnation)", "pass"),
+    ),
+    _mutant(
+        "an inbox waits for lost entries",
+        _edit(inbox.deliver, "entry.previous_seq if names_previous else ", ""),
+    ),
+    _mutant(
+        "restored queues reuse their numbers",
+        _edit(numbering._skip_sequences, "row.skip_through(space.revision)", "pass"),
+    ),
+    _mutant(
+        "a restored history reuses its numbers",
+        _edit(repairs.skip_numbers, "previous is None or log.last_number >= space.revision", "True"),
+    ),
+    _mutant(
+        "an old incarnation is not fenced", _edit(restores.fencing_error, "own = ", 'return ""\n    own = ')
+    ),
+    _mutant(
+        "a restored cell keeps the shards that have left",
+        _edit(rejoining.resume, "restore.released_shards.append(shard)", "table[shard] = shards.OWNED"),
+    ),
+    _mutant(
+        "a restored cell 0 keeps its map",
+        _edit(
+            rejoin._owner,
+            "    for statuses in",
+            "    return peers[0].shard_map.owners[shard]\n    for statuses in",
+        ),
+    ),
+    _mutant("erased users return", _edit(rejoining.is_erased, "return found is not None", "return False")),
+    _mutant(
+        "a restored cell 0 keeps its auth rows",
+        _edit(rejoin._copy_rows, "if (before :=", "if False and (before :="),
+    ),
+    _mutant(
+        "memberships are not repaired", _edit(references._compare_member, "if joined != listed:", "if False:")
+    ),
+    _mutant("views are not repaired", _edit(repairs.lacks_entries, "return True", "return False")),
+)
+"""These show in the runs of `restoring`."""

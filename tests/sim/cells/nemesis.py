@@ -121,6 +121,12 @@ class Operator:
             await asyncio.sleep(self._chance.expovariate(5))
             self._world.spawn(self._chance.choices(actions, (24, 3, 0.7, 1))[0]())
 
+    async def keep_moving(self) -> None:
+        """Like `run`, but keeps all cells."""
+        while True:
+            await asyncio.sleep(self._chance.expovariate(2))
+            self._world.spawn(self._chance.choices((self._move, self._abort, self._hold), (12, 2, 1))[0]())
+
     async def _call(self, method: str, request, node: Node | None = None) -> bool:
         servicer = CellServicer(node or self._world.any_node(), _HEADERS)
         with suppress(RequestError):

@@ -5,19 +5,22 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from contextvars import Context
 from dataclasses import dataclass
 from hashlib import sha256
+from itertools import cycle
 from types import SimpleNamespace
 
 import pytest
 
+from kvraft.api.errors import RequestError
 from kvraft.machine import gaps, lease_commands
 from kvraft.machine.cells import moves
 from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.core import outbox
 from kvraft.machine.users.history import retention
-from kvraft.node.cells import courier, leading, mover
+from kvraft.node.cells import courier, leading, mover, references
 from kvraft.rpc import cell_service
 from tests.sim.cells import at_rest
 from tests.sim.cells.clients import Clients
@@ -101,6 +104,8 @@ async def _story(world: World, mail: Mail) -> None:
     await asyncio.sleep(world.chance.uniform(0, 1))
     await operator.add_cells()
     tasks += world.spawn(clients.register()), world.spawn(clients.renew()), world.spawn(operator.run())
+    if world.seed % 5 == 0:
+        tasks.append(world.spawn(_check_references(world)))
     for _ in range(FAULTS_S // 3):
         await asyncio.sleep(3)
         at_rest.check_state(world.chance.choice(world.cells))
@@ -115,3 +120,13 @@ async def _story(world: World, mail: Mail) -> None:
             return
         await asyncio.sleep(1)
     raise Violation(f"8: {REST_S_MAX} s after the last fault, {unfinished}")
+
+
+async def _check_references(world: World) -> None:
+    """Under load and faults, the comparison between cells must raise no false alarm."""
+    for node in cycle(cell.nodes[0] for cell in world.cells):
+        await asyncio.sleep(2)
+        with suppress(RequestError):
+            async for finding in references.check(node.cells):
+                raise Violation(f"8: {finding}")
+            world.note("references compared")

@@ -23,3 +23,6 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     def _process_events(self, _events: object) -> None:
         pass
+
+    def _write_to_self(self) -> None:
+        """The finalizer of an asynchronous generator calls this. There is no other thread to wake."""

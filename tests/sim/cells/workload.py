@@ -16,15 +16,16 @@ from kvraft.machine.results import UserDataResult
 from kvraft.v1 import push_pb2
 
 
-def _named(prefix: str, shard: int) -> str:
+def named(prefix: str, shard: int) -> str:
+    """Returns an ID in a shard."""
     return next(name for number in count() if shard_of(name := f"{prefix}{number}") == shard)
 
 
 LAST_SHARD = SHARDS - 1
 USED_SHARDS = (0, 1, 2, 3, 4, LAST_SHARD)
-STEADY = (_named("ann", 0), _named("ben", 1), _named("cy", 1), _named("di", LAST_SHARD))
-USERS = (*STEADY, _named("eve", 2), _named("flo", 3))
-TEAM, CLUB = GROUPS = (_named("team", 4), _named("club", 2))
+STEADY = (named("ann", 0), named("ben", 1), named("cy", 1), named("di", LAST_SHARD))
+USERS = (*STEADY, named("eve", 2), named("flo", 3))
+TEAM, CLUB = GROUPS = (named("team", 4), named("club", 2))
 """The team is never deleted, and keeps its history."""
 DEVICES = (*((user_id, "phone") for user_id in USERS), (USERS[0], "web"), (USERS[4], "web"))
 FIRST_LEASE_ID = 7_000_000

@@ -207,6 +207,13 @@ def _send(space: UserSpace, user_id: str, peer_id: str, change: Change) -> None:
     effects.send(space, user_id, [peer_id], Effect(space, "disappearance", change))
 
 
+def resend(space: UserSpace, user_id: str, peer_id: str) -> None:
+    """Sends the latest change of `disappear_after` again, to a peer whose cell was restored."""
+    row = conversation_rows.load(space.state, user_id, conversation_rows.name_of(peer_id, ""))
+    if row.version:
+        _send(space, user_id, peer_id, Change(after_ms=row.incoming_ms, version=row.version))
+
+
 def leave(space: UserSpace, user_id: str, group_id: str) -> None:
     """Deletes a former member's settings for a group, whose ID may be used again."""
     conversation_rows.store(space, user_id, conversation_rows.name_of("", group_id), None)

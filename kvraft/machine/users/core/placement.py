@@ -79,14 +79,12 @@ def table(state: StateReader) -> bytes | None:
 
 
 def owners(state: StateReader, shard: int) -> Iterator[bytes]:
-    """Yields the key prefix of each user, group and group history of a shard. The state may change
-    meanwhile."""
+    """Yields the key prefix of each user, group and group history of a shard, and that of each slot's other
+    kinds of rows. The state may change meanwhile."""
     start, end = range_of(OWNERS, range(shard, shard + 1))
     while (found := next(state.scan(start, end), None)) is not None:
-        if keys.kind_of_row(found[0]) in _OWNER_KINDS:
-            yield (prefix := keys.owner_prefix(found[0]))
-        else:
-            prefix = found[0][:4]  # the slot and the kind
+        is_owned = keys.kind_of_row(found[0]) in _OWNER_KINDS
+        yield (prefix := keys.owner_prefix(found[0]) if is_owned else found[0][:4])
         start = prefix_end(prefix)
 
 

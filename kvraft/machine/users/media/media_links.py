@@ -61,6 +61,12 @@ def add(space: UserSpace, row_key: bytes, link: MediaLinkRow) -> None:
     _advance(space, row_key, link)
 
 
+def resend(space: UserSpace, row_key: bytes, link: MediaLinkRow) -> None:
+    """Has the timer of a stored link send its share to the file again."""
+    link.is_changed = True
+    _put(space, row_key, link, space.clock_ms)
+
+
 def _put(space: UserSpace, row_key: bytes, link: MediaLinkRow, due_ms: int) -> None:
     if due_ms != link.due_ms:
         if link.due_ms:
@@ -91,6 +97,12 @@ def withdraw(space: UserSpace, row_key: bytes, link: MediaLinkRow, revision: int
     body = _Share(file=link.file, message=media_rows.message_of_link(row_key))
     body.row.CopyFrom(MediaShareRow(revision=revision))
     _send(space, row_key, [keys.owner_of_row(link.file)], Effect(space, "media_withdrawal", body))
+
+
+def forget(space: UserSpace, row_key: bytes, link: MediaLinkRow) -> None:
+    """Like `withdraw`, but deletes the link at once: the file may no longer have the share."""
+    withdraw(space, row_key, link, link.share.revision)
+    _delete(space, row_key)
 
 
 def _send(space: UserSpace, row_key: bytes, user_ids: list[str], effect: Effect) -> None:

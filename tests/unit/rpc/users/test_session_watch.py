@@ -341,3 +341,19 @@ def test_the_sessions_of_a_gateway_lease_are_watched_and_listed(service: Service
         ]
 
     told(service, story)
+
+
+def test_a_watch_from_before_the_restore_of_a_cell_is_compacted(service: Service) -> None:
+    async def story(it: Story) -> None:
+        await it.device("alice")
+        lease_id = await it.lease()
+        await it._write(command_pb2.Command(cell={"join": {"secret": b"secret"}}))
+        await it.watch(user_ids=["alice"])
+        await it._write(command_pb2.Command(cell={"restored": {"cell_id": 1, "incarnation": 1_000}}))
+        epoch = await it.open(lease_id, "alice")
+        _, info = await it.fails()
+        assert (info.reason, info.metadata["oldest_revision"]) == ("COMPACTED", "1001")
+        await it.watch(user_ids=["alice"], from_revision=1_001)
+        assert brief(await it.events(1)) == [(OPENED, "alice", epoch)]
+
+    told(service, story)
