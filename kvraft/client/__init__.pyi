@@ -14,8 +14,6 @@ from kvraft.client.auth import Users
 from kvraft.client.auth import WhoAmIResult
 from kvraft.client.backup_stream import BackupChunk
 from kvraft.client.backup_stream import BackupStream
-from kvraft.client.cell_restore import CellLoss
-from kvraft.client.cell_restore import CellRestore
 from kvraft.client.client import Client
 from kvraft.client.cluster import AddMemberResult
 from kvraft.client.cluster import Alarm
@@ -186,6 +184,8 @@ from kvraft.client.shard_map import RegionRange
 from kvraft.client.shard_map import ShardMap
 from kvraft.client.shard_map import ShardMove
 from kvraft.client.shard_map import ShardUsage
+from kvraft.client.cell_restore import CellLoss
+from kvraft.client.cell_restore import CellRestore
 from kvraft.client.sync.client import SyncClient
 from kvraft.client.sync.iterating import SyncIterator
 from kvraft.client.sync.lease import SyncHeldLease

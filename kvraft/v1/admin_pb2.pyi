@@ -182,10 +182,12 @@ class ForceRewriteResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class CheckStateRequest(_message.Message):
-    __slots__ = ("max_findings",)
+    __slots__ = ("max_findings", "compare_cells")
     MAX_FINDINGS_FIELD_NUMBER: _ClassVar[int]
+    COMPARE_CELLS_FIELD_NUMBER: _ClassVar[int]
     max_findings: int
-    def __init__(self, max_findings: _Optional[int] = ...) -> None: ...
+    compare_cells: bool
+    def __init__(self, max_findings: _Optional[int] = ..., compare_cells: _Optional[bool] = ...) -> None: ...
 
 class CheckStateResponse(_message.Message):
     __slots__ = ("header", "findings", "checked_rows", "total_rows", "done")

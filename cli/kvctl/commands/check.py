@@ -37,7 +37,8 @@ def check(settings: Settings, *, max_findings: int, cell_id: int | None) -> None
     one node. Prints one line per violated invariant and exits with code 1 if there are any. A violation is
     never expected; please report it as a bug.
 
-    On a sharded cluster, each cell is checked separately; references between cells are not compared.
+    On a sharded cluster at feature level 3, it also compares the references between cells, such as group
+    memberships and outbox positions. With --cell, it checks only within that cell and needs no other.
 
     \b
     kvctl check -o json | jq .law
@@ -45,7 +46,7 @@ def check(settings: Settings, *, max_findings: int, cell_id: int | None) -> None
     found = rows = 0
     with connect(settings) as client:
         for checked_id, own in each_cell(settings, client, cell_id):
-            findings, last = _check_cell(settings, own, checked_id, max_findings)
+            findings, last = _check_cell(settings, own, checked_id, max_findings, compares=cell_id is None)
             found, rows = found + findings, rows + last.checked_rows
             if not findings and not settings.as_json:
                 summary = f"{last.checked_rows} rows at revision {last.header.revision}, no violations"
@@ -55,13 +56,15 @@ def check(settings: Settings, *, max_findings: int, cell_id: int | None) -> None
 
 
 def _check_cell(
-    settings: Settings, client: SyncClient, cell_id: int | None, max_findings: int
+    settings: Settings, client: SyncClient, cell_id: int | None, max_findings: int, *, compares: bool
 ) -> tuple[int, CheckProgress]:
     """Prints the findings, and returns their number and the last progress report."""
     found = 0
     last: CheckProgress | None = None
     with bar(f"{_prefix(cell_id)}checking", lambda: 1.0) as tell:
-        for step in client.admin.check(max_findings=max_findings):
+        for step in client.admin.check(
+            max_findings=max_findings, compare_cells=compares and cell_id is not None
+        ):
             last = step
             for finding in step.findings:
                 found += 1

@@ -390,10 +390,12 @@ class Admin:
         header, response = await write(self._pipeline, "update_quotas", request)
         return UpdateQuotasResult(header, Quotas.of(response.quotas))
 
-    def check(self, *, max_findings: int = 100) -> StateCheck:
+    def check(self, *, max_findings: int = 100, compare_cells: bool = False) -> StateCheck:
         """Checks all user data for invariant violations, up to the given number of findings (1 to 10,000).
-        On a sharded cluster, this and the audit log cover only the cell of the responding node."""
-        return StateCheck(self._failover, admin_pb2.CheckStateRequest(max_findings=max_findings))
+        On a sharded cluster, this and the audit log cover only the cell of the responding node.
+        `compare_cells` also compares that cell's references with the other cells, from feature level 3."""
+        request = admin_pb2.CheckStateRequest(max_findings=max_findings, compare_cells=compare_cells)
+        return StateCheck(self._failover, request)
 
     async def audit(
         self, *, page_size: int = 50, page_token: str = "", consistency: Consistency = LINEARIZABLE

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator
-from contextlib import closing
+from contextlib import aclosing, closing
 from datetime import timedelta
 
 from kvraft.internal.v1 import command_pb2
@@ -22,6 +22,7 @@ from kvraft.machine.users.core import keys, quotas, rewrites
 from kvraft.machine.users.history import sizes
 from kvraft.machine.users.media import media_rows
 from kvraft.node.serving import Serving
+from kvraft.rpc.cells.comparison import compare_cells
 from kvraft.rpc.context import Context
 from kvraft.rpc.freshness import check_served
 from kvraft.rpc.header import ResponseHeaders
@@ -177,23 +178,28 @@ class AdminServicer(UserService):
         await self._node.fresh()
         header = self._header()
         with self._node.views.open() as view:
-            check = StateCheck(view)
-            said_s = time.monotonic()
-            done = False
-            while not done:
-                done = not check.step(SLICE_ROWS) or len(check.findings) >= findings_left
-                now_s = time.monotonic()
-                if done or check.findings or now_s - said_s >= PROGRESS_S:
-                    said_s = now_s
-                    await send(
-                        context,
-                        _checked(check, findings_left, header=header, done=done),
-                        self._reader_timeout_s,
-                    )
-                    findings_left -= len(check.findings)
-                    check.findings.clear()
-                else:
-                    await asyncio.sleep(0)
+            async with aclosing(compare_cells(self._node.cells, request.compare_cells)) as comparison:
+                check = StateCheck(view)
+                said_s = time.monotonic()
+                done = False
+                while not done:
+                    has_more = check.step(SLICE_ROWS)
+                    if not has_more and (found := await anext(comparison, None)) is not None:
+                        check.findings.extend(found)
+                        has_more = True
+                    done = not has_more or len(check.findings) >= findings_left
+                    now_s = time.monotonic()
+                    if done or check.findings or now_s - said_s >= PROGRESS_S:
+                        said_s = now_s
+                        await send(
+                            context,
+                            _checked(check, findings_left, header=header, done=done),
+                            self._reader_timeout_s,
+                        )
+                        findings_left -= len(check.findings)
+                        check.findings.clear()
+                    else:
+                        await asyncio.sleep(0)
 
     async def ListAuditEntries(
         self, request: admin_pb2.ListAuditEntriesRequest, _context: Context

@@ -1228,7 +1228,10 @@ func (x *ForceRewriteResponse) GetHeader() *ResponseHeader {
 type CheckStateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Maximum number of findings before the check stops, 1 to 10,000 (default 100).
-	MaxFindings   uint32 `protobuf:"varint,1,opt,name=max_findings,json=maxFindings,proto3" json:"max_findings,omitempty"`
+	MaxFindings uint32 `protobuf:"varint,1,opt,name=max_findings,json=maxFindings,proto3" json:"max_findings,omitempty"`
+	// Whether to also compare this cell's references with the other cells, which must be available.
+	// Ignored below feature level 3.
+	CompareCells  bool `protobuf:"varint,2,opt,name=compare_cells,json=compareCells,proto3" json:"compare_cells,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1268,6 +1271,13 @@ func (x *CheckStateRequest) GetMaxFindings() uint32 {
 		return x.MaxFindings
 	}
 	return 0
+}
+
+func (x *CheckStateRequest) GetCompareCells() bool {
+	if x != nil {
+		return x.CompareCells
+	}
+	return false
 }
 
 // Response from CheckState.
@@ -1747,9 +1757,10 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\vrewriteTime\"\x15\n" +
 	"\x13ForceRewriteRequest\"I\n" +
 	"\x14ForceRewriteResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"6\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"[\n" +
 	"\x11CheckStateRequest\x12!\n" +
-	"\fmax_findings\x18\x01 \x01(\rR\vmaxFindings\"\xaf\x02\n" +
+	"\fmax_findings\x18\x01 \x01(\rR\vmaxFindings\x12#\n" +
+	"\rcompare_cells\x18\x02 \x01(\bR\fcompareCells\"\xaf\x02\n" +
 	"\x12CheckStateResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12A\n" +
 	"\bfindings\x18\x02 \x03(\v2%.kvraft.v1.CheckStateResponse.FindingR\bfindings\x12!\n" +
