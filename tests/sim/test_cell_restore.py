@@ -358,6 +358,27 @@ async def test_messages_keep_disappearing_on_the_restored_side(chat: Story) -> N
 
 
 @pytest.mark.nightly
+@story
+async def test_a_user_of_another_cell_stays_erased_in_groups_and_events(chat: Story) -> None:
+    def rows_that_name_cy() -> list[bytes]:
+        rows = chat.world.cells[0].state.scan(*keys.OWNED)
+        return [row_key for row_key, row in rows if CY.encode() in row_key + row]
+
+    await chat.site.apply(0, update_subscription={"subscription": {"name": "all"}})
+    await chat.create_team()
+    await chat.site.apply(0, remove_group_members={"group_id": "team", "user_ids": [CY]})
+    backup = await chat.back_up(0)
+    assert {keys.kind_of_row(each) for each in rows_that_name_cy()} == {
+        keys.RowKind.GROUP,
+        keys.RowKind.CHANGES,
+    }
+    await chat.site.apply(0, erase_user={"user_id": CY})
+    await chat.drain()
+    await chat.roll_back(0, backup)
+    assert rows_that_name_cy() == []
+
+
+@pytest.mark.nightly
 def test_the_check_finds_a_cell_that_went_back_without_an_incarnation() -> None:
     async def steps(site: Site) -> None:
         chat = Story(site)

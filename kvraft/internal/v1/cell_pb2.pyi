@@ -137,10 +137,12 @@ class ShardRestoreRow(_message.Message):
     def __init__(self, repaired_generation: _Optional[int] = ..., lost_after: _Optional[int] = ..., incarnation: _Optional[int] = ..., restore_ms: _Optional[int] = ...) -> None: ...
 
 class EraseAgainCommand(_message.Message):
-    __slots__ = ("user_ids",)
+    __slots__ = ("user_ids", "digests")
     USER_IDS_FIELD_NUMBER: _ClassVar[int]
+    DIGESTS_FIELD_NUMBER: _ClassVar[int]
     user_ids: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, user_ids: _Optional[_Iterable[str]] = ...) -> None: ...
+    digests: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, user_ids: _Optional[_Iterable[str]] = ..., digests: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class ResumeCommand(_message.Message):
     __slots__ = ("shard_map", "losses", "revision")
@@ -153,7 +155,7 @@ class ResumeCommand(_message.Message):
     def __init__(self, shard_map: _Optional[_Union[_cell_pb2.ShardMap, _Mapping]] = ..., losses: _Optional[_Iterable[_Union[RestoreRow.Loss, _Mapping]]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class Reference(_message.Message):
-    __slots__ = ("member", "token", "channel", "direct", "share", "setting")
+    __slots__ = ("member", "token", "channel", "direct", "share", "setting", "former_member")
     class Member(_message.Message):
         __slots__ = ("group_id", "user_id", "listed_revision")
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]
@@ -194,13 +196,15 @@ class Reference(_message.Message):
     DIRECT_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
     SETTING_FIELD_NUMBER: _ClassVar[int]
+    FORMER_MEMBER_FIELD_NUMBER: _ClassVar[int]
     member: Reference.Member
     token: Reference.Token
     channel: Reference.Channel
     direct: Reference.Direct
     share: Effect.MediaShare
     setting: Reference.Direct
-    def __init__(self, member: _Optional[_Union[Reference.Member, _Mapping]] = ..., token: _Optional[_Union[Reference.Token, _Mapping]] = ..., channel: _Optional[_Union[Reference.Channel, _Mapping]] = ..., direct: _Optional[_Union[Reference.Direct, _Mapping]] = ..., share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., setting: _Optional[_Union[Reference.Direct, _Mapping]] = ...) -> None: ...
+    former_member: Reference.Member
+    def __init__(self, member: _Optional[_Union[Reference.Member, _Mapping]] = ..., token: _Optional[_Union[Reference.Token, _Mapping]] = ..., channel: _Optional[_Union[Reference.Channel, _Mapping]] = ..., direct: _Optional[_Union[Reference.Direct, _Mapping]] = ..., share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., setting: _Optional[_Union[Reference.Direct, _Mapping]] = ..., former_member: _Optional[_Union[Reference.Member, _Mapping]] = ...) -> None: ...
 
 class RepairCount(_message.Message):
     __slots__ = ("kind", "count")

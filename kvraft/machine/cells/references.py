@@ -16,10 +16,11 @@ from kvraft.machine.cells import inbox, routing
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import conversation_settings
+from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import conversation_rows, effects, group_rows, journal, keys, outbox, placement
 from kvraft.machine.users.core.invariants import COUNTER_LAW, DANGLING_REFERENCE, Finding, queue_subject
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.groups import repairs
+from kvraft.machine.users.groups import departures, repairs
 from kvraft.machine.users.history import conversations, history_rows, unread
 from kvraft.machine.users.history.history_rows import DIRECT, THREAD, Place
 from kvraft.machine.users.media import media_repairs, media_rows
@@ -59,6 +60,9 @@ def of_shard(state: StateReader, shard: int, *, is_repair: bool) -> Iterator[Ref
             group_id = keys.owner_of_row(prefix)
             for user_id in group_rows.member_ids(state, group_id):
                 yield Reference(member={"group_id": group_id, "user_id": user_id})
+            for row_key, _ in _rows(state, prefix + departures.TAG) if is_repair else ():
+                user_id = keys.last_part(row_key, prefix + departures.TAG)
+                yield Reference(former_member={"group_id": group_id, "user_id": user_id})
         elif kind is keys.RowKind.USER:
             user_id = keys.owner_of_row(prefix)
             yield from _of_user(state, user_id)
@@ -92,8 +96,9 @@ def _of_user(state: StateReader, user_id: str) -> Iterator[Reference]:
 def ends(state: StateReader, reference: Reference) -> tuple[int, int]:
     """Returns the shard that applies the repair of a reference, and the other shard."""
     match reference.WhichOneof("kind"):
-        case "member":
-            return shard_of(reference.member.group_id), shard_of(reference.member.user_id)
+        case "member" | "former_member" as kind:
+            member = getattr(reference, kind)
+            return shard_of(member.group_id), shard_of(member.user_id)
         case "direct" | "setting" as kind:
             direct = getattr(reference, kind)
             return shard_of(direct.user_id), shard_of(direct.peer_id)
@@ -113,6 +118,8 @@ def compare(state: StateReader, reference: Reference, shard: int) -> Difference 
     match reference.WhichOneof("kind"):
         case "member":
             return _compare_member(state, reference.member, shard)
+        case "former_member":
+            return _compare_former_member(state, reference.former_member)
         case "direct":
             return _compare_marker(state, reference.direct)
         case "setting":
@@ -153,6 +160,19 @@ def _compare_member(state: StateReader, reference: Reference.Member, shard: int)
         detail = f"has lost the read marker {marker} for group {group_id!r}"
         return Difference(MARKERS, Finding(COUNTER_LAW, subject, detail), repair)
     return None
+
+
+def _compare_former_member(state: StateReader, reference: Reference.Member) -> Difference | None:
+    group_id, user_id = reference.group_id, reference.user_id
+    joined = departures.last_join_revision(state, group_id, user_id)
+    is_gone = (
+        state.get(keys.user_key(user_id)) is None or revocations.find(state, user_id).erase_revision > joined
+    )
+    if not joined or not is_gone:
+        return None
+    finding = Finding(DANGLING_REFERENCE, f"group {group_id}", f"former member {user_id!r} does not exist")
+    repair = Reference(former_member={"group_id": group_id, "user_id": user_id, "listed_revision": joined})
+    return Difference(MEMBERSHIPS, finding, repair)
 
 
 def _compare_marker(state: StateReader, direct: Reference.Direct) -> Difference | None:
@@ -240,6 +260,9 @@ def repair(space: UserSpace, reference: Reference) -> Failed | None:
     match reference.WhichOneof("kind"):
         case "member":
             repairs.repair(space, reference.member)
+        case "former_member":
+            former = reference.former_member
+            departures.remove_from_group(space, former.group_id, former.user_id, former.listed_revision)
         case "direct":
             _restore_marker(space, reference.direct)
         case "setting":

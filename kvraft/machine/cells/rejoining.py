@@ -9,12 +9,15 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator
 from itertools import groupby
 
+from kvraft.api.limits import DAY_MS
 from kvraft.internal.v1.cell_pb2 import EraseAgainCommand, MoveRow, RestoreRow, ResumeCommand
+from kvraft.internal.v1.row_pb2 import RevocationRow
 from kvraft.machine import shards, work
 from kvraft.machine.cells import copies, directory, moves, numbering, restores
 from kvraft.machine.results import Failed
 from kvraft.machine.users import erasure
 from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import sequences
@@ -23,6 +26,8 @@ from kvraft.v1.admin_pb2 import EraseUserRequest
 from kvraft.v1.cell_pb2 import MOVE_PHASE_FROZEN, Cell, ShardMap, ShardMove
 
 WAITING = "the cell has been restored, and has not rejoined its cluster yet"
+_IN_FLIGHT_MS = DAY_MS
+"""How long the effects of an erasure are assumed to have waited, at most."""
 _NOTE = "erased again: the cell was restored"
 
 
@@ -92,12 +97,24 @@ def is_erased(state: StateReader, user_id: str) -> bool:
     )
 
 
+def may_have_lost(record: RevocationRow, restore: RestoreRow) -> bool:
+    """Returns whether the older state may lack the effects of the erasure in a record."""
+    is_reused = record.erase_time_ms <= record.reuse_time_ms <= restore.state_ms
+    return record.erase_time_ms > max(0, restore.state_ms - _IN_FLIGHT_MS) and not is_reused
+
+
 def erase_again(space: UserSpace, command: EraseAgainCommand) -> Iterator[int]:
     """Erases users before anyone can reach them. Their effects wait in the outbox."""
     restore = restores.own(space.state)
     erased = [each for each in command.user_ids if restore.is_waiting and is_erased(space.state, each)]
     for user_id in erased:
         yield from erasure.erase_user(space, EraseUserRequest(user_id=user_id, note=_NOTE))
+    held = [
+        shard for shard, status in enumerate((space.shards or b"")[: shards.HOME]) if status == shards.FROZEN
+    ]
+    for user in command.digests if restore.is_waiting else ():
+        yield work.ENDLESS
+        yield from recording.erase_again(space, user, held)
     if erased:
         restore.erased_users += len(erased)
         restores.put_own(space, restore)

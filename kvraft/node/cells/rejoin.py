@@ -26,9 +26,11 @@ from kvraft.internal.v1.cell_pb2 import (
     StateRow,
 )
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
+from kvraft.internal.v1.row_pb2 import RevocationRow
 from kvraft.machine import features, shards
 from kvraft.machine.cells import copies, directory, inbox, rejoining, restores
 from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.changes import subscriptions
 from kvraft.machine.users.core import keys, outbox
 from kvraft.machine.users.core.rows import users_after
 from kvraft.node.cells.cells import Cells
@@ -105,6 +107,7 @@ async def rejoin(cells: Cells) -> bool:
     if not cells.cell_id:
         shard_map = rebuild_map(own, peers | {0: await _read_peer(cells, 0)})
     await _erase_again(cells, shard_map)
+    await _erase_events(cells)
     losses = [
         await _count_loss(cells, shard_map, cell.cell_id, peers.get(cell.cell_id))
         for cell in directory.live_cells(shard_map)
@@ -238,6 +241,19 @@ async def _erase_again(host: RoutingHost, shard_map: ShardMap) -> None:
             ):
                 await _apply(host, CellCommand(erase_again={"user_ids": [user_id]}))
         await asyncio.sleep(0)
+
+
+async def _erase_events(host: RoutingHost) -> None:
+    """Removes the users who were erased in the lost time from the change feed."""
+    restore, records = restores.own(host.state), (keys.REVOCATION, prefix_end(keys.REVOCATION))
+    if not subscriptions.of(host.state):
+        return
+    async for page in _pages(host, host.cell_id, records, USERS_AT_ONCE):
+        for row in page:
+            if rejoining.may_have_lost(RevocationRow.FromString(row.value), restore):
+                await _apply(
+                    host, CellCommand(erase_again={"digests": [row.key.removeprefix(keys.REVOCATION)]})
+                )
 
 
 async def _count_loss(

@@ -232,6 +232,7 @@ class Node:
         self.machine = Machine(self.state)
         self.cells = SimulatedCells(self)
         self.cells.cell_id, self.cells.links = self.cell.cell_id, Links(self)
+        self.cells.identity.is_rejoin_approved = True  # as if `kvctl cell rejoin` were running
         self._erasures = Erasures(self.world.erasure_delay_ms)
         self._tasks = [self.world.spawn(leading.run(self)), self.world.spawn(self._expire())]
 

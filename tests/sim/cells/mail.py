@@ -64,6 +64,8 @@ class Sent:
     """The users whom an edit reaches: not those who have left the group since."""
     earlier: list[bytes] = field(default_factory=list)
     """The payloads before edits, which the others may keep."""
+    departed: set[str] = field(default_factory=set)
+    """The users who have left its group since."""
 
     def shown(self, user_id: str, found: bytes | None) -> bytes | None:
         """Returns the payload that a user's history must show, given the one that it does."""
@@ -235,6 +237,7 @@ class Mail:
         for sent in self.sent.values():
             if sent.group_id == group_id:
                 sent.followers.difference_update(user_ids)
+                sent.departed.update(user_ids)
 
     def _take_prekeys(self, request, result) -> None:
         for bundle in result.response.bundles:
@@ -248,8 +251,7 @@ class Mail:
         if not (sender_id := self._scheduled.get(name)):
             return False
         sent = self.sent[name]
-        has_sender_left = bool(sent.group_id) and sender_id not in sent.followers
-        return sender_id in self._erased or has_sender_left or user_id not in sent.followers
+        return sender_id in self._erased or sender_id in sent.departed or user_id not in sent.followers
 
     def check_at_rest(self) -> None:
         if applied := self._refused.intersection(self._results):

@@ -219,6 +219,14 @@ def _parties(entry: Entry) -> tuple[str, str]:
     return message.user_id, message.group_id
 
 
+def erase_again(space: UserSpace, user: bytes, shards: Sequence[int]) -> Iterator[int]:
+    """Removes the user with this digest from the events of restored shards, in steps."""
+    for shard in shards:
+        erasure = cell_pb2.Effect.FeedErasure(user=user, shard=shard)
+        effects.send(space, shard, (shard,), Effect(space, "feed_erasure", erasure))
+        yield 1
+
+
 @effects.handler("feed_erasure", early=True)
 def _erase(space: UserSpace, _: object, effect: Effect) -> None:
     user = effect.body.user
