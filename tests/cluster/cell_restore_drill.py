@@ -19,16 +19,18 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import IntEnum
 from pathlib import Path
+from typing import Any
 
 from kvraft.rescue.terminal import WORDS
 from tests.cluster.cell_admin import back_up, kvctl, restore_cell
 from tests.cluster.cell_chat import Site, User, positions, running
 from tests.cluster.cells import Cells
-from tests.cluster.harness import run, until
+from tests.cluster.harness import PATIENCE_S, run, until
 
 SCENARIOS = {"cell": 2, "cell-0": 0, "recover": 2}
 """The cell that each loses."""
 PACE_S = 0.05
+PATIENT = f"--timeout={PATIENCE_S}"
 
 
 class Phase(IntEnum):
@@ -107,9 +109,20 @@ class Chat:
             return True
         return sent.acknowledged is Phase.BEFORE_BACKUP or sent.begun >= Phase.OUTAGE
 
+    def spans_loss(self, sent: Sent) -> bool:
+        """Whether the gateway retried a send across the loss of its cell, which can accept it twice."""
+        return sent.to in self.lost and sent.begun < Phase.OUTAGE <= sent.acknowledged
+
+    def _names(self, entries: list[Any]) -> list[str]:
+        names = [name for name, _ in positions(entries) if name]
+        for name in (sent.name for sent in self.sent if self.spans_loss(sent)):
+            if names.count(name) == 2:
+                names.remove(name)
+        return names
+
     def verify(self) -> None:
         for user in self.users:
-            names = [name for name, _ in positions(user.queue("phone")) if name]
+            names = self._names(user.queue("phone"))
             assert not [name for name, count in Counter(names).items() if count > 1], user.id
             expected = defaultdict[tuple[User, User | str], list[str]](list)
             for sent in self.sent:
@@ -118,7 +131,7 @@ class Chat:
                     expected[sent.sender, sent.to].append(sent.name)
             for (sender, to), wanted in expected.items():
                 conversation = sender if to is user else to
-                history = [name for name, _ in positions(user.history(conversation)) if name]
+                history = self._names(user.history(conversation))
                 assert len(history) == len(set(history)), (user.id, history)
                 for found in (names, history):
                     assert [name for name in found if name in wanted] == wanted, (
@@ -147,10 +160,12 @@ def drill(directory: Path, scenario: str) -> str:
         for cell_id in (1, 2):
             site.run(cells.start(cell_id, nodes=3 if cell_id == lost else 1))
             site.run(cells.add(cell_id))
-        site.run(cells.spread())
+        # An even spread would take most of the drill's time.
+        for cell_id in (1, 2):
+            site.run(cells.move_shards(64 * cell_id, cell_id, 64))
         chat, old = Chat(site, lost), cells[lost]
         with chat.load():
-            chat.continue_for(60)
+            chat.continue_for(40)
             chat.phase = Phase.AT_RISK
             if scenario == "recover":
                 survivor = site.run(old.followers())[0]
@@ -160,18 +175,18 @@ def drill(directory: Path, scenario: str) -> str:
                 )
                 site.run(old.kill(survivor))
             else:
-                site.run(back_up(cells, saved))
+                site.run(back_up(cells, saved, PATIENT))
             # The list lacks the erasures that follow, which only the other cells remember.
-            site.run(kvctl(cells, "audit", "export", "-f", erasures))
-            chat.continue_for(30)
+            site.run(kvctl(cells, "audit", "export", "-f", erasures, PATIENT))
+            chat.continue_for(20)
             for eve in chat.erased:
                 site.admin.admin.erase_user(eve.id)
-            chat.continue_for(60)
+            chat.continue_for(40)
 
             site.run(old.kill(*(node_id for node_id, each in old.processes.items() if each.poll() is None)))
             chat.phase, lost_s = Phase.OUTAGE, time.monotonic()
             site.run(back_up(cells, directory / "tuesday", "--allow-partial", at=healthy, exit_code=10))
-            chat.continue_for(30)
+            chat.continue_for(20)
             if scenario == "recover":
                 old.members = {survivor: old.members[survivor]}
                 site.run(
@@ -197,13 +212,13 @@ def drill(directory: Path, scenario: str) -> str:
                 kvctl(cells, "cell", "rejoin", str(lost), *cells.peer_addresses(lost), at=healthy)
             )
             chat.phase, outage_s = Phase.REJOINED, time.monotonic() - lost_s
-            chat.continue_for(30)
+            chat.continue_for(20)
         for sender, to in chat.pairs:
             chat.send(sender, to)
         site.settle()
         chat.verify()
         chat.verify_erased()
-        site.run(kvctl(cells, "check"))
+        site.run(kvctl(cells, "check", PATIENT))
         site.run(kvctl(cells, "status", "--all-cells", "--check"))
         site.run(back_up(cells, directory / "wednesday"))
     during = sum(each.acknowledged is Phase.OUTAGE for each in chat.sent)

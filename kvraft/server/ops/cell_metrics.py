@@ -86,6 +86,12 @@ GAUGE, COUNTER, HISTOGRAM = Kind
 CELL_METRICS: tuple[Metric[Any], ...] = (
     Metric(
         GAUGE,
+        "kvraft_mismatched",
+        "1 if the node serves nobody because its cell is empty, replaced, outdated or has not rejoined.",
+        lambda seen: int(bool(seen.node.cells.identity.mismatch)),
+    ),
+    Metric(
+        GAUGE,
         "kvraft_cell_id",
         "ID of this node's cell. The `kvraft_cell_*` metrics exist only in a sharded cluster.",
         _if_sharded(lambda node: node.cells.cell_id),
