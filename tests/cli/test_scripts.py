@@ -35,6 +35,7 @@ WITHOUT_SCRIPT = {
     "backup create": BACKUP,
     "backup show": BACKUP,
     "backup verify": BACKUP,
+    "cell rejoin": "needs a restored cell: tests/cluster/test_cell_restore.py",
     "bench get": "measures",
     "bench msg": "measures",
     "bench put": "measures",

@@ -33,7 +33,7 @@ SECTIONS = {
     "Media": ("media",),
     "User data": ("users",),
     "Authentication and RBAC": ("auth",),
-    "Cluster administration": ("cluster", "cells", "shard_map", "rates", "backup_stream"),
+    "Cluster administration": ("cluster", "cells", "shard_map", "cell_restore", "rates", "backup_stream"),
     "Exceptions": ("errors",),
     "Blocking client": ("sync",),
 }
