@@ -43,6 +43,7 @@ class Story(Chat):
         rollbacks.restore(self.world, cell_id, backup)
         report = await rollbacks.rejoined(self.world, cell_id)
         await self.drain()
+        at_rest.check_state(self.world.cells[cell_id])
         self.client.reconnect()
         return report
 

@@ -46,7 +46,8 @@ def skip_numbers(space: UserSpace, group_id: str) -> None:
         space.delete(place.key(GAP, log.last_number), start)
     space.put(place.key(GAP, space.revision), start or log.last_number.to_bytes(8), None)
     log.vanished += space.revision - log.last_number
-    log.last_number, log.messages_from = space.revision, space.revision + 1
+    log.last_number = log.last_revision = space.revision  # as if that entry had disappeared
+    log.messages_from = space.revision + 1
     space.put(place.thread(), log.encode(), previous)
 
 
