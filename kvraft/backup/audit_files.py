@@ -2,7 +2,8 @@
 
 Besides its entry, each line has its number (`line`), the number of lines written with it (`lines`) and a
 `checksum`. A file may hold several such runs. A run without entries is one line with the action `none`, so an
-empty file is never valid. Lines of earlier releases lack these fields; only their hash chain can be checked.
+empty file is never valid. If it continues an earlier export, it has the time, revision and hash of the log's
+newest entry. Lines of earlier releases lack these fields; only their hash chain can be checked.
 
 The checks detect accidents. They use no key, so they do not stop anyone who recomputes them.
 """
@@ -40,6 +41,7 @@ class Line:
     action: str
     user_id_sha256: bytes
     previous_sha256: bytes
+    """Empty if the log has no earlier entry, and in an erasure list."""
     sha256: bytes
     """Empty in an erasure list."""
     position: tuple[int, int] | None
@@ -51,6 +53,12 @@ def numbered(entries: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
     run = entries or [_NO_ENTRY]
     lines = [{**entry, "line": number, "lines": len(run)} for number, entry in enumerate(run, 1)]
     return [{**line, "checksum": _checksum(line)} for line in lines]
+
+
+def nothing_after(newest: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the JSON object that stands for no entries after this one."""
+    position = {name: newest[name] for name in ("cell_id", "revision", "time") if name in newest}
+    return {**_NO_ENTRY, **position, "previous_sha256": newest["sha256"]}
 
 
 def _checksum(fields: Mapping[str, Any]) -> str:
@@ -75,14 +83,15 @@ def _parse(fields: dict[str, Any]) -> Line:
     is_numbered = bool(fields.keys() & {"line", "lines", "checksum"})
     if is_numbered and fields.pop("checksum", None) != _checksum(fields):
         raise _ModifiedError
-    is_chained = bool(fields.keys() & {"sha256", "previous_sha256"})
+    has_previous = bool(fields.keys() & {"sha256", "previous_sha256"})
+    is_chained = has_previous and fields["action"] != NONE
     line = Line(
         cell_id=_number(fields["cell_id"]) if "cell_id" in fields else None,
         revision=_number(fields["revision"]),
         time=datetime.fromisoformat(fields["time"]).astimezone(UTC),
         action=fields["action"],
         user_id_sha256=bytes.fromhex(fields["user_id_sha256"]),
-        previous_sha256=bytes.fromhex(fields["previous_sha256"]) if is_chained else b"",
+        previous_sha256=bytes.fromhex(fields["previous_sha256"]) if has_previous else b"",
         sha256=bytes.fromhex(fields["sha256"]) if is_chained else b"",
         position=(_number(fields["line"]), _number(fields["lines"])) if is_numbered else None,
     )

@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -88,7 +88,7 @@ def erased_after(file: Path, backup: Backup, *, accept_resurrection: bool = Fals
             "erase the other users again once the cluster is running"
         ) from None
     for number, line in lines:
-        if line.action != ERASURE or (line.time, line.revision) <= (backup.clock, backup.revision):
+        if line.action != ERASURE or not _follows(line, backup):
             continue
         if not backup.clock <= now < line.time:
             found.add(line.user_id_sha256)
@@ -98,6 +98,36 @@ def erased_after(file: Path, backup: Backup, *, accept_resurrection: bool = Fals
                 "wrong. Correct this machine's, or add --accept-resurrection if that user may be restored"
             )
     return found
+
+
+def _follows(line: audit_files.Line, backup: Backup) -> bool:
+    return (line.time, line.revision) > (backup.clock, backup.revision)
+
+
+def check_continuous(files: Sequence[Path], backup: Backup, hashes_in: Callable[[int], set[bytes]]) -> None:
+    """Checks files that `erased_after` has accepted: each exported entry that follows the backup must have
+    its predecessor in one of them or in the backup. `hashes_in` returns the hashes of a cell's audit entries
+    in the backup. Raises BackupError, OSError."""
+    lines = [(file, *each) for file in files for each in audit_files.intact(file)[0]]
+    known = {b"", *(line.sha256 for _, _, line in lines)}
+    exports = {file for file, _, line in lines if line.sha256 or line.previous_sha256}
+    listed = {_cell_of_list(file, backup) for file in files if file not in exports}  # a list has no gaps
+    for file, number, line in lines:
+        cell_id = line.cell_id or 0
+        if line.previous_sha256 in known or cell_id in listed or not _follows(line, backup):
+            continue
+        known |= hashes_in(cell_id)
+        if line.previous_sha256 not in known:
+            raise BackupError(
+                f"audit entries are missing between the backup and line {number} of {file}, so erased users "
+                "could return. Also pass the earlier exports, or add --accept-resurrection"
+            )
+
+
+def _cell_of_list(file: Path, backup: Backup) -> int | None:
+    if named := _CELL_LIST.search(file.name):
+        return int(named[1])
+    return 0 if backup.cell is None and file.name.endswith("-erasures.jsonl") else None
 
 
 def lists_in(paths: Iterable[Path], cluster_name: str) -> list[Path]:

@@ -17,18 +17,19 @@ import secrets
 import shutil
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from kvraft.api.limits import NUMBER_MAX
 from kvraft.api.shard_ranges import format_ranges
 from kvraft.backup.cell_set import CellSet
-from kvraft.backup.erasures import erased_after, lists_in
+from kvraft.backup.erasures import check_continuous, erased_after, lists_in
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup, read_parts, verify
 from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import shards
-from kvraft.machine.users.auth import rbac
+from kvraft.machine.users.auth import audit, rbac
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import users_after
@@ -87,6 +88,7 @@ def restore(
         erased |= erased_after(each, oldest, accept_resurrection=accept_resurrection)
     if not accept_resurrection:
         cells.check_covered(backup, erasures)
+        check_continuous(erasures, oldest, partial(_audit_hashes, path, key))
     with contextlib.closing(DataDirectory.open(config.data_dir)) as directory:
         if directory.is_initialised:
             raise DataDirectoryError(f"{config.data_dir} already holds a node: use an empty directory")
@@ -162,6 +164,24 @@ def _holders(path: Path, cell_id: int, key: bytes | None, taken: Collection[int]
     if left:
         raise BackupError(f"no file of the backup holds the shards {format_ranges(left)}")
     return {each: held for each, held in holders.items() if held and each != cell_id}
+
+
+def _audit_hashes(path: Path, key: bytes | None, cell_id: int) -> set[bytes]:
+    """Returns the hashes of a cell's audit entries in a backup."""
+    if path.is_dir():
+        cell_set = CellSet.read(path)
+        if cell_id not in cell_set.digests:
+            return set()
+        path = cell_set.file(cell_id)
+    hashes = [b""]
+    with path.open("rb") as opened:
+        for part in read_parts(opened, key):
+            for row_key, row in zip(part.rows.keys, part.rows.values, strict=True):
+                if keys.AUDIT[0] <= row_key < keys.AUDIT[1]:
+                    entry = audit.decode(row)
+                    entry.previous_sha256 = entry.previous_sha256 or hashes[-1]  # format 2 has no chain
+                    hashes.append(hashlib.sha256(entry.SerializeToString(deterministic=True)).digest())
+    return set(hashes)
 
 
 def _empty_state(backup: Backup, directory: Path) -> int:

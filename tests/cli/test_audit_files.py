@@ -5,16 +5,19 @@ from __future__ import annotations
 import hashlib
 import json
 import re
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
 from kvctl.files import whole
-from kvraft.backup.erasures import erased_after
+from kvraft.backup.erasures import ErasureList, erased_after
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup
 from kvraft.v1 import backup_pb2
 from tests.cli.served import Served
+from tests.unit.backup.test_erasures import erasure
+from tests.unit.rescue.test_restoring import restore
 
 BACKUP = Backup.of(backup_pb2.BackupManifest(), backup_pb2.BackupSummary())
 USERS = ("ann", "bob", "cat")
@@ -75,6 +78,54 @@ def test_exports_can_be_appended_beginning_with_that_of_an_empty_log(served: Ser
     )
     assert served.run("audit", "verify", str(file)).exit_code == 0
     assert len(erased_after(file, BACKUP)) == 2
+
+
+def test_a_restore_needs_exports_without_a_gap_after_the_backup(served: Served, tmp_path: Path) -> None:
+    def export(name: str, since: int = 0) -> str:
+        assert served.run("audit", "export", f"--since={since}", "-f", str(tmp_path / name)).exit_code == 0
+        return name
+
+    def revision() -> int:
+        served.node.node.wall_ms += 1_000
+        return json.loads(served.run("-o", "json", "put", "key", "value").stdout)["header"]["revision"]
+
+    def erased_again(*names: str) -> int | None:
+        directory = tmp_path / "+".join(("node", *names))
+        result = restore(backup, directory, *(f"--erasures={tmp_path / each}" for each in names))
+        if result.exit_code:
+            assert ("are missing between" in result.stderr, directory.exists()) == (True, False), (
+                result.stderr
+            )
+            return None
+        return int(re.findall(r"Users erased again: (\d+)", result.stdout)[0])
+
+    backup = tmp_path / "backup"
+    erase(served, "old")
+    for user_id in USERS:
+        served.run("device", "add", user_id, "phone")
+    at_backup = revision()
+    assert served.run("backup", "create", str(backup)).exit_code == 0
+    assert erased_again(export("unchanged", revision())) == 0
+    revisions = [at_backup]
+    for user_id in USERS:
+        erase(served, user_id)
+        export(user_id, revisions[-1])
+        revisions.append(revision())
+    (tmp_path / "released").write_text(as_released((tmp_path / "cat").read_text()))
+    entries = [erasure(each, 1, datetime.now(UTC)) for each in USERS]
+    ErasureList(tmp_path / "chat-erasures.jsonl", 1).note(entries)
+    expected = {
+        (export("since-backup", at_backup),): 3,
+        ("cat", "ann", "bob"): 3,
+        ("cat", "chat-erasures.jsonl"): 3,
+        ("cat",): None,
+        ("released",): None,
+        ("ann", "cat"): None,
+        (export("empty", revisions[-1]),): None,
+        ("empty", "since-backup"): 3,
+    }
+    assert {names: erased_again(*names) for names in expected} == expected
+    assert served.run("audit", "verify", str(tmp_path / "empty")).exit_code == 0
 
 
 def test_a_replaced_file_keeps_its_permissions(tmp_path: Path) -> None:

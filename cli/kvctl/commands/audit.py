@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 import click
 
-from kvctl.audit_log import entries_after, exported, write_export
+from kvctl.audit_log import entries_from, exported, write_export
 from kvctl.cells import cell_option, each_cell, fail_if_incomplete
 from kvctl.connection import connect
 from kvctl.groups import CommandGroup
@@ -169,9 +169,9 @@ def export(settings: Settings, *, since: int, file: Path | None, cell_id: int | 
                 raise click.UsageError(
                     "the cluster is sharded, and revisions are per cell: --since requires --cell"
                 )
-            rows += ((each, entry) for entry in entries_after(own, since))
-    if rows or file is not None or not since:
-        write_export(file, rows)
+            rows += ((each, entry) for entry in entries_from(own, since))
+    if file is not None or not since or any(entry.revision > since for _, entry in rows):
+        write_export(file, rows, since)
 
 
 @audit.command(cls=Command)
@@ -192,7 +192,7 @@ def verify(settings: Settings, *, file: Path | None, cell_id: int | None) -> Non
 
     saved = [] if file is None else _read_export(file)
     with connect(settings) as client:
-        logs = {each: entries_after(own, 0) for each, own in each_cell(settings, client, cell_id)}
+        logs = {each: entries_from(own, 0) for each, own in each_cell(settings, client, cell_id)}
     if saved and not {line.cell_id or 0 for line in saved} & {each or 0 for each in logs}:
         _fail(f"{file} has no entries of the cells that were checked")
     for each, entries in logs.items():

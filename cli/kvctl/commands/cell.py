@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl import cell_rejoin, shard_plan
-from kvctl.audit_log import entries_after, write_export
+from kvctl.audit_log import entries_from, write_export
 from kvctl.cells import CELL_ID, connect_cell, find_cell, refuse, sharded_map
 from kvctl.connection import checked, connect
 from kvctl.exit_codes import ExitCode
@@ -211,7 +211,7 @@ def remove(settings: Settings, *, cell_id: int, audit_file: Path | None, discard
 
 def _keep_audit_log(settings: Settings, removed: Cell, file: Path | None) -> None:
     with connect_cell(settings, removed) as client:
-        entries = entries_after(client, 0)
+        entries = entries_from(client, 0)
     if file is not None:
         write_export(file, [(removed.cell_id, entry) for entry in entries])
     elif any(entry.action == "erase-user" for entry in entries):
