@@ -14,6 +14,7 @@ from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.core import rewrites, traces
 from kvraft.v1.message_pb2 import CHANGE_KIND_ERASURE, CHANGE_KIND_SEND
 from tests.sim.cells.cluster import World
+from tests.sim.cells.mutants import TRACE_MUTANTS
 from tests.sim.cells.nemesis import Operator
 from tests.sim.cells.simulation import run
 from tests.sim.cells.site import CELLS, Site, on_three_cells, send, succeeded
@@ -125,6 +126,17 @@ def test_the_cells_with_the_users_bytes_rewrite(
         await life(site)
         assert await rewriters(site) == expected == holders(site)
 
+    on_three_cells(story)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("life", TRACE_MUTANTS, ids=[each.name for each in TRACE_MUTANTS.values()])
+def test_a_known_bug_is_found(life: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(site: Site) -> None:
+        await globals()[life](site)
+        assert await rewriters(site) != holders(site)
+
+    TRACE_MUTANTS[life].inject(monkeypatch)
     on_three_cells(story)
 
 

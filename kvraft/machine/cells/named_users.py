@@ -7,8 +7,9 @@ another form.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import cache
+from itertools import zip_longest
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
@@ -17,7 +18,7 @@ from google.protobuf.message import DecodeError, Message
 from kvraft.api import media_uris
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import shards
+from kvraft.machine import plain, shards
 from kvraft.machine.caller import END_USER
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import change_rows
@@ -33,15 +34,23 @@ _USER_KIND = keys.user_key("")[3:4]
 _Reader = Callable[[Any, set[str]], None]
 
 
-def untraced(state: StateReader, table: bytes, command: Command) -> set[bytes]:
-    """Returns the digests of the users that a command or a list names, and of whom there is no trace."""
+def untraced(
+    state: StateReader, table: bytes, command: Command, scanned: Sequence[plain.Plain | None] = ()
+) -> set[bytes]:
+    """Returns the digests of the users that a command or a list names, and of whom there is no trace.
+    `scanned` is from `plain.of_command`. It saves the search of the fields, and never affects the result."""
     found = set[str]()
     caller = command.principal.removeprefix(END_USER) if command.principal.startswith(END_USER) else ""
-    for each in command.list.commands or (command,):
+    for each, known in zip_longest(command.list.commands or (command,), scanned):
         named = {caller}
         kind = each.WhichOneof("command")
         if kind == "user_data":
-            _message(each.user_data, named)
+            if isinstance(known, plain.Outgoing):
+                named.update((known.sender_id, known.user_id, known.group_id))
+            elif isinstance(known, plain.Acknowledgement):
+                named.add(known.user_id)
+            else:
+                _message(each.user_data, named)
             for row in each.foreign_rows:
                 _row_key(row.key, named)
             named.discard("")

@@ -17,6 +17,7 @@ from kvraft.machine.cells import (
     inbox,
     indexes,
     moves,
+    named_users,
     numbering,
     references,
     rejoining,
@@ -27,7 +28,7 @@ from kvraft.machine.cells import (
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.accounts import gateway_leases
-from kvraft.machine.users.core import outbox, timers
+from kvraft.machine.users.core import outbox, timers, traces
 from kvraft.machine.users.groups import repairs
 from kvraft.machine.users.queues import bodies
 from kvraft.node.cells import leading, mover, parts, rejoin, remote_rows, router
@@ -306,6 +307,22 @@ LISTS_STALL = _mutant(
     "a list waits for its slowest command", _edit(router.Write._stall, "self._is_stalled = True", "pass")
 )
 """These two show only in the stories of `test_cell_outages`."""
+
+_NAMED = named_users.untraced
+TRACE_MUTANTS = {
+    "writes_to_a_peer": _mutant("commands leave no trace", _edit(_NAMED, "found |= named", "pass")),
+    "holds_a_lease": _mutant("callers leave no trace", _edit(_NAMED, "{caller}", "set()")),
+    "opens_a_session": _mutant("effects leave no trace", _edit(_NAMED, "_message(each.cell, named)", "pass")),
+    "is_a_contact": _mutant(
+        "any command counts as at home",
+        _edit(named_users._are_at_home, "len(named) == 1 and table[named.pop()] in shards.COMPLETE", "True"),
+    ),
+    "writes_to_a_neighbor_who_moves": _mutant(
+        "a move leaves the traces behind", _edit(traces.merge, "_unite(space.state, row_key, row)", "pass")
+    ),
+    "stays_alone": _mutant("every cell rewrites", _edit(traces.may_hold, "has(state, user)", "True")),
+}
+"""By the story of `test_cell_erasures` that shows each."""
 
 RESTORE_MUTANTS = (
     _mutant(

@@ -10,6 +10,7 @@ false negatives. It takes at most 32 MiB.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator
 
 from kvraft.machine import features
@@ -48,7 +49,12 @@ def has(state: StateReader, user: bytes) -> bool:
 def add(space: UserSpace, user: bytes) -> None:
     """Adds a trace. That is no change of user data, and takes no revision."""
     begin(space, space.clock_ms + CLOCK_MARGIN_MS)
-    _unite(space.state, _key(user), user[2:4])
+    previous, added = space.get(_key(user)), user[2:4]
+    row = previous or b""
+    at = 2 * bisect_left(range(0, len(row), 2), added, key=lambda start: row[start : start + 2])
+    if row != _FULL and row[at : at + 2] != added:
+        row = row[:at] + added + row[at:]
+        space.state.put(_key(user), _FULL if len(row) > BUCKET_BYTES_MAX else row, previous)
 
 
 def begin(space: UserSpace, untraced_ms: int) -> None:

@@ -1,0 +1,54 @@
+"""The set of traces, and the users that a command names."""
+
+from __future__ import annotations
+
+import random
+from types import SimpleNamespace
+
+import pytest
+
+from kvraft.api.shards import SHARDS
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import plain, shards
+from kvraft.machine.cells import named_users
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import keys, traces
+from tests.unit.machine.plain_state import PlainState
+
+MESSAGE = {"message_id": "m", "sender_id": "ann", "sender_device_id": "phone", "user_id": "bob"}
+SEND = {"send_message": {"message": MESSAGE | {"conversation_id": "c", "payload": b"hi"}}}
+ACKNOWLEDGE = {"acknowledge_messages": {"user_id": "cat", "device_id": "phone", "through_seq": 1}}
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        (Command(user_data=SEND), "ann bob"),
+        (Command(user_data=SEND, foreign_rows=[{"key": keys.user_key("dan")}]), "ann bob dan"),
+        (Command(user_data=ACKNOWLEDGE, principal="user:eve"), "cat eve"),
+        (Command(list={"commands": [{"user_data": SEND}, {"user_data": ACKNOWLEDGE}]}), "ann bob cat"),
+        (Command(put={"key": b"k"}, principal="user:eve"), "eve"),
+    ],
+)
+def test_both_decoders_name_the_same_users(
+    command: Command, expected: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(plain, "IS_ENABLED", True)
+    scanned = plain.of_command(command.SerializeToString(), len(command.list.commands) or 1)
+    assert None not in scanned
+    table = bytes([shards.ABSENT]) * SHARDS
+    for known in (scanned, ()):
+        found = named_users.untraced(PlainState(), table, command, known)
+        assert found == set(map(revocations.digest, expected.split()))
+
+
+def test_a_bucket_holds_exactly_its_users_until_it_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(traces, "BUCKET_BYTES_MAX", 16)
+    state = PlainState()
+    space = SimpleNamespace(state=state, get=state.get, clock_ms=0)
+    users = [bytes([0, 0, high, low]) for high in (0, 1, 255) for low in (0, 1, 2, 255)]
+    random.Random(1).shuffle(users)
+    for count, user in enumerate(users, 1):
+        traces.add(space, user)
+        traces.add(space, users[0])
+        assert [each for each in users if traces.has(state, each)] == (users[:count] if count <= 8 else users)
