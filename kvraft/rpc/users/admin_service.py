@@ -105,19 +105,20 @@ class AdminServicer(UserService):
             and audit.rules_out_erasure(self._node.state, request.erasure_id)
         ):
             raise invalid("erasure_id", f"is not an erasure of cell {cells.cell_id}; ask the user's cell")
+        entry = audit.erasure_at(self._node.state, request.erasure_id)
+        user = b"" if entry is None else entry.user_id_sha256
         response = admin_pb2.GetErasureResponse(
             header=self._header(),
             applied=progress.applied,
             log_clean=progress.log_clean,
             state_clean=progress.state_clean,
-            media_pending=media_rows.has_garbage(self._node.state, request.erasure_id),
+            media_pending=media_rows.has_garbage(self._node.state, request.erasure_id, user),
         )
         if progress.clean_ms is not None and not response.media_pending:
             response.clean_time.FromMilliseconds(progress.clean_ms)
         if progress.rewrite_ms is not None:
             response.rewrite_time.FromMilliseconds(progress.rewrite_ms)
-        entry = next(audit.erasures_after(self._node.state, request.erasure_id - 1), None)
-        if entry is not None and entry.revision == request.erasure_id:
+        if entry is not None:
             response.erase_time.CopyFrom(entry.time)
             if self._backups_kept is not None:
                 response.backups_until.FromDatetime(entry.time.ToDatetime() + self._backups_kept)

@@ -1027,7 +1027,7 @@ type GetErasureResponse struct {
 	// Time at which the last scheduled backup that may contain the user will be deleted. Unset if
 	// this node knows of none. Manual backups are not tracked.
 	BackupsUntil *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=backups_until,json=backupsUntil,proto3" json:"backups_until,omitempty"`
-	// Whether the media store may still hold files that were deleted by this erasure or before it.
+	// Whether the media store may still hold files of the user, deleted by this erasure or before it.
 	MediaPending bool `protobuf:"varint,7,opt,name=media_pending,json=mediaPending,proto3" json:"media_pending,omitempty"`
 	// Time of the erasure, if the audit log still has it.
 	EraseTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=erase_time,json=eraseTime,proto3" json:"erase_time,omitempty"`

@@ -78,6 +78,12 @@ def erasures_after(state: StateReader, revision: int) -> Iterator[admin_pb2.Audi
             yield entry
 
 
+def erasure_at(state: StateReader, revision: int) -> admin_pb2.AuditEntry | None:
+    """Returns the entry of a revision, if it is an erasure."""
+    entry = decode(row) if (row := state.get(keys.audit_key(revision))) is not None else None
+    return entry if entry is not None and entry.action == admin_pb2.AuditEntry.ACTION_ERASE_USER else None
+
+
 def rules_out_erasure(state: StateReader, revision: int) -> bool:
     """Returns whether the log reaches back to an applied revision and shows no erasure at it."""
     if (row := state.get(keys.audit_key(revision))) is not None:

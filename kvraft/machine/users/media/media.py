@@ -9,11 +9,12 @@ deleted that content. A crash at any step therefore leaves no unknown object.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from hashlib import sha256
 
 from kvraft.api.limits import MEDIA_FILES_MAX, MEDIA_REFERENCES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.media_row_pb2 import MediaRow
-from kvraft.machine import work
+from kvraft.machine import features, work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core import effects, keys, placement, timers
 from kvraft.machine.users.core.effects import Effect
@@ -162,8 +163,10 @@ def remove(space: UserSpace, file: bytes, row: MediaRow) -> None:
     if row.due_ms:
         timers.delete(space, row.due_ms, media_rows.TAG, file)
     space.delete(media_rows.OBJECTS + row.object_name, keys.NO_ROW)
-    garbage = media_rows.garbage_key(space.revision, row.object_name)
-    space.put(garbage, keys.NO_ROW, None)
+    mark = keys.NO_ROW
+    if space.level >= features.TARGETED_REWRITES:
+        mark = media_rows.owner_mark(sha256(keys.owner_of_row(file).encode()).digest())
+    space.put(media_rows.garbage_key(space.revision, row.object_name), mark, None)
     add_usage(space, media_rows.TOTAL, -1, -row.size_bytes)
     if not row.withdrawn_create_ms:
         add_usage(space, media_rows.usage_key(keys.owner_of_row(file)), -1, -row.size_bytes)

@@ -10,10 +10,10 @@
     0f 00                           the identity of the object store
     0f 01                           the usage of all users
     0f 02 <object>                  the objects in use
-    0f 03 <revision> <object>       garbage: objects to delete from the store
+    0f 03 <revision> <object>       garbage: objects to delete from the store, each with an `owner_mark`
 
 <message> is the slot of a message's destination, followed by <rest>: a digest of its IDs and, from level 3
-on, its accept time. <object> is random, so the garbage list and the object store name no user.
+on, its accept time. <object> is random, so the object store names no user.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 from hashlib import blake2b
+from itertools import islice
 
 from kvraft.api import media_uris
 from kvraft.internal.v1.media_row_pb2 import (
@@ -48,6 +49,8 @@ NAME_BYTES = 16
 STORE, TOTAL = b"\x0f\x00", b"\x0f\x01"
 OBJECTS, GARBAGE = b"\x0f\x02", b"\x0f\x03"
 GARBAGE_ENTRY_BYTES = 8 + NAME_BYTES
+GARBAGE_SEARCHED_MAX = 2_000
+"""A user counts as having garbage if this many entries of others come first."""
 
 _DIGEST_BYTES, _TIME_BYTES = 2 + 16, 6
 """The parts of a <message>."""
@@ -251,7 +254,17 @@ def garbage(state: StateReader) -> Iterator[bytes]:
         yield row_key[len(GARBAGE) :]
 
 
-def has_garbage(state: StateReader, through_revision: int) -> bool:
-    """Returns whether content that was deleted up to a revision may still be in the object store."""
-    oldest = next(garbage(state), None)
-    return oldest is not None and int.from_bytes(oldest[:-NAME_BYTES], "big") <= through_revision
+def owner_mark(user_id_sha256: bytes) -> bytes:
+    """Returns the row of a garbage entry, which ties it to the audit entry of its owner's erasure. Below
+    level 3, the row is empty."""
+    return user_id_sha256[:8]
+
+
+def has_garbage(state: StateReader, through_revision: int, user_id_sha256: bytes = b"") -> bool:
+    """Returns whether content that was deleted up to a revision may still be in the object store: that of a
+    user, or else anybody's."""
+    rows = state.scan(GARBAGE, prefix_end(garbage_key(through_revision)))
+    marks = [mark for _, mark in islice(rows, GARBAGE_SEARCHED_MAX if user_id_sha256 else 1)]
+    if not user_id_sha256:
+        return bool(marks)
+    return len(marks) == GARBAGE_SEARCHED_MAX or keys.NO_ROW in marks or owner_mark(user_id_sha256) in marks

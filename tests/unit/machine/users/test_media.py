@@ -262,6 +262,27 @@ def test_erasure_takes_the_files_and_a_successor_of_the_id_inherits_no_access(st
     assert not any(key[0] in (0x0E, 0x0F) for key in store.rows())
 
 
+def test_an_erasure_waits_only_for_the_garbage_of_its_user(
+    store: MediaStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def is_pending(user_id: str) -> bool:
+        return media_rows.has_garbage(
+            store.state, erasures[user_id], hashlib.sha256(user_id.encode()).digest()
+        )
+
+    store.upload()
+    assert store.do("delete_media", media_pb2.DeleteMediaRequest(user_id="ada", media_id="f")).deleted
+    erasures = {user_id: store.erase(user_id) for user_id in ("bob", "ada")}
+    assert (is_pending("bob"), is_pending("ada")) == (False, True)
+    with monkeypatch.context() as patch:
+        patch.setattr(media_rows, "GARBAGE_SEARCHED_MAX", 1)
+        assert is_pending("bob")
+    store.state.put(media_rows.garbage_key(1, bytes(16)), b"", None)  # as level 2 writes it
+    assert is_pending("bob")
+    store.collect()
+    assert (is_pending("bob"), is_pending("ada")) == (False, False)
+
+
 def test_the_first_store_is_kept_and_a_restore_gives_up_its_ownership(store: MediaStore) -> None:
     def bind(store_id: bytes, marker: bytes, *, adopt: bool = False) -> tuple[bytes, bytes]:
         store.do(
