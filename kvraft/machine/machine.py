@@ -236,8 +236,10 @@ class Machine:
             command = command_pb2.Command.FromString(data)
         except DecodeError:
             return Answer(self.revision, Failed(Reason.INVALID_ARGUMENT))
+        is_list = command.HasField("list")
+        scanned = plain.of_command(data, len(command.list.commands) if is_list else 1)
         if self.shards is not None and self._level >= features.TARGETED_REWRITES:
-            self._trace(command, self.shards)
+            self._trace(named_users.untraced(self._state, self.shards, command, scanned))
         self._caller = caller_of(command)
         fingerprint, known = self._recall(data, command)
         if known is not None:
@@ -246,12 +248,12 @@ class Machine:
         if self._caller.rights_revision and rights_changed(self._state, self._caller):
             return Answer(self.revision, Failed(Reason.CALLER_CHANGED))  # not stored: the caller retries
         self._needs_result = is_local or self._has_request_id  # every node stores it for retries
-        if command.HasField("list"):
+        if is_list:
             self._needs_result = True  # the size of the results limits the list
-            answer = yield from self._execute_list(data, command.list, term)
+            answer = yield from self._execute_list(command.list, scanned, term)
         else:
-            scanned = plain.of_command(data, 1)[0]
-            done = self._execute(command, term) if scanned is None else self._execute_plain(scanned, command)
+            only = scanned[0]
+            done = self._execute(command, term) if only is None else self._execute_plain(only, command)
             answer = done if isinstance(done, Answer) else (yield from done)
         if command.client_id:
             self._clients.remember(command, fingerprint, answer)
@@ -259,9 +261,9 @@ class Machine:
             keyed_answers.remember(self._state, command, fingerprint, answer, self.clock_ms)
         return answer
 
-    def _trace(self, command: command_pb2.Command, table: bytes) -> None:
+    def _trace(self, untraced: set[bytes]) -> None:
         """Records the users that a command has brought into the log, even if it is refused."""
-        if untraced := named_users.untraced(self._state, table, command):
+        if untraced:
             users = self._users(KvSpace(self._state, self.revision + 1, NOBODY))
             residue.trace(users, untraced)
             users.space.work += users.work
@@ -283,14 +285,14 @@ class Machine:
         return fingerprint, known
 
     def _execute_list(
-        self, data: bytes, commands: command_pb2.CommandList, term: int
+        self, commands: command_pb2.CommandList, all_scanned: list[plain.Plain | None], term: int
     ) -> Generator[None, None, Answer]:
         """Executes each command separately, and refuses the rest once the work or response limit is
         reached."""
         answers: list[Answer] = []
         left, answer_bytes_left = LIST_WORK_MAX, LIST_ANSWER_BYTES_MAX
         parsed = commands.commands
-        for position, scanned in enumerate(plain.of_command(data, len(parsed))):
+        for position, scanned in enumerate(all_scanned):
             if left <= 0 or answer_bytes_left <= 0:
                 answers.append(Answer(self.revision, Failed(Reason.TOO_MUCH_WORK, LIST_WORK_MAX)))
                 continue
