@@ -226,6 +226,9 @@ class Mail:
         self._leave(request.group.group_id, STEADY)
         self._members[request.group.group_id] = {request.owner_id, *request.member_ids}
 
+    def _delete_group(self, request, _) -> None:
+        self._leave(request.group_id, set(self._members[request.group_id]))
+
     def _add_group_members(self, request, _) -> None:
         self._members[request.group_id].update(request.user_ids)
 
