@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-import signal
-from contextlib import closing
+import io
 from pathlib import Path
 
 import pytest
 
+from kvraft.backup.parts import read_parts
 from kvraft.internal.v1.command_pb2 import CommandBatch
 from kvraft.machine import features
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.history import entries, history_rows
 from kvraft.storage.interfaces import StateReader
-from kvraft.storage.state import open_state
+from tests.cluster.harness import eventually
 from tests.golden import logs
 from tests.golden.messenger import ARCHIVES, HOLD_S, Messenger, facts_of, name_of
 from tests.golden.test_messengers import assert_whole, unpack
 from tests.golden.test_replay import logs_in
+from tests.unit.machine.plain_state import PlainState
 from tests.unit.machine.users.history_store import HistoryStore
 
 
@@ -75,24 +76,24 @@ def test_a_node_packs_its_directory_after_the_upgrade_and_users_see_the_same(
     facts, m = facts_of(archive), Messenger(tmp_path, "single")
     unpack(archive, tmp_path, "media", "cell")
 
-    async def revision() -> int:
+    async def is_packed() -> bool:
         async with m.cells.admin() as admin:
-            return (await admin.cluster.status()).header.revision
+            backup = io.BytesIO(b"".join([chunk.data async for chunk in admin.cluster.backup()]))
+        state = PlainState()
+        for part in read_parts(backup):
+            for row_key, row in zip(part.rows.keys, part.rows.values, strict=True):
+                state.put(row_key, row, None)
+        found, rows = history_of(state)
+        return rows < len(found) / 2
 
     async def scenario() -> None:
         async with m.running():
             await m.start(facts["time"] + 2 * HOLD_S)
             await assert_whole(m, facts)
-            before = await revision()
-            async with m.cells.admin() as admin, asyncio.timeout(30):
+            assert not await is_packed()
+            async with m.cells.admin() as admin:
                 await admin.cluster.finalize_upgrade()
-                while await revision() == before:  # noqa: ASYNC110
-                    await asyncio.sleep(0.1)
+            await eventually(is_packed, "the history is packed")
             await assert_whole(m, facts)
-            await m.stop(signal.SIGTERM)
 
     asyncio.run(scenario())
-    (generation,) = (m.cells[0].data_directory(1) / "state").iterdir()
-    with closing(open_state(generation.parent, int(generation.name))) as state:
-        found, rows = history_of(state)
-    assert 0 < rows < len(found) / 2
