@@ -165,9 +165,12 @@ class _Planner:
         return shares
 
     def outliers(self, shares: Mapping[int, float]) -> list[int]:
-        """Returns the cells outside the tolerance, the most overloaded first."""
+        """Returns the cells outside the tolerance, the most overloaded first. It skips almost idle ones."""
         found = (
-            each for each, share in shares.items() if abs(self.totals[each] - share) > self._tolerance * share
+            each
+            for each, share in shares.items()
+            if abs(self.totals[each] - share) > self._tolerance * share
+            and max(self.totals[each], share) >= self._weights.measure.negligible
         )
         return sorted(found, key=lambda each: shares[each] - self.totals[each])
 
@@ -178,6 +181,8 @@ class _Planner:
         ranked = sorted(excess, key=excess.__getitem__)
         self._full.clear()
         for source in reversed(ranked):
+            if self.totals[source] < self._weights.measure.negligible:
+                continue
             for destination in ranked:
                 gap = excess[source] - excess[destination]
                 tolerated = self._tolerance / 2 * max(shares[source], shares[destination])

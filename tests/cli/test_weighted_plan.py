@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import random
+import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -134,6 +136,21 @@ def test_load_is_spread_within_each_region() -> None:
     assert (abs(after[0] - after[1]) < 45, outcome.warnings) == (True, ())
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_an_idle_cell_0_outside_the_regions_causes_no_move_or_warning(seed: int) -> None:
+    rng, owners = random.Random(seed), [1 + shard // 256 for shard in range(SHARDS)]
+    shard_map = labeled(map_of(owners, 5), ("", "eu", "eu", "us", "us"), (0, 512, "eu"), (512, 512, "us"))
+    outcome, _ = planned(shard_map, [rng.uniform(0.5, 1.5) * (0, 1.1, 0.9, 3, 3)[each] for each in owners])
+    assert (outcome.plan.moves, outcome.warnings) == ((), ())
+
+
+@pytest.mark.parametrize("busy", [(1, 1), (3, 1)])
+def test_an_almost_idle_region_is_left_alone(busy: tuple[int, int]) -> None:
+    shard_map = labeled(FOUR, ("eu", "eu", "us", "us"), (0, 512, "eu"), (512, 512, "us"))
+    outcome, _ = planned(shard_map, [(*busy, 0.02, 0.001)[each] for each in FOUR.owners])
+    assert (outcome.plan.owners_after[512:], outcome.warnings) == (list(FOUR.owners[512:]), ())
+
+
 @pytest.mark.parametrize("seed", range(8))
 def test_every_plan_ends_with_shards_in_their_regions(seed: int) -> None:
     rng, shard_map = random.Random(seed), random_map(seed)
@@ -187,6 +204,21 @@ def test_kvctl_plans_only_with_reliable_figures() -> None:
         ]
         cells.is_counting = True
         assert plan("--by=bytes")["reason"] == "NOT_MEASURED"
+
+
+def test_the_setup_in_the_guide_puts_every_shard_in_its_region(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    guide = (Path(__file__).parents[2] / "docs" / "operating" / "regions.md").read_text()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("kvctl.moving.POLL_S", 0)
+    with fake_cells() as cells:
+        for cell_id in range(1, 5):
+            run_at(cells.endpoints, "cell", "add", str(cell_id), f"10.0.{cell_id}.1:7002")
+        for command in re.findall(r"\$ kvctl (.*)", guide):
+            result = run_at(cells.endpoints, *command.split())
+            assert result.exit_code == 0, result.output
+        assert list(cells.map.owners) == [1 + shard // 256 for shard in range(SHARDS)]
 
 
 def test_new_ids_are_distinct_and_in_their_region() -> None:

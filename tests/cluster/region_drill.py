@@ -47,7 +47,7 @@ class Steps:
 
 
 @contextmanager
-def two_regions(directory: Path, round_trip_s: float) -> Iterator[Site]:
+def two_regions(directory: Path, round_trip_s: float) -> Iterator[tuple[Site, Wan]]:
     cells = Cells(directory, cells=len(REGIONS), auth=True)
     with Wan() as wan, asyncio.Runner() as runner, ExitStack() as stack:
         for cell_id, region in REGIONS.items():
@@ -64,7 +64,7 @@ def two_regions(directory: Path, round_trip_s: float) -> Iterator[Site]:
             wan.place(cells[cell_id].processes[1].pid, region)
         wan.place(gateway.process.pid, "eu")
         wan.round_trip_s = round_trip_s
-        yield Site(runner, cells, gateway, admin)
+        yield Site(runner, cells, gateway, admin), wan
 
 
 def chat(site: Site, step: Steps) -> None:
@@ -105,6 +105,9 @@ def chat(site: Site, step: Steps) -> None:
             sender.call(text(remote.id, "far"))
     with step("log in again"), Device(site.gateway.address, tokens[0]) as phone:
         phone.ready()
+    remote.send(bob, "from afar")
+    with step("list conversations"):
+        assert {ann.id, remote.id} <= bob.conversations().keys()
 
 
 def _remote_token(prefix: str) -> str:
@@ -128,12 +131,12 @@ def _rest(site: Site, step: Steps, ann: User, bob: User) -> None:
         assert bob.download(photo) == b"photo"
     with step("delete"):
         ann.delete(bob, "photo")
-    mixed = site.new_id(1)
-    ann.create_group(mixed, bob, site.user(0))
+    mixed, remote = site.new_id(1), site.user(0)
+    ann.create_group(mixed, bob, remote)
     with step("send to a group with a member in the other region"):
         ann.send(mixed, "mixed")
-    with step("list conversations"):
-        assert ann.id in bob.conversations()
+    with step("remove that member"):
+        ann.call("DELETE", f"/v1/groups/{mixed}/members?userIds={remote.id}")
     with step("read history"):
         assert bob.history(ann)
     headers = bearer(site.cells[0].user_token(ann.id))
@@ -146,7 +149,7 @@ def _rest(site: Site, step: Steps, ann: User, bob: User) -> None:
 def measure(directory: Path, round_trip_s: float, rounds: int) -> dict[str, list[float]]:
     """A first round, in which the gateway connects to the cells, is not counted."""
     steps = Steps()
-    with two_regions(directory, round_trip_s) as site:
+    with two_regions(directory, round_trip_s) as (site, _):
         chat(site, Steps())
         for _ in range(rounds):
             chat(site, steps)

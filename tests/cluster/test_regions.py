@@ -31,6 +31,19 @@ def test_a_chat_within_a_region_waits_for_no_other_region(tmp_path):
     assert distant == {region_drill.REMOTE}
 
 
+def test_a_region_that_is_cut_off_from_cell_0_serves_its_users(tmp_path):
+    with region_drill.two_regions(tmp_path, 0) as (site, wan):
+        ann, bob, group = User(site, site.new_id(1)), User(site, site.new_id(2)), site.new_id(1)
+        wan.lose("us")
+        ann.register().create_group(group, bob.register())
+        with Device(site.gateway.address, site.cells[0].user_token(bob.id, device_id="phone")) as phone:
+            phone.ready()
+            for to, name in ((bob, "direct"), (group, "all")):
+                ann.send(to, name)
+                while phone.receive().message.message_id != name:
+                    pass
+
+
 def test_with_three_sites_the_loss_of_one_loses_nothing(tmp_path):
     cells = Cells(tmp_path, cells=2, nodes=3, auth=True)
     with Wan() as wan, asyncio.Runner() as runner, ExitStack() as stack:

@@ -10,6 +10,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
+import click
 import kubernetes_validate
 import pytest
 import yaml
@@ -17,6 +18,7 @@ import yaml
 from kvraft.api.invitation import Invitation
 from kvraft.config.settings import ServerConfig, environment_variable, load_config
 from kvraft.config.values import KEYS
+from kvraft.rescue.commands import restore
 
 HERE = Path(__file__).parent
 CHART = HERE.parents[1] / "deploy" / "helm" / "kvraft"
@@ -306,16 +308,20 @@ def test_all_cells_are_restored_together() -> None:
 
 @needs_helm
 @pytest.mark.parametrize(
-    ("cell", "restored", "running"), [(0, "chat", "chat-cell1"), (1, "chat-cell1", "chat")]
+    ("cell", "restored", "running", "taken"),
+    [(0, "chat", "chat-cell1", "7-9"), (1, "chat-cell1", "chat", "0")],
 )
-def test_one_cell_is_restored_while_the_others_run(cell: int, restored: str, running: str) -> None:
+def test_one_cell_is_restored_while_the_others_run(
+    cell: int, restored: str, running: str, taken: str
+) -> None:
     found = rendered_with(
-        f"cells=2,backups.claimName=saved,restore.file=monday,restore.cell={cell},restore.takeShards=7-9"
+        f"cells=2,backups.claimName=saved,restore.file=monday,restore.cell={cell},restore.takeShards={taken}"
     )
     assert [found[f"StatefulSet/{each}"]["spec"]["replicas"] for each in (restored, running)] == [0, 3]
     assert [name for name in found if name.startswith("Job/")] == [f"Job/{restored}-restore"]
     (container,) = found[f"Job/{restored}-restore"]["spec"]["template"]["spec"]["containers"]
-    assert container["args"][-3:] == ["--erasures=/backups", "--rejoin", "--take-shards=7-9"]
+    given, extra, _ = restore.make_parser(click.Context(restore)).parse_args(container["args"][1:])
+    assert (given["erasures"], given["rejoin"], given["taken"], extra) == (["/backups"], True, taken, [])
 
 
 @needs_helm

@@ -264,7 +264,8 @@ def label(
     """Assign shards to a region, and plan their moves.
 
     Labeled shards move only to cells with the same label ('kvctl cell label'). The label takes effect at
-    once; the shards stay where they are until you apply this plan or any later one.
+    once; the shards stay where they are until you apply this plan or any later one. The plan covers all
+    shards that are outside their region.
 
     \b
     kvctl shard label 0-511 eu -f plan.json
@@ -275,7 +276,7 @@ def label(
     with connect(settings) as client:
         _settled_map(client)
         shard_map = client.cells.label_shards(shards.start, len(shards), region)
-    leaving = [each for each in shard_plan.outside_region(shard_map, shard_map.owners) if each in shards]
+    leaving = shard_plan.outside_region(shard_map, shard_map.owners)
     planned = shard_plan.relocate(shard_map, leaving, move_shards)
     done = (
         f"labeled {shards_text(shards)} with region {region}"

@@ -6,7 +6,8 @@ node, and in neither the digest nor a snapshot: the receiver of a snapshot count
 A state without valid counts, such as one that an earlier release wrote, is counted in key order, a part with
 each flush. Until that ends, only changes to the rows that were already counted are added.
 
-The key layout is that of `kvraft.machine.keys` and `kvraft.machine.users.core.keys`.
+This layer cannot import `kvraft.machine`, so it repeats the key layout. A test compares it with the layouts
+in the docstrings of that package.
 """
 
 from __future__ import annotations
@@ -58,7 +59,6 @@ _BY_SPACE = _table(
     timers=b"\x0e",
     media=b"\x0f",
     change_feed=b"\x18\x19",
-    history=b"\x1a",
 )
 _BY_OWNER_KIND = _table(
     "other",
@@ -71,7 +71,8 @@ _BY_OWNER_KIND = _table(
     change_feed=b"\x10",
 )
 _BY_USER_TAG = _table("accounts", history=b"ahjotux", queues=b"q", groups=b"gl", media=b"m", push=b"n")
-_BY_INBOX_TAG = {b"\xff\xfd": KINDS.index("push"), b"\xff\xfe": KINDS.index("accounts")}
+_BY_INBOX_TAG = _table("outbox", other=b"\xfc", push=b"\xfd", accounts=b"\xfe", queues=b"\xff")
+"""By the byte after ff, which no shard number begins with."""
 _OWNERS, _USER, _INBOX = 0x04, 0x01, 0x06
 _SLOT_AT = {b"\x03\x04": 6, b"\x04": 1, b"\x05": 5, b"\x06": 1}
 
@@ -84,8 +85,8 @@ def kind_of(key: bytes) -> int:
         tag_at = key.find(0, 4) + 1
         if 0 < tag_at < len(key):
             return _BY_USER_TAG[key[tag_at]]
-    elif key[3] == _INBOX and key[4:6] in _BY_INBOX_TAG:
-        return _BY_INBOX_TAG[key[4:6]]
+    elif key[3] == _INBOX and len(key) > 5 and key[4] == 0xFF:
+        return _BY_INBOX_TAG[key[5]]
     return _BY_OWNER_KIND[key[3]]
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from contextlib import closing
 from pathlib import Path
@@ -58,6 +59,56 @@ def kinds_of_keys(name: str) -> dict[bytes, str]:
 
 
 KIND_OF = {key: kind for number in range(12) for key, kind in kinds_of_keys(f"user-{number}").items()}
+
+
+PREFIXES = {
+    "history": "U a, U h, U j, U o, U t, U u, U x, 04 07",
+    "queues": "U q, 04 03, 04 06 ffff, 06, 08, 0a",
+    "deduplication": "03, 05",
+    "accounts": "U b, U c, U d, U p, U s, 04 01, 04 04, 04 06 fffe, 04 0a, 0b, 10, 11",
+    "groups": "U g, U l, 04 02",
+    "media": "U m, 04 08, 0f",
+    "push": "U n, 04 06 fffd, 0d, 14",
+    "change_feed": "04 10, 18, 19",
+    "outbox": "04 05, 04 06, 04 09",
+    "keys": "01, 02",
+    "audit": "07",
+    "auth": "0c",
+    "timers": "0e",
+    "other": "00, 04 06 fffc, 09, 1c, 1d",
+}
+"""A space, 04 and the kind of owner, or U and the tag of a user's row."""
+LAYOUT = re.compile(
+    r"^ *(?:(?:04 <S> 01 <user> 00|U) (?P<tag>[a-z])(?! user)"
+    r"|04 (?:S|<[^>]+>) (?P<owner>06 ff..|[0-9a-f]{2})\b"
+    r"|(?!04)(?P<space>[0-9][0-9a-f]) )",
+    re.MULTILINE,
+)
+
+
+def documented_prefixes() -> set[str]:
+    """Reads the tables of rows with which the modules of the state machine begin."""
+    paths = Path(machine_keys.__file__).parent.rglob("*.py")
+    docstrings = (part for path in paths for part in path.read_text().split('"""')[1:2])
+    return {
+        f"U {tag}" if tag else f"04 {owner}" if owner else space
+        for docstring in docstrings
+        for tag, owner, space in LAYOUT.findall(docstring)
+    }
+
+
+def test_every_documented_row_has_its_kind_and_shard() -> None:
+    kinds = {prefix: kind for kind, prefixes in PREFIXES.items() for prefix in prefixes.split(", ")}
+    assert documented_prefixes() | {f"04 {each:02x}" for each in keys.RowKind} == kinds.keys()
+    for prefix, kind in kinds.items():
+        space, _, rest = prefix.partition(" ")
+        if space == "U":
+            key = keys.user_key("ann") + rest.encode()
+        else:
+            key = bytes.fromhex(f"04 abcd {rest}" if rest else space) + b"\x04remainder"
+        assert (sizes.KINDS[sizes.kind_of(key)], sizes.shard_of_row(key)) == (kind, shards.of_row(key)), (
+            prefix
+        )
 
 
 def change(state: LayeredState, random: Random, rows: int = 150) -> None:

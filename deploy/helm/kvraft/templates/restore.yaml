@@ -53,7 +53,7 @@ spec:
             {{- end }}
             {{- if include "kvraft.restoredCell" . }}
             - --rejoin
-            {{- with .Values.restore.takeShards }}
+            {{- with dig "takeShards" "" .Values.restore | toString }}
             - --take-shards={{ . }}
             {{- end }}
             {{- end }}

@@ -3,6 +3,8 @@
 A device may keep its cursor longer than the cluster keeps its queue. So that an old cursor never skips or
 acknowledges a later message, a queue starts above every number that the same device may have seen: those of
 its deleted queue, and those issued before a restore. Neither row exists below feature level 2.
+
+    04 <S> 06 ffff <digest 16>      in a sharded cluster, the last number of a deleted queue
 """
 
 from __future__ import annotations
