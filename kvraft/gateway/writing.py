@@ -56,7 +56,11 @@ def _shape(message: Descriptor, *present: FieldDescriptor) -> tuple[str, list[tu
 def _format_of(field: FieldDescriptor) -> tuple[str, _Convert | None]:
     """Returns a field's placeholder, and the conversion of its value, if it needs one."""
     if field.message_type is not None and field.message_type.GetOptions().map_entry:
-        return "%s", lambda entries: _dumps(dict(entries))  # the API has only maps of strings
+        placeholder, convert = _format_of_item(field.message_type.fields_by_name["value"])
+        return "{%s}", lambda entries: ",".join(  # the API has only maps with string keys
+            f"{encode_basestring(key)}:{placeholder % (convert(value) if convert else value)}"
+            for key, value in dict(entries).items()
+        )
     placeholder, convert = _format_of_item(field)
     if not field.is_repeated:
         return placeholder, convert

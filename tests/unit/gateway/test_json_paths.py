@@ -62,7 +62,7 @@ def populate(message: Any, rng: random.Random, depth: int) -> Any:
             else:
                 setattr(message, field.name, scalar(field, rng))
         elif field.message_type.GetOptions().map_entry:
-            value['"%d'] = "é"
+            value['"%d'] = scalar(field.message_type.fields_by_name["value"], rng)
         elif field.is_repeated:
             for _ in range(2):
                 populate(value.add(), rng, depth + 1)
