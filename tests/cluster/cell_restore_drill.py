@@ -50,6 +50,10 @@ class Sent:
     acknowledged: Phase
 
 
+def _names(entries: list[Any]) -> list[str]:
+    return [name for name, _ in positions(entries) if name]
+
+
 class Chat:
     """Two users and a group of everybody in each cell."""
 
@@ -109,20 +113,9 @@ class Chat:
             return True
         return sent.acknowledged is Phase.BEFORE_BACKUP or sent.begun >= Phase.OUTAGE
 
-    def spans_loss(self, sent: Sent) -> bool:
-        """Whether the gateway retried a send across the loss of its cell, which can accept it twice."""
-        return sent.to in self.lost and sent.begun < Phase.OUTAGE <= sent.acknowledged
-
-    def _names(self, entries: list[Any]) -> list[str]:
-        names = [name for name, _ in positions(entries) if name]
-        for name in (sent.name for sent in self.sent if self.spans_loss(sent)):
-            if names.count(name) == 2:
-                names.remove(name)
-        return names
-
     def verify(self) -> None:
         for user in self.users:
-            names = self._names(user.queue("phone"))
+            names = _names(user.queue("phone"))
             assert not [name for name, count in Counter(names).items() if count > 1], user.id
             expected = defaultdict[tuple[User, User | str], list[str]](list)
             for sent in self.sent:
@@ -131,7 +124,7 @@ class Chat:
                     expected[sent.sender, sent.to].append(sent.name)
             for (sender, to), wanted in expected.items():
                 conversation = sender if to is user else to
-                history = self._names(user.history(conversation))
+                history = _names(user.history(conversation))
                 assert len(history) == len(set(history)), (user.id, history)
                 for found in (names, history):
                     assert [name for name in found if name in wanted] == wanted, (

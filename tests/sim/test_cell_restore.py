@@ -150,6 +150,120 @@ async def test_a_restored_member_gets_what_waited_and_reads_the_rest_from_histor
     assert await chat.unread(BOB) == [4]
 
 
+@story
+async def test_a_direct_send_that_is_retried_across_the_loss_arrives_once(chat: Story) -> None:
+    backup = await chat.back_up(1)
+    for name in ("lost", "retried"):
+        await chat.send(CY, BOB, name, copy_to_sender=True)
+    await chat.roll_back(1, backup)
+    for name in ("new", "retried"):
+        await chat.send(CY, BOB, name, copy_to_sender=True)
+    await chat.drain()
+    assert chat.received(BOB) == await chat.history(BOB, CY) == ["new", "retried"]
+    assert chat.received(CY) == ["lost", "retried", "new"]
+    assert await chat.history(CY, BOB) == ["lost", "new", "retried"]
+    await chat.delete(CY, BOB, "retried")
+    assert [each.deleted for each in await chat.entries(CY, BOB)] == [False, False, True]
+
+
+@story
+async def test_a_group_send_that_is_retried_across_the_loss_arrives_once(chat: Story) -> None:
+    await chat.create_team()
+    backup = await chat.back_up(0)
+    for _ in range(2):
+        await chat.post(ANN, "retried")
+        await chat.drain()
+        await chat.site.move(CY, 1)
+        await chat.roll_back(0, backup)
+    await chat.post(ANN, "retried", "new")
+    await chat.drain()
+    for user in (BOB, CY):
+        assert chat.received(user) == await chat.team_history(user) == ["retried", "new"]
+        assert await chat.unread(user) == [2]
+
+
+@pytest.mark.nightly
+@story
+async def test_a_retry_reaches_the_members_whom_the_lost_send_did_not(chat: Story) -> None:
+    await chat.create_team()
+    backup = await chat.back_up(0)
+    chat.site.hang(2, 10)
+    await chat.post(ANN, "retried")
+    await asyncio.sleep(1)
+    rollbacks.destroy(chat.world, 0)
+    await asyncio.sleep(30)
+    assert [chat.received(each) for each in (BOB, CY)] == [["retried"], []]
+    await chat.restore(0, backup)
+    await chat.post(ANN, "retried")
+    await chat.drain()
+    assert [chat.received(each) for each in (ANN, BOB, CY)] == [["retried"]] * 3
+
+
+@pytest.mark.nightly
+@story
+async def test_a_channel_remembers_500_lost_sends_among_new_ones(chat: Story) -> None:
+    def names(prefix: str, count: int) -> list[str]:
+        return [f"{prefix} {each}" for each in range(count)]
+
+    await chat.create_team()
+    backup = await chat.back_up(0)
+    await chat.post(ANN, *names("lost", 501))
+    await chat.drain()
+    await chat.roll_back(0, backup)
+    await chat.post(ANN, *names("new", 501), "lost 0", "lost 1", "lost 500")
+    await chat.drain()
+    assert chat.received(BOB) == [*names("lost", 501), *names("new", 501), "lost 0"]
+
+
+@pytest.mark.nightly
+@story
+async def test_another_message_with_a_lost_id_is_no_retry(chat: Story) -> None:
+    await chat.create_team()
+    backup = await chat.back_up(0)
+    await chat.post(ANN, "1")
+    await chat.drain()
+    await chat.roll_back(0, backup)
+    request = chat.request(ANN, "team", "1")
+    request.message.payload = b"other"
+    await chat.site.apply(0, send_message=request)
+    await chat.drain()
+    assert chat.received(BOB) == ["1", "1"]
+
+
+@pytest.mark.nightly
+@story
+async def test_a_retried_scheduled_message_is_due_once_and_can_be_cancelled(chat: Story) -> None:
+    async def schedule() -> None:
+        for name in ("kept", "cancelled"):
+            await chat.send(ANN, "team", name, keep_history=False, deliver_time=due)
+        await chat.drain()
+
+    await chat.create_team()
+    backup, due = await chat.back_up(0), {"seconds": chat.world.cells[0].time_ms() // 1_000 + 40}
+    await schedule()
+    await chat.roll_back(0, backup)
+    await schedule()
+    await chat.site.apply(0, delete_message={"message_id": "cancelled", "sender_id": ANN, "group_id": "team"})
+    await asyncio.sleep(45)
+    assert chat.received(BOB) == ["kept"]
+
+
+@pytest.mark.nightly
+@story
+async def test_a_retry_keeps_its_file_and_does_not_undo_a_clearing(chat: Story) -> None:
+    uri = await chat.upload(CY)
+    backup = await chat.back_up(1)
+    await chat.send(CY, BOB, "cleared")
+    await chat.site.apply(0, clear_conversation={"user_id": CY, "peer_id": BOB})
+    await chat.send(CY, BOB, "photo", uri)
+    await chat.roll_back(1, backup)
+    await chat.send(CY, BOB, "cleared")
+    await chat.send(CY, BOB, "photo", uri)
+    await asyncio.sleep(30)
+    assert (await chat.history(CY, BOB), await chat.history(BOB, CY)) == (["photo"], ["cleared", "photo"])
+    assert await chat.can_read(CY, BOB)
+
+
 @pytest.mark.nightly
 @story
 async def test_a_restored_group_takes_over_the_later_joins_and_departures(chat: Story) -> None:

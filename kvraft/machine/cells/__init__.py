@@ -19,6 +19,7 @@ Ownership is checked when a command is applied, so a node with a stale shard map
     restores        the incarnations of the cells that were restored alone
     numbering       advances the counters of a restored shard
     rejoining       the commands by which a restored cell rejoins its cluster
+    retried_sends   recognizes the sends that a restored cell has accepted again
     references      compares and repairs the rows that refer to other shards
     copies          copies of the map, the auth rows and the revocations of cell 0
 """

@@ -20,7 +20,7 @@ from itertools import chain
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
 from kvraft.machine import features, work
-from kvraft.machine.cells import residue, routing
+from kvraft.machine.cells import residue, retried_sends, routing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.core import effects, outbox, placement, previews
@@ -82,7 +82,7 @@ def _steps(space: UserSpace, entry: OutboxEntry, at: Position, *, is_applied: bo
     if is_applied and entry.seq > at.applied + 1:
         due = chain(_skip(space, entry, at), due)
     for arrival_revision, each in due:
-        yield from effects.receive(space, each, arrival_revision)
+        yield from retried_sends.receive(space, entry, each, arrival_revision)
 
 
 def _skip(space: UserSpace, entry: OutboxEntry, at: Position) -> list[tuple[int, Effect]]:

@@ -23,6 +23,7 @@ from kvraft.machine.cells import (
     rejoining,
     residue,
     restores,
+    retried_sends,
     routing,
 )
 from kvraft.machine.cells.tracker import Tracker
@@ -332,6 +333,10 @@ RESTORE_MUTANTS = (
     _mutant(
         "an inbox waits for lost entries",
         _edit(inbox.deliver, "entry.previous_seq if names_previous else ", ""),
+    ),
+    _mutant(
+        "a retry across the loss is delivered again",
+        _edit(retried_sends._record, "return earlier", "return {}"),
     ),
     _mutant(
         "restored queues reuse their numbers",

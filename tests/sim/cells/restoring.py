@@ -60,8 +60,6 @@ class Run:
         self._cursors, self._synchronized = dict.fromkeys(READERS, 0), dict.fromkeys(READERS, 0.0)
         self._lost_s = [0.0] * CELLS
         """When each cell was last destroyed."""
-        self._interrupted: dict[str, list[int]] = defaultdict(list)
-        """By room: the sends that a loss of its cell has interrupted, whose retry is a new message."""
         self._erased: list[str] = []
 
     async def run(self) -> None:
@@ -119,7 +117,6 @@ class Run:
             old = [rollbacks.destroy(world, cell_id) for cell_id in cell_ids]
             for cell_id in cell_ids:
                 self._lost_s[cell_id] = self._now_s()
-                self._interrupted[ROOMS[cell_id]].append(len(self._sent[ROOMS[cell_id]]))
             for cell_id in cell_ids:
                 await asyncio.sleep(chance.uniform(2, 4))  # longer than it takes the last entry to arrive
                 rollbacks.restore(world, cell_id, backups[cell_id])
@@ -271,7 +268,7 @@ class Run:
             raise Violation(f"R2: {reader} has received {found} in {room} since the loss, not {later}")
         if not reader_lost_s:
             for first, second in pairwise(received):
-                if second < first or (second == first and first not in self._interrupted[room]):
+                if second <= first:
                     raise Violation(f"R2: {reader} has received {second} after {first} in {room}")
         if self._synchronized[reader] < reader_lost_s:
             raise Violation(f"R3: {reader} was not told to synchronize")

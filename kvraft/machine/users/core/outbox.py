@@ -242,6 +242,12 @@ def renumber(space: UserSpace, source: int, incarnation: int) -> None:
     space.put(template, _CHANNEL.pack(floor, floor, 0), space.get(template))
 
 
+def restore_revision(seq: int) -> int:
+    """Returns a revision at or just below the incarnation for which `renumber` chose a sequence number, or 0
+    if its source was never restored."""
+    return max(0, seq // _COUNT_MODULUS - 1) * _REVISIONS_PER_STEP
+
+
 def first_number(state: StateReader, source: int) -> int:
     """Returns the number after which a shard's new channels begin."""
     return _channel(state.get(_key(source, _TEMPLATE))).last

@@ -54,6 +54,13 @@ def remove_oldest(space: UserSpace, place: Place, log: Thread, entry: Entry) -> 
     gaps.drop(space, place, log, entry.number)
 
 
+def remove_any(space: UserSpace, place: Place, log: Thread, entry: Entry) -> None:
+    """Removes an entry, whose number becomes a gap. The caller writes `log`."""
+    _remove(space, place, log, entry)
+    if entry.is_numbered:
+        gaps.add(space, place, log, entry.number)
+
+
 def remove_disappeared(space: UserSpace, place: Place, log: Thread, entries_max: int) -> int:
     """Removes up to `entries_max` entries whose disappear time has come. Returns the next such time, or 0.
     The caller writes `log`."""
@@ -66,9 +73,7 @@ def remove_disappeared(space: UserSpace, place: Place, log: Thread, entries_max:
         if not place.name and oldest(space, place, log) == entry:
             remove_oldest(space, place, log, entry)
         else:
-            _remove(space, place, log, entry)
-            if entry.is_numbered:
-                gaps.add(space, place, log, entry.number)
+            remove_any(space, place, log, entry)
     for index_key, _ in space.state.scan(due[-1][0] if due else start, end):
         return max(int.from_bytes(index_key[len(start) : len(start) + 8]), space.clock_ms)
     return 0

@@ -1,0 +1,133 @@
+"""Recognizes a send that a restored cell has accepted again, because it lost the deduplication record.
+
+    04 <first slot of the destination> 06 <8000 + from 2> r     the last messages of a channel
+    04 <first slot of the destination> 06 <8000 + from 2> l     those from before its source was restored
+
+A record is a digest of the message and its recipient, its revision and its accept time. A channel keeps only
+the records just before its newest one, which are the sends whose responses can be lost with the source.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from hashlib import blake2b
+
+from kvraft.api.limits import REMEMBERED_MS
+from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
+from kvraft.machine import features
+from kvraft.machine.plain import outgoing
+from kvraft.machine.users.accounts import fanout
+from kvraft.machine.users.core import effects, journal, outbox
+from kvraft.machine.users.core.rows import devices_of
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import history_rows, removals, revisions, threads
+from kvraft.machine.users.messages.deduplication import fingerprint
+from kvraft.machine.users.queues.queued_copies import Search
+from kvraft.v1.message_pb2 import CONTENT_TYPE_EVENT, Message
+
+RECORDS_MAX, WINDOW_MS = 500, 300_000
+_RECORD = struct.Struct(">8sQQ")
+_RECENT, _LOST = b"r", b"l"
+_NO_DEVICE = "\0"
+
+
+def receive(space: UserSpace, entry: OutboxEntry, effect: Effect, arrival_revision: int) -> Iterator[int]:
+    """Like `effects.receive`, but gives no user a message that the channel of `entry` has brought before."""
+    if effect.WhichOneof("effect") in ("enqueue", "keep_for_sender") and space.level >= features.CELL_RESTORE:
+        message = Message.FromString(effect.message)
+        is_send = message.content_type != CONTENT_TYPE_EVENT and not message.HasField("receipt")
+        if is_send and (earlier := _record(space, entry, effect, message)):
+            return _receive_retry(space, effect, arrival_revision, message, earlier)
+    return effects.receive(space, effect, arrival_revision)
+
+
+def _record(space: UserSpace, entry: OutboxEntry, effect: Effect, message: Message) -> dict[str, int]:
+    """Records a message. Returns its earlier revision for each owner who had it before the restore."""
+    prefix = outbox.inbox_key(0x8000 + entry.source, entry.destination)
+    previous = space.get(prefix + _RECENT)
+    recent, digests, earlier = previous or b"", _digests(effect, message), {}
+    if 0 < (restored := outbox.restore_revision(entry.seq)) <= effect.revision:
+        stored = space.get(prefix + _LOST)
+        lost = stored or b""
+        if recent and _RECORD.unpack_from(recent)[1] < restored:
+            lost, recent = lost + recent, b""
+        lost = _trimmed(lost, effect.clock_ms - REMEMBERED_MS, 2 * RECORDS_MAX)
+        if stored and not lost:
+            space.delete(prefix + _LOST, stored)
+        elif lost and lost != stored:
+            space.put(prefix + _LOST, lost, stored)
+        known = lost + recent  # a sender's copy can overtake earlier entries
+        for owner_id, digest in digests.items():
+            at = known.rfind(digest)
+            if at >= 0 and not at % _RECORD.size and _RECORD.unpack_from(known, at)[1] < restored:
+                earlier[owner_id] = _RECORD.unpack_from(known, at)[1]
+    for digest in digests.values():
+        recent += _RECORD.pack(digest, effect.revision, effect.clock_ms)
+    space.put(prefix + _RECENT, _trimmed(recent, effect.clock_ms - WINDOW_MS, RECORDS_MAX), previous)
+    return earlier
+
+
+def _digests(effect: Effect, message: Message) -> dict[str, bytes]:
+    ids = (message.sender_id, message.user_id, message.group_id, message.message_id, effect.enqueue.device_id)
+    name = bytes((effect.keep_for_sender,)) + fingerprint(outgoing(message)) + "\0".join((*ids, "")).encode()
+    return {each: blake2b(name + each.encode(), digest_size=8).digest() for each in effect.owner_ids}
+
+
+def _trimmed(records: bytes, through_ms: int, count: int) -> bytes:
+    start = max(0, len(records) - count * _RECORD.size)
+    while start < len(records) and _RECORD.unpack_from(records, start)[2] <= through_ms:
+        start += _RECORD.size
+    return records[start:]
+
+
+def _receive_retry(
+    space: UserSpace, effect: Effect, arrival_revision: int, message: Message, earlier: dict[str, int]
+) -> Iterator[int]:
+    """Edits and deletions will name the new revision. The retry therefore replaces the first copy in a
+    history, and in a queue until it is due. A device may have read any other copy, so that one stays."""
+    for at, user_id in enumerate(effect.owner_ids):
+        own = Effect()
+        own.CopyFrom(effect)
+        own.owner_ids[:], own.incarnations[:] = [user_id], effect.incarnations[at : at + 1]
+        if user_id in earlier and effect.keep_for_sender:
+            if not _remove_entry(space, effect, message, earlier[user_id]):
+                continue
+        elif user_id in earlier:
+            if effect.enqueue.due_ms > space.clock_ms:
+                yield from _unschedule(space, user_id, effect, message, earlier[user_id])
+            else:
+                own.enqueue.device_id = _NO_DEVICE  # a member's view must still show the group's new entry
+            view = history_rows.group_view(user_id, message.group_id)
+            if effect.enqueue.log_number and space.get(view.thread()) is not None:
+                journal.add(space, view.owner, view.name, journal.RESET)
+        yield from effects.receive(space, own, arrival_revision)
+
+
+def _remove_entry(space: UserSpace, effect: Effect, message: Message, revision: int) -> bool:
+    """Removes the first copy from its sender's history. Returns False if it has been cleared or deleted."""
+    place = history_rows.direct(message.sender_id, message.user_id)
+    entry = revisions.sent_entry(space.state, place, revision, message.sender_id, message.message_id)
+    if entry is not None and entry.kind == history_rows.MESSAGE:
+        log, previous = threads.load(space, place)
+        if revision > log.floor_revision():
+            removals.remove_any(space, place, log, entry)
+            space.put(place.thread(), log.encode(), previous)
+            journal.add(space, place.owner, place.name, journal.RESET)
+            return True
+    removals.report(space, place, effect.revision, effect.message)
+    return False
+
+
+def _unschedule(
+    space: UserSpace, user_id: str, effect: Effect, message: Message, revision: int
+) -> Iterator[int]:
+    event = fanout.new_event(space, message.sender_id, "", message.user_id, message.group_id)
+    event.event.deleted.message_id, event.event.deleted.revision = message.message_id, revision
+    search = Search(space, event, 0)
+    for device in devices_of(space.state, user_id):
+        if effect.enqueue.device_id in ("", device[1]):
+            found = yield from search.find(*device)
+            if found.copy is not None:
+                found.copy.remove(space)
+                found.queue.close()
