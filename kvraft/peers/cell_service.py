@@ -162,9 +162,14 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
         superseded_by = 0
         try:
             await self.authenticate(envelope)
-            if superseded_by := self._successor_of_caller(envelope):
+            of_caller, of_own = restores.successors(
+                self._node.state, envelope.source_cell_id, envelope.source_incarnation, envelope.incarnation
+            )
+            if of_caller and envelope.HasField("source_cell_id"):
+                superseded_by = of_caller
                 raise RequestError.of(Reason.NO_LEADER, f"cell {envelope.source_cell_id} has been replaced")
-            self._compare_incarnation(envelope)
+            if of_own:
+                self._node.cells.identity.note_superseded(of_own)
             if not examines and (problem := self._node.cells.problem):
                 # During a rejoin, only the leader knows that it is approved.
                 is_follower = self._node.cells.identity.is_waiting and not self._node.leads
@@ -180,20 +185,6 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
             cell_answers.fill_error(response.reply, error)
         response.reply.leader_address = self._node.cells.endpoint.leader_address
         return response
-
-    def _successor_of_caller(self, envelope: cell_peer_pb2.CellEnvelope) -> int:
-        """Returns the incarnation that has replaced the caller's cell, or 0."""
-        if not envelope.HasField("source_cell_id"):
-            return 0
-        known = restores.incarnation_of(self._node.state, envelope.source_cell_id)
-        return known if known > envelope.source_incarnation else 0
-
-    def _compare_incarnation(self, envelope: cell_peer_pb2.CellEnvelope) -> None:
-        cells = self._node.cells
-        if cells.is_sharded and envelope.incarnation > restores.incarnation_of(
-            self._node.state, cells.cell_id
-        ):
-            cells.identity.note_superseded(envelope.incarnation)
 
     async def authenticate(self, envelope: cell_peer_pb2.CellEnvelope) -> None:
         """Raises RequestError unless the caller is a cell of this cluster, or this cell waits for one."""

@@ -38,15 +38,14 @@ def put_incarnation(space: UserSpace, cell_id: int, incarnation: int) -> None:
     space.put(row_key, incarnation.to_bytes(8), space.get(row_key))
 
 
-def fencing_error(state: StateReader, caller_cell_id: int, caller_incarnation: int, incarnation: int) -> str:
-    """Returns why a call between cells must be refused, or an empty string. `incarnation` is that of this
-    cell as the caller knows it."""
-    own = shards.cell(state)
-    if caller_incarnation < incarnation_of(state, caller_cell_id):
-        return f"cell {caller_cell_id} has been restored, and the caller belongs to an earlier incarnation"
-    if own is not None and incarnation_of(state, own.cell_id) < incarnation:
-        return f"cell {own.cell_id} has been restored, and this node belongs to an earlier incarnation"
-    return ""
+def successors(
+    state: StateReader, caller_cell_id: int, caller_incarnation: int, incarnation: int
+) -> tuple[int, int]:
+    """Returns the incarnations that have replaced the caller of a call between cells, and this cell, or 0.
+    `incarnation` is that of this cell as the caller knows it. A call with a replaced end is refused."""
+    own, known = shards.cell(state), incarnation_of(state, caller_cell_id)
+    is_replaced = own is not None and incarnation_of(state, own.cell_id) < incarnation
+    return known if known > caller_incarnation else 0, incarnation if is_replaced else 0
 
 
 def own(state: StateReader) -> RestoreRow:

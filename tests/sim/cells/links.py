@@ -108,7 +108,7 @@ class Links:
         old_nodes = [node for cell in world.replaced if cell.cell_id == cell_id for node in cell.nodes[:1]]
         node = world.chance.choice(world.cells[cell_id].nodes + old_nodes)
         try:
-            if restores.fencing_error(node.state, self._cell_id, *incarnations):
+            if any(restores.successors(node.state, self._cell_id, *incarnations)):
                 world.note("call fenced")
                 raise errors.no_leader(0)
             result = await method(node.cells.endpoint)

@@ -347,7 +347,8 @@ RESTORE_MUTANTS = (
         _edit(repairs.skip_numbers, "previous is None or log.last_number >= space.revision", "True"),
     ),
     _mutant(
-        "an old incarnation is not fenced", _edit(restores.fencing_error, "own = ", 'return ""\n    own = ')
+        "an old incarnation is not fenced",
+        _edit(restores.successors, "own, known = ", "return 0, 0\n    own, known = "),
     ),
     _mutant(
         "a restored cell keeps the shards that have left",
