@@ -112,7 +112,8 @@ def _attributes(attributes: list[Any]) -> str:
     rows = []
     for each in attributes:
         annotation = each.returns if each.is_function else each.annotation
-        value = each.value if each.labels & {"class-attribute", "module-attribute"} else None
+        is_field = each.is_attribute and "dataclass" in each.parent.labels and "property" not in each.labels
+        value = each.value if is_field or each.labels & {"class-attribute", "module-attribute"} else None
         declaration = each.name + (f": {annotation}" if annotation else "") + (f" = {value}" if value else "")
         description = " ".join(_docstring(each).split())
         rows.append(f"- `{declaration}`" + (f": {description}" if description else ""))
