@@ -130,7 +130,7 @@ def test_a_flipped_byte_in_the_state_stops_the_node_that_reads_it(tmp_path: Path
     asyncio.run(story())
 
 
-@pytest.mark.parametrize("is_leader", [False, True])
+@pytest.mark.parametrize("is_leader", [pytest.param(False, marks=pytest.mark.nightly), True])
 def test_a_node_whose_state_differs_neither_leads_nor_answers(tmp_path: Path, *, is_leader: bool) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, flags=["--election-timeout-ms=1000"]) as cluster:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -130,6 +131,7 @@ def test_links_lead_somewhere(page: Path) -> None:
     assert broken == []
 
 
+@cache
 def anchors_of(page: Path) -> set[str]:
     """The headings of a page as they stand in a link."""
     headings = HEADING.findall(page.read_text())
