@@ -24,7 +24,7 @@ from kvraft.machine.users.groups import departures, repairs
 from kvraft.machine.users.history import conversations, history_rows, unread
 from kvraft.machine.users.history.history_rows import DIRECT, THREAD, Place
 from kvraft.machine.users.media import media_repairs, media_rows
-from kvraft.machine.users.push import push_tokens, token_claims
+from kvraft.machine.users.push import token_claims
 from kvraft.machine.users.queues import push_feed
 from kvraft.storage.interfaces import StateReader
 
@@ -87,7 +87,7 @@ def _of_user(state: StateReader, user_id: str) -> Iterator[Reference]:
     for group_id in list(group_rows.of_user(state, user_id)):
         yield Reference(member={"group_id": group_id, "user_id": user_id})
     for device_id, row in list(push_feed.of_user(state, user_id)):
-        for kind in push_tokens.KINDS:
+        for kind in push_feed.KINDS:
             if push_feed.token_of(row, kind).token:
                 yield Reference(token={"user_id": user_id, "device_id": device_id, "kind": kind})
     yield from (Reference(share=each) for each in media_repairs.of_user(state, user_id))
