@@ -19,6 +19,14 @@ CHECKS_S = 15.0
 """How long the cluster may take to find that the cell's earlier nodes are down."""
 
 
+def check_reachable(client: SyncClient) -> None:
+    """Fails within --timeout if no node responds; the approval would wait `CHECKS_S` longer."""
+    from kvraft.client import PermissionDenied
+
+    with suppress(PermissionDenied):
+        client.cluster.status()
+
+
 def wait(client: SyncClient, cell_id: int, incarnation: int, approve: Callable[[], object]) -> CellRestore:
     """Returns once the cell serves and every available cell has repaired its references."""
     from kvraft.client import DeadlineExceeded, Unavailable

@@ -41,7 +41,7 @@ _FIRST_CELL = "the cluster is now sharded: each backup is a directory, also for 
 
 @click.group(cls=CommandGroup)
 def cell() -> None:
-    """Add, list, drain, remove and rejoin the cells of a cluster.
+    """Add, list, drain, remove and rejoin cells.
 
     A cell is one Raft group. An unsharded cluster is cell 0. See docs/operating/sharding.md.
 
@@ -134,6 +134,7 @@ def rejoin(
     """
     addresses = [address for each in peers for address in text_files.split_list(each)]
     with connect(settings) as client, checked():
+        cell_rejoin.check_reachable(client)
         patient = client.with_timeout(settings.timeout_s + cell_rejoin.CHECKS_S)
         approve = partial(patient.cells.rejoin, cell_id, addresses, allow_empty_shards=allow_empty_shards)
         incarnation = approve()
