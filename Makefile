@@ -204,11 +204,11 @@ restore-drill: install ## Back up a cluster under load, destroy it, restore it a
 ROUND_TRIP_MS ?= 80
 
 .PHONY: region-drill
-region-drill: install ## Measure logins and chats in a region far from cell 0 (Linux; ROUND_TRIP_MS=80)
+region-drill: install tools ## Measure logins and chats in a region far from cell 0 (Linux; ROUND_TRIP_MS=80)
 	@$(BIN)/python -m tests.cluster.region_drill $(ROUND_TRIP_MS)
 
 .PHONY: cell-restore-drill
-cell-restore-drill: install ## Destroy one of three cells under chat load, restore only it and verify all (SCENARIOS='cell cell-0 recover')
+cell-restore-drill: install tools ## Destroy one of three cells under chat load, restore only it and verify all (SCENARIOS='cell cell-0 recover')
 	@$(BIN)/python -m tests.cluster.cell_restore_drill $(SCENARIOS)
 
 $(VENV)/.installed-fuzz: $(VENV)/.installed
@@ -226,7 +226,7 @@ soak: install ## Check that a node's memory stays flat under load, cancellations
 MINUTES ?= 60
 
 .PHONY: nightly
-nightly: install ## Run the long tests, and randomized tests with fresh seeds (MINUTES=60)
+nightly: install tools ## Run the long tests, and randomized tests with fresh seeds (MINUTES=60)
 	@$(MAKE) --no-print-directory $(VENV)/.installed-fuzz || true
 	@$(BIN)/python -m tests.nightly $(MINUTES)
 	@KVRAFT_TRANSPORT=grpcio KVRAFT_PURE_PYTHON=1 $(MAKE) --no-print-directory test clients
