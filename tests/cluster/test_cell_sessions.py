@@ -18,7 +18,8 @@ pytestmark = pytest.mark.slow
 TTL_S = 4
 
 
-@pytest.mark.parametrize("fault", ["killed", pytest.param("paused", marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("fault", ["killed", "paused"])
 def test_sessions_outlast_an_outage_of_cell_0_longer_than_their_ttl(tmp_path: Path, fault: str) -> None:
     async def story() -> None:
         async with Cells(tmp_path, auth=True) as cells, cells.client() as client:

@@ -147,6 +147,7 @@ LEFT_OUT = [
 """What is left out, as one could tell, or as there is nothing to tell."""
 
 
+@pytest.mark.nightly
 def test_streams_are_what_their_services_make_of_them() -> None:
     """The tests of the services once more, with the gateway in between."""
     (port,) = free_ports(1)

@@ -142,6 +142,7 @@ def _check_history(site: Site) -> None:
     assert not any(each.findings for each in site.admin.admin.check())
 
 
+@pytest.mark.nightly
 def test_they_survive_a_leader_kill_and_a_restore_and_end_with_the_user(tmp_path: Path) -> None:
     async def story() -> None:
         async with AsyncExitStack() as stack:

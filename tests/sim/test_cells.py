@@ -61,6 +61,7 @@ def test_the_command_runs_a_seed() -> None:
     assert "shard moved" in done.stdout
 
 
+@pytest.mark.nightly
 def test_a_seed_repeats_exactly() -> None:
     assert run(2).digest == run(2).digest
 

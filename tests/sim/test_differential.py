@@ -17,11 +17,12 @@ FAULTS_OF_LEVEL_2 = {
     8: {Kind.BLOCKER_READS_FILE, Kind.DIFFERENCE},
 }
 """By seed. After a change to the generator, `make sim-differential LEVEL=2` lists the seeds of each kind."""
-SEEDS = sorted({*range(1, 13), 46, 215, *FAULTS_OF_LEVEL_2})
+SEEDS = sorted({46, 215, *FAULTS_OF_LEVEL_2})
 
 
-def test_three_cells_behave_like_one() -> None:
-    for seed in SEEDS:
+@pytest.mark.parametrize("seeds", [SEEDS, pytest.param(range(1, 13), marks=pytest.mark.nightly)])
+def test_three_cells_behave_like_one(seeds) -> None:
+    for seed in seeds:
         result = run(seed)
         assert not result.findings, result.describe()
         assert result.events["compared observation"] > 50
