@@ -25,8 +25,9 @@ ALL = (_SPACE, prefix_end(_SPACE))
 
 WORK_MAX = 6_000
 """No further timer fires in a command once it has cost this much."""
-BACKGROUND_WORK_MAX = 16_000
-"""The same for background timers. With two commands a second, they take about a tenth of a core at most."""
+BACKGROUND_WORK_MAX = 2_000
+"""The same for background timers. A backlog is processed by one command after another, so every write may
+wait for this much work."""
 _TIMERS_MAX = 1_000
 _BACKGROUND = 1 << 63
 

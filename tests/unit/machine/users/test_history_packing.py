@@ -235,6 +235,17 @@ def test_idle_history_is_packed_after_an_upgrade_and_delays_no_other_timer(
     assert store.findings() == []
 
 
+def test_a_backlog_is_packed_in_short_commands() -> None:
+    """The leader proposes them one after another, and each delays the writes behind it."""
+    store = HistoryStore()
+    store.level = 2
+    for number in range(800):
+        store.post("ada", "bob", f"m{number}")
+    store.level = 3
+    assert store.settle() >= 3
+    assert len(rows_of(store)) < 20
+
+
 def test_a_step_of_check_is_bounded_by_entries_and_not_by_blocks() -> None:
     check = StateCheck(packed(60)[0].state)
     while check.step(10):
