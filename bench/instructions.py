@@ -37,7 +37,8 @@ PATIENCE_S = 120.0
 IDLE_S = 3.0
 """The idle rate is subtracted, because Callgrind slows down requests but not timers."""
 _SERVE = (
-    "import runpy; from kvraft.storage.state import map_size; map_size.INITIAL_BYTES = 1 << 30; "
+    "import runpy, lmdb; real = lmdb.open; "
+    "lmdb.open = lambda *args, **options: real(*args, **options | {'map_size': 1 << 30}); "
     "runpy.run_module('kvraft', run_name='__main__')"
 )
 """Valgrind cannot map the 256 GiB of address space that a node reserves for its state."""
