@@ -25,7 +25,10 @@ EXPECTED = [f"Hello {number}" for number in range(1, 301)]
 KILL_AT = (60, 120, 180)
 
 
-@pytest.mark.parametrize("language", EXAMPLES)
+@pytest.mark.parametrize(
+    "language",
+    [pytest.param(each, marks=pytest.mark.nightly) if each == "rust" else each for each in EXAMPLES],
+)  # Rust's dependencies take minutes to compile
 def test_each_message_comes_once_and_in_order(language: str) -> None:
     tool = EXAMPLES[language].split()[0]
     if shutil.which(tool) is None:
