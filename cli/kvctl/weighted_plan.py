@@ -121,6 +121,7 @@ class _Planner:
         """The cells for which the last search has passed over a move, for lack of space."""
         self.owners = list(shard_map.owners)
         self.totals = weights.totals(self.owners)
+        self._measured = dict(self.totals)
 
     def evacuate(self) -> None:
         """Moves the shards of draining cells, and those outside their region, to the lightest cells."""
@@ -181,7 +182,7 @@ class _Planner:
         ranked = sorted(excess, key=excess.__getitem__)
         self._full.clear()
         for source in reversed(ranked):
-            if self.totals[source] < self._weights.measure.negligible:
+            if max(self._measured[source], self.totals[source]) < self._weights.measure.negligible:
                 continue
             for destination in ranked:
                 gap = excess[source] - excess[destination]

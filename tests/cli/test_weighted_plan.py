@@ -88,6 +88,11 @@ def test_an_almost_idle_cluster_is_left_alone() -> None:
     assert (outcome.plan.moves, outcome.verdict) == ((), "every cell has less than 10.0 commands/s")
 
 
+def test_a_plan_that_begins_at_a_low_load_is_completed() -> None:
+    _, after = planned(FOUR, [(16 if owner == 0 else 4 / 3) / 256 for owner in FOUR.owners])
+    assert list(after.values()) == pytest.approx([5] * 4, rel=0.25)
+
+
 def test_a_new_cell_is_filled_although_no_other_is_overloaded() -> None:
     _, after = planned(map_of([shard // 64 for shard in range(SHARDS)], 17), [1] * SHARDS)
     assert after[16] >= 0.85 * SHARDS / 17
