@@ -8,7 +8,7 @@ import pytest
 
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import RestoreReport
-from kvraft.machine.cells import copies, directory, restores
+from kvraft.machine.cells import copies, directory, restores, retried_sends
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import conversation_rows, group_rows, keys, previews
 from kvraft.machine.users.push import token_claims
@@ -164,6 +164,28 @@ async def test_a_direct_send_that_is_retried_across_the_loss_arrives_once(chat: 
     assert await chat.history(CY, BOB) == ["lost", "new", "retried"]
     await chat.delete(CY, BOB, "retried")
     assert [each.deleted for each in await chat.entries(CY, BOB)] == [False, False, True]
+
+
+@story
+async def test_an_idle_channel_forgets_its_sends_after_a_day_also_when_its_shard_has_moved(
+    chat: Story,
+) -> None:
+    def records() -> int:
+        rows = (row for cell in chat.world.cells for row in cell.state.scan(b"\x04", b"\x05"))
+        return sum(retried_sends.is_row(row_key) for row_key, _ in rows)
+
+    async def skip_to(hours: int) -> None:
+        for cell in chat.world.cells:
+            cell.skew_ms = hours * 3_600_000
+        await asyncio.sleep(10)
+
+    await chat.send(CY, BOB, "secret")
+    await chat.drain()
+    await chat.site.move(CY, 0)
+    await skip_to(24)
+    assert records() == 1
+    await skip_to(26)
+    assert records() == 0
 
 
 @story

@@ -5,6 +5,7 @@ from __future__ import annotations
 from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaRow
 from kvraft.machine import shards
+from kvraft.machine.cells import retried_sends
 from kvraft.machine.users.changes import change_rows
 from kvraft.machine.users.core import cleared_rows, conversation_rows, journal, keys, outbox, timers
 from kvraft.machine.users.core.space import UserSpace
@@ -53,6 +54,8 @@ def _index_rows(row_key: bytes, row: bytes) -> list[tuple[bytes, bytes]]:
     if kind == keys.RowKind.OUTBOX:
         index_key = outbox.index_key_of(row_key, row)
         return [] if index_key is None else [(index_key, keys.NO_ROW)]
+    if retried_sends.is_row(row_key):
+        return [(timers.key(retried_sends.deadline(row), retried_sends.TIMER, row_key), keys.NO_ROW)]
     media_keys = [timer] if (timer := media_rows.timer_of(row_key, row)) else []
     if media_rows.is_file(row_key):
         media_keys.append(media_rows.OBJECTS + MediaRow.FromString(row).object_name)

@@ -4,7 +4,8 @@
     04 <first slot of the destination> 06 <8000 + from 2> l     those from before its source was restored
 
 A record is a digest of the message and its recipient, its revision and its accept time. A channel keeps only
-the records just before its newest one, which are the sends whose responses can be lost with the source.
+the records just before its newest one, which are the sends whose responses can be lost with the source. A
+timer deletes each row after the deduplication window, so that an idle channel does not keep it forever.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
 from kvraft.machine import features
 from kvraft.machine.plain import outgoing
 from kvraft.machine.users.accounts import fanout
-from kvraft.machine.users.core import effects, journal, outbox
+from kvraft.machine.users.core import effects, journal, keys, outbox, timers
 from kvraft.machine.users.core.rows import devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import history_rows, removals, revisions, threads
@@ -30,6 +31,38 @@ RECORDS_MAX, WINDOW_MS = 500, 300_000
 _RECORD = struct.Struct(">8sQQ")
 _RECENT, _LOST = b"r", b"l"
 _NO_DEVICE = "\0"
+TIMER = b"r"
+_HOUR_MS = 3_600_000
+
+
+def is_row(row_key: bytes) -> bool:
+    """Returns whether a row of an owner's slot holds records."""
+    return len(row_key) == 7 and row_key[3] == keys.RowKind.INBOX and 0x80 <= row_key[4] < 0xFF
+
+
+def deadline(row: bytes) -> int:
+    """Returns when a row is deleted. Rounding lets a busy channel move its timer only once an hour."""
+    newest_ms: int = _RECORD.unpack_from(row, len(row) - _RECORD.size)[2]
+    return (newest_ms // _HOUR_MS + 2) * _HOUR_MS + REMEMBERED_MS
+
+
+@timers.fires(TIMER)
+def _expire(space: UserSpace, row_key: bytes) -> None:
+    if (row := space.get(row_key)) is not None:
+        space.delete(row_key, row)
+
+
+def _store(space: UserSpace, row_key: bytes, row: bytes, previous: bytes | None) -> None:
+    """Writes a row and its timer, or deletes both if `row` is empty."""
+    before_ms, after_ms = deadline(previous) if previous else 0, deadline(row) if row else 0
+    if before_ms and before_ms != after_ms:
+        timers.delete(space, before_ms, TIMER, row_key)
+    if after_ms and before_ms != after_ms:
+        timers.put(space, after_ms, TIMER, row_key)
+    if previous and not row:
+        space.delete(row_key, previous)
+    elif row and row != previous:
+        space.put(row_key, row, previous)
 
 
 def receive(space: UserSpace, entry: OutboxEntry, effect: Effect, arrival_revision: int) -> Iterator[int]:
@@ -53,10 +86,7 @@ def _record(space: UserSpace, entry: OutboxEntry, effect: Effect, message: Messa
         if recent and _RECORD.unpack_from(recent)[1] < restored:
             lost, recent = lost + recent, b""
         lost = _trimmed(lost, effect.clock_ms - REMEMBERED_MS, 2 * RECORDS_MAX)
-        if stored and not lost:
-            space.delete(prefix + _LOST, stored)
-        elif lost and lost != stored:
-            space.put(prefix + _LOST, lost, stored)
+        _store(space, prefix + _LOST, lost, stored)
         known = lost + recent  # a sender's copy can overtake earlier entries
         for owner_id, digest in digests.items():
             at = known.rfind(digest)
@@ -64,7 +94,7 @@ def _record(space: UserSpace, entry: OutboxEntry, effect: Effect, message: Messa
                 earlier[owner_id] = _RECORD.unpack_from(known, at)[1]
     for digest in digests.values():
         recent += _RECORD.pack(digest, effect.revision, effect.clock_ms)
-    space.put(prefix + _RECENT, _trimmed(recent, effect.clock_ms - WINDOW_MS, RECORDS_MAX), previous)
+    _store(space, prefix + _RECENT, _trimmed(recent, effect.clock_ms - WINDOW_MS, RECORDS_MAX), previous)
     return earlier
 
 
