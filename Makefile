@@ -229,7 +229,6 @@ MINUTES ?= 60
 nightly: install tools ## Run the long tests, and randomized tests with fresh seeds (MINUTES=60)
 	@$(MAKE) --no-print-directory $(VENV)/.installed-fuzz || true
 	@$(BIN)/python -m tests.nightly $(MINUTES)
-	@KVRAFT_TRANSPORT=grpcio KVRAFT_PURE_PYTHON=1 $(MAKE) --no-print-directory test clients
 
 .PHONY: chart
 chart: ## Render the Helm chart with the values in tests/deploy (needs Helm)

@@ -1,98 +1,117 @@
-"""python -m tests.nightly [MINUTES]    every long proof, random ones with seeds that were never tried
+"""python -m tests.nightly [MINUTES]    runs the long tests, and the randomized ones with fresh seeds
 
-Half of the minutes (60 if none are given) go to simulated clusters, a quarter to the property tests; what is
-not random (known bugs, crash points, power cuts, an upgrade, members that change) runs once, however long it
-takes. All of it runs whatever fails; the table at the end names each failure's seed.
+MINUTES (default: 60) scales the steps that run for a given time. Simulated clusters and the memory soak each
+take half of it, the property tests a quarter, and fuzzing a twelfth. The other steps run once, however long
+they take. A failure does not stop the run; the final table has the command that reproduces it.
 """
 
 from __future__ import annotations
 
+import os
 import random
+import shlex
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from rich.console import Console
 from rich.table import Table
 
 MINUTES = 60
-SIMULATIONS_PER_ROUND = 500
-"""So many meet every kind of fault; `tests.sim` fails where one never happened."""
+SEEDS_PER_ROUND = 500
+"""Enough for every type of fault to occur, which `tests.sim` checks."""
+WITHOUT_COMPILER = "env KVRAFT_TRANSPORT=grpcio KVRAFT_PURE_PYTHON=1"
+
+
+@dataclass(frozen=True)
+class Step:
+    """A command that runs at least once, and again with new seeds until its time is over."""
+
+    name: str
+    command: str
+    """May contain `{seed}`, or `{seeds}` for a range."""
+    minutes: float = 0
 
 
 @dataclass(slots=True)
 class Outcome:
-    """What became of one proof."""
+    """The result of a step."""
 
     name: str
     rounds: int = 0
     elapsed_s: float = 0.0
-    failures: list[str] = field(default_factory=list)
-    """Commands that repeat what failed."""
+    failed_commands: list[str] = field(default_factory=list)
+
+
+def steps(minutes: int) -> list[Step]:
+    """Returns the steps in the order in which they run."""
+    parallel = f"python -m pytest -q --numprocesses={os.cpu_count()} --dist=loadscope"
+    properties = "-m hypothesis --hypothesis-profile=fresh --hypothesis-seed={seed}"
+    return [
+        Step("simulated clusters", "python -m tests.sim {seeds}", minutes / 2),
+        Step("property tests", f"{parallel} {properties}", minutes / 4),
+        Step("permissions", "python -m tests.property.rights_oracle {seed}"),
+        Step("vulnerabilities", "python -m pip_audit --skip-editable"),
+        Step("mutants", "python -m tests.sim.mutants"),
+        Step("simulated cells", "python -m tests.sim.cells {seeds}"),
+        Step("differential test", "python -m tests.sim.differential {seeds}"),
+        Step("crash points", "python -m tests.crashpoints"),
+        Step("power loss", "python -m tests.powerloss"),
+        Step("restore drill", "python -m tests.cluster.restore_drill"),
+        Step("transport fuzzing", f"python -m tests.hostile.fuzz {max(10, 5 * minutes)} {{seed}}"),
+        Step("memory soak", f"python -m tests.cluster.soak {max(1, minutes // 2)}"),
+        Step("etcd clients", "python -m pytest -q tests/cluster/etcd_clients.py"),
+        Step("client libraries", "python -m tests.clients"),
+        Step("OpenAPI fuzzing", "python -m tests.cluster.openapi_fuzz {seed}"),
+        Step("gateway abuse", "python -m tests.cluster.gateway_abuse {seed}"),
+        Step("long tests", f"{parallel} -m nightly --durations=20"),
+        Step("image", "python -m tests.deploy.image"),
+        Step("rolling upgrade", "python -m pytest -q tests/cluster/rolling_upgrade.py"),
+        Step("membership changes", "python -m pytest -qs tests/cluster/tour.py"),
+        Step("main suite without a compiler", f"{WITHOUT_COMPILER} make test"),
+        Step("clients without a compiler", f"{WITHOUT_COMPILER} make clients"),
+    ]
+
+
+def run(step: Step) -> Outcome:
+    """Runs the rounds of a step."""
+    outcome, started = Outcome(step.name), time.monotonic()
+    while outcome.rounds == 0 or time.monotonic() - started < 60 * step.minutes:
+        seed = random.SystemRandom().randrange(1_000_000, 1_000_000_000)
+        command = step.command.format(seed=seed, seeds=f"{seed}..{seed + SEEDS_PER_ROUND - 1}")
+        print(f"\n{step.name}: {command}", flush=True)
+        program, *arguments = shlex.split(command)
+        if subprocess.run(
+            [sys.executable if program == "python" else program, *arguments], check=False
+        ).returncode:
+            outcome.failed_commands.append(command)
+        outcome.rounds += 1
+    outcome.elapsed_s = time.monotonic() - started
+    print(
+        f"{step.name}: {'FAILED' if outcome.failed_commands else 'passed'} in {outcome.elapsed_s:.0f} s",
+        flush=True,
+    )
+    return outcome
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs every proof and returns 0 if none failed."""
+    """Runs every step, and returns 0 if none failed."""
     if len(arguments) > 1 or not all(each.isdecimal() for each in arguments):
         print(__doc__, file=sys.stderr)
         return 2
-    budget_s = 60.0 * int(arguments[0] if arguments else MINUTES)
-    outcomes = list(_outcomes(budget_s))
-    table = Table("proof", "rounds", "minutes", "failed: repeat with")
+    outcomes = [run(each) for each in steps(int(arguments[0]) if arguments else MINUTES)]
+    table = Table("step", "rounds", "minutes", "failed command")
+    table.columns[-1].overflow = "fold"
     for each in outcomes:
-        table.add_row(each.name, str(each.rounds), f"{each.elapsed_s / 60:.1f}", "\n".join(each.failures))
+        table.add_row(
+            each.name, str(each.rounds), f"{each.elapsed_s / 60:.1f}", "\n".join(each.failed_commands)
+        )
     Console().print(table)
-    failed = sum(bool(each.failures) for each in outcomes)
+    failed = sum(bool(each.failed_commands) for each in outcomes)
     print(f"{len(outcomes) - failed} passed, {failed} failed")
     return 1 if failed else 0
-
-
-def _outcomes(budget_s: float) -> Iterator[Outcome]:
-    yield _repeat("simulated clusters", budget_s / 2, _simulation)
-    yield _repeat("property tests", budget_s / 4, _property_tests)
-    yield _repeat("rights", 0, lambda seed: ["tests.property.rights_oracle", str(seed)])
-    yield _repeat("vulnerabilities", 0, lambda _: ["pip_audit", "--skip-editable"])
-    yield _repeat("known bugs", 0, lambda _: ["tests.sim.mutants"])
-    yield _repeat("simulated cells", 0, lambda seed: ["tests.sim.cells", f"{seed}..{seed + 499}"])
-    yield _repeat("differential test", 0, lambda seed: ["tests.sim.differential", f"{seed}..{seed + 499}"])
-    yield _repeat("crash points", 0, lambda _: ["tests.crashpoints"])
-    yield _repeat("power cuts", 0, lambda _: ["tests.powerloss"])
-    yield _repeat("restore drill", 0, lambda _: ["tests.cluster.restore_drill"])
-    yield _repeat("transport fuzzing", 0, lambda seed: ["tests.hostile.fuzz", "300", str(seed)])
-    yield _repeat("memory soak", 0, lambda _: ["tests.cluster.soak"])
-    yield _repeat("etcd's clients", 0, lambda _: ["pytest", "-q", "tests/cluster/etcd_clients.py"])
-    yield _repeat("client libraries", 0, lambda _: ["tests.clients"])
-    yield _repeat("REST as described", 0, lambda seed: ["tests.cluster.openapi_fuzz", str(seed)])
-    yield _repeat("a gateway under abuse", 0, lambda seed: ["tests.cluster.gateway_abuse", str(seed)])
-    yield _repeat("long tests", 0, lambda _: ["pytest", "-q", "-m", "nightly"])
-    yield _repeat("image", 0, lambda _: ["tests.deploy.image"])
-    yield _repeat("rolling upgrade", 0, lambda _: ["pytest", "-q", "tests/cluster/rolling_upgrade.py"])
-    yield _repeat("changing members", 0, lambda _: ["pytest", "-qs", "tests/cluster/tour.py"])
-
-
-def _simulation(seed: int) -> list[str]:
-    return ["tests.sim", f"{seed}..{seed + SIMULATIONS_PER_ROUND - 1}"]
-
-
-def _property_tests(seed: int) -> list[str]:
-    return ["pytest", "-q", "-m", "hypothesis", "--hypothesis-profile=fresh", f"--hypothesis-seed={seed}"]
-
-
-def _repeat(name: str, budget_s: float, module_of: Callable[[int], list[str]]) -> Outcome:
-    """Runs a module at least once, with fresh seeds, until its time is over."""
-    outcome = Outcome(name)
-    started = time.monotonic()
-    while outcome.rounds == 0 or time.monotonic() - started < budget_s:
-        module = module_of(random.SystemRandom().randrange(1_000_000, 1_000_000_000))
-        command = f"python -m {' '.join(module)}"
-        print(f"\n{name}: {command}", flush=True)
-        if subprocess.run([sys.executable, "-m", *module], check=False).returncode != 0:
-            outcome.failures.append(command)
-        outcome.rounds += 1
-    outcome.elapsed_s = time.monotonic() - started
-    return outcome
 
 
 if __name__ == "__main__":
