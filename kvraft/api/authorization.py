@@ -14,6 +14,12 @@ streams."""
 FIND_LEADER_HEADER = "kvraft-find-leader"
 """Marks a leader lookup: Status includes the leader's client address even for an end user, and GetLease
 waits for the contacted cell's leader instead of going to cell 0."""
+LEADER_PROBE_KEY = b"\x00"
+"""Read by released client libraries to wait for an election, and by gateways to detect disabled auth."""
+AUTH_DISABLED_WARNING = (
+    "TLS is on but auth is disabled, so every client that can connect has full access; run `kvctl auth "
+    "enable`, and set `require_auth` to refuse requests in this state"
+)
 
 
 def header_of(token: str) -> str:

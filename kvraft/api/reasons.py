@@ -385,6 +385,13 @@ class Reason(ReasonRow):
     CREDENTIALS_INVALID = _row(
         "UNAUTHENTICATED", "the token is invalid, expired or revoked", "obtain a new token"
     )
+    AUTH_DISABLED = _row(
+        "UNAVAILABLE",
+        "auth is not enabled, and `require_auth` forbids serving without it",
+        "run `kvctl auth enable` through a node's `local_socket`, or with an administrator's token",
+        action="repeat elsewhere",
+        retry_after_ms=1_000,
+    )
     FORBIDDEN = _row(
         "PERMISSION_DENIED",
         "the caller lacks the required permission",

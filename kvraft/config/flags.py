@@ -46,6 +46,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "peer_tls_key_file": "PEM private key of the peer certificate.",
         "peer_tls_ca_file": "PEM file of peer CAs. Peers need a certificate signed by one of them.",
         "insecure": "Allow plaintext on addresses other than loopback.",
+        "require_auth": "While auth is disabled, report not ready and serve only administrators and "
+        "`local_socket`.",
         "local_socket": "Path of a Unix socket that grants all permissions without a token.",
     },
     "Replication": {
@@ -160,6 +162,9 @@ def config_flags(command: CommandT, keys: Collection[str] = _FLAG_HELP.keys()) -
         if key not in keys or key in ("initial_members", "insecure"):
             continue
         default = default_of(key)
+        if isinstance(default, bool):
+            command = click.option(flag(key), key, flag_value="true", default=None, help=text)(command)
+            continue
         command = click.option(
             flag(key),
             key,

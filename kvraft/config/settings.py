@@ -119,6 +119,8 @@ class ServerConfig:
     peer_tls_ca_file: Path | None = None
     insecure: bool = False
     """Plaintext also beyond this machine."""
+    require_auth: bool = False
+    """Whether clients are refused while auth is disabled."""
 
     @property
     def backups_kept(self) -> timedelta | None:
@@ -149,7 +151,7 @@ class ServerConfig:
         """The flags that give a new member the same transport security as this node."""
         files = {key: getattr(self, key) for key in KEYS if key.startswith(("tls_", "peer_tls_"))}
         flags = [f"{flag(key)}={path}" for key, path in files.items() if path is not None]
-        return [*flags, flag("insecure")] if self.insecure else flags
+        return flags + [flag(key) for key in ("insecure", "require_auth") if getattr(self, key)]
 
     @property
     def cluster_id(self) -> int:

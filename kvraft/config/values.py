@@ -184,6 +184,7 @@ _DIRECTORY = ValueKind(
 _MILLISECONDS = " (milliseconds)"
 _BYTES = " (bytes)"
 
+_BOOLEAN = ValueKind("true or false", "BOOLEAN", _read_boolean, text_files.boolean)
 _PEM_FILE = ValueKind("the path of a PEM file", "FILE", _read_file_path, _read_file_path)
 
 _MEMBER_KEYS = {"id": _NODE_ID, "client_address": _ADDRESS, "peer_address": _ADDRESS}
@@ -262,7 +263,8 @@ KEYS: Mapping[str, ValueKind] = {
     "peer_tls_cert_file": _PEM_FILE,
     "peer_tls_key_file": _PEM_FILE,
     "peer_tls_ca_file": _PEM_FILE,
-    "insecure": ValueKind("true or false", "BOOLEAN", _read_boolean, text_files.boolean),
+    "insecure": _BOOLEAN,
+    "require_auth": _BOOLEAN,
 }
 """Every key, and how its value is read."""
 

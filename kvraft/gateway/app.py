@@ -17,6 +17,7 @@ from starlette.websockets import WebSocket
 from kvraft.api.operations import names_of_rpcs
 from kvraft.client.wire import tracing
 from kvraft.gateway import metrics, relay, sockets, unary
+from kvraft.gateway.auth_check import AuthCheck
 from kvraft.gateway.calls import Headers, Shared
 from kvraft.gateway.devices import endpoints
 from kvraft.gateway.devices.connection import Devices
@@ -43,6 +44,7 @@ class Gateway:
         """Listens for Prometheus. Set it before the application starts."""
         self._backend = backend
         self._settings = settings
+        backend.awaits_auth = settings.require_auth
         self._streams = OpenStreams()
         self._meters = metrics.Meters()
         self._shared = Shared(backend, self._streams)
@@ -131,12 +133,25 @@ class Gateway:
             if self.metrics_socket is not None:
                 seen = metrics.Seen(self._meters, self._streams, self._backend, self._shared.slots)
                 tasks.create_task(metrics.serve(self.metrics_socket, seen, ended))
+            checking = await self._check_auth(tasks)
             await send({"type": "lifespan.startup.complete"})
             await receive()
             ended.set()
+            if checking is not None:
+                checking.cancel()
         await self._shared.cells.close()
         await self._backend.close()
         await send({"type": "lifespan.shutdown.complete"})
+
+    async def _check_auth(self, tasks: asyncio.TaskGroup) -> asyncio.Task[None] | None:
+        """Starts following the cluster's auth state, if the gateway requires auth or uses TLS."""
+        settings = self._settings
+        if not (settings.require_auth or settings.ca_file or settings.tls_cert_file):
+            return None
+        check = AuthCheck(self._backend, is_required=settings.require_auth, end_streams=self.let_go)
+        if settings.require_auth:
+            await check.check()  # so that the first requests are not refused
+        return tasks.create_task(check.run())
 
 
 def _handshake_refusal(scope: Scope, origins: Collection[str]) -> Problem | None:

@@ -27,6 +27,13 @@ from kvraft.tls.files import TlsError, WatchedFiles
     "https://app.example.org, or * for any. Repeatable. Default: same origin only.",
 )
 @click.option(
+    "--require-auth",
+    is_flag=True,
+    envvar="KVRAFT_REQUIRE_AUTH",
+    help="Refuse requests and report not ready while the cluster's auth is disabled, which is checked "
+    "every second. Default: $KVRAFT_REQUIRE_AUTH, or false.",
+)
+@click.option(
     "--policy-file",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help="TOML file that limits methods, request rate, streams and request size (see "

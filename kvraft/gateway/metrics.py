@@ -155,7 +155,9 @@ async def serve(listening: socket.socket, seen: Seen, until: asyncio.Event) -> N
     """Serves the metrics and health probes of this process until the event is set."""
 
     async def is_ready() -> bool:
-        return not seen.streams.is_stopping and await seen.backend.is_connected()
+        return (
+            not (seen.streams.is_stopping or seen.backend.awaits_auth) and await seen.backend.is_connected()
+        )
 
     async def read() -> Iterable[Family]:
         return [*exposition.read(METRICS, seen), *exposition.of_process()]

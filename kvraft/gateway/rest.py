@@ -146,6 +146,7 @@ class Rest:
     async def _check_ready(self) -> None:
         if self._shared.streams.is_stopping:
             raise stopping()
+        self._shared.backend.check_auth()
         if not await self._shared.backend.is_connected():
             raise Problem(503, "CONNECT_FAILED", "no node can be reached")
 

@@ -18,6 +18,8 @@ class GatewaySettings(WebSettings):
     """What callers may ask for; None: nothing is forbidden."""
     metrics_address: str | None
     """Where Prometheus asks; None: nowhere."""
+    require_auth: bool = False
+    """Whether requests are refused while the cluster's auth is disabled."""
     sse_online: bool = False
     """Whether devices that read over SSE get a session by default."""
     cached: tuple[str, ...]

@@ -4,16 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import random
 from collections import OrderedDict
 from collections.abc import Sequence
 from functools import partial
 from weakref import WeakValueDictionary
 
+import grpc.aio
+
 from kvraft.api.addresses import is_loopback
+from kvraft.api.authorization import LEADER_PROBE_KEY
 from kvraft.api.reasons import Reason
-from kvraft.client.errors import Unauthenticated
+from kvraft.client.errors import Unauthenticated, Unavailable
+from kvraft.client.wire.cell_route import PROBE_TIMEOUT_S
 from kvraft.client.wire.endpoint import is_local
+from kvraft.client.wire.method import Method
 from kvraft.client.wire.routes import KnownLeader
+from kvraft.client.wire.status import error_of_attempt
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.cache import Cache, Totals
 from kvraft.proxy.callers import Caller, Service, method_of
@@ -22,11 +29,16 @@ from kvraft.proxy.policy import Policy
 from kvraft.proxy.pool import headers_for
 from kvraft.proxy.routing import Nodes
 from kvraft.tls.files import TlsFiles
+from kvraft.v1 import kv_pb2
 
 __all__ = ["Backend", "Caller", "KnownLeader", "method_of"]
 
 CALLERS_MAX = 1_000
 """Idle services that are kept, and as many idle end users. The least recently used one is evicted."""
+_GET: Method[kv_pb2.GetResponse] = method_of(
+    kv_pb2.DESCRIPTOR.services_by_name["KvService"].methods_by_name["Get"]
+)
+_PROBE = kv_pb2.GetRequest(key=LEADER_PROBE_KEY)
 
 
 class Backend:
@@ -54,6 +66,8 @@ class Backend:
             self._nodes, tls, lambda each: are_local if is_loopback(each) else is_secure or not are_local
         )
         self.policy = policy or Policy()
+        self.awaits_auth = False
+        """Whether all callers are refused, because auth is required and not known to be enabled."""
         self.cached = Totals()
         self._cache = partial(Cache, prefixes=cached, totals=self.cached)
         self._services = OrderedDict({"": self._new_service("")})
@@ -64,7 +78,8 @@ class Backend:
 
     async def caller(self, token: str, method: str = "") -> Caller:
         """Returns whoever shows this token; an empty one: nobody in particular. `method`: what they ask
-        for. Raises Unauthenticated, and what `Allowance` raises."""
+        for. Raises Unauthenticated, Unavailable, and what `Allowance` raises."""
+        self.check_auth()
         caller: Caller | None = self._services.get(token)
         if caller is not None:
             self._services.move_to_end(token)
@@ -74,6 +89,25 @@ class Backend:
             caller = await self._add_service(token)
         caller.allowance.take(method)
         return caller
+
+    def check_auth(self) -> None:
+        """Raises Unavailable while callers are refused."""
+        if self.awaits_auth:
+            raise Unavailable(Reason.AUTH_DISABLED.what, reason=Reason.AUTH_DISABLED.name)
+
+    async def is_auth_enabled(self) -> bool | None:
+        """Returns whether the cluster refuses an anonymous read, or None if no node can tell."""
+        pool = self._cells.default.calls
+        for address in random.sample(pool.addresses, len(pool.addresses)):
+            try:
+                await pool.endpoint(address, headers_for("")).unary(_GET, _PROBE, PROBE_TIMEOUT_S)
+            except grpc.aio.AioRpcError as status:
+                reason = error_of_attempt(status, _GET, address).reason
+                if reason in (Reason.CREDENTIALS_MISSING.name, Reason.AUTH_DISABLED.name):
+                    return reason == Reason.CREDENTIALS_MISSING.name
+            else:
+                return False
+        return None
 
     def headers(self, token: str, client_id: str = "") -> Headers:
         """Returns the metadata that authenticates a call. Raises Unauthenticated."""

@@ -54,14 +54,17 @@ FAILURES_MAX = 20
 POLLED_CALLS_MAX = 200
 """Idle end-user calls that one `look` checks while the feature level has no revocation records."""
 _CHANGED = Refused(Reason.CALLER_CHANGED, "the caller's permissions changed during the call")
+_ADMINISTER_AUTH = auth_pb2.Grant(access=operation_pb2.ACCESS_ADMIN, resource=operation_pb2.RESOURCE_AUTH)
 _THROTTLED = Refused(Reason.RATE_LIMITED, "too many requests with this invalid or expired token")
 
 
 class Authority:
     """Judges the callers of one node."""
 
-    def __init__(self, node: Serving) -> None:
+    def __init__(self, node: Serving, *, is_required: bool = False) -> None:
+        """`is_required`: the setting `require_auth`."""
         self._node = node
+        self.is_required = is_required
         self._row: bytes | None = None
         """That of `keys.AUTH` from which on what is known holds."""
         self._known: dict[Credentials, Rights] = {}
@@ -98,7 +101,17 @@ class Authority:
             call.judgement = await self._authenticate(call.credentials)
             if isinstance(call.judgement, Refused):
                 return
+        elif self.is_required and not self._is_exempt(call, operation):
+            raise RequestError.of(Reason.AUTH_DISABLED)
         self._begin(call)
+
+    def _is_exempt(self, call: Call, operation: Operation) -> bool:
+        """Returns whether a call is exempt from `require_auth`: a status query, or an administrator's."""
+        assert call.context is not None
+        if operation.resource == operation_pb2.RESOURCE_NODE:
+            return True
+        rights = self._rights_of(credentials_of(call.context))
+        return isinstance(rights, Rights) and rights.includes(_ADMINISTER_AUTH)
 
     def judge_now(self, call: Call) -> bool:
         """Authenticates a new call without waiting. Returns False if `judge` must decide, or refuse."""
@@ -113,6 +126,8 @@ class Authority:
             call.judgement = self._rights_of(call.credentials)
             if isinstance(call.judgement, Refused):
                 return False
+        elif self.is_required:
+            return False
         self._begin(call)
         return True
 

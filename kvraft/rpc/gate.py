@@ -26,6 +26,7 @@ import structlog
 from google.protobuf.message import DecodeError, Message
 
 from kvraft.api import errors
+from kvraft.api.authorization import LEADER_PROBE_KEY
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, of_rpc, operations
 from kvraft.api.reasons import UNREAD, Reason
@@ -52,8 +53,6 @@ Audit = Callable[[Operation, Message], Awaitable[None]]
 
 HEADERS_MAX = 100
 """Per call. gRPC stores each header separately, so 1,000 empty ones cost as much as a 100 KiB request."""
-LEADER_PROBE_KEY = b"\x00"
-"""Released client libraries read this key to wait for an election, whatever their permissions."""
 CARRIED_ANSWER_BYTES = 1 << 10
 """The response size that a BatchCall reserves for each of its calls. Larger responses are accounted for."""
 
@@ -104,7 +103,8 @@ def _authorize(operation: Operation, request: Message | None, call: Call) -> Non
         try:
             call.judgement.check(operation, request)
         except RequestError as refusal:
-            _log_refusal(call, operation, refusal)
+            if not _is_probe(request):
+                _log_refusal(call, operation, refusal)
             raise
     refused = None if operation.resource == operation_pb2.RESOURCE_NODE else call.shut()
     if refused is not None and operation.name != "RejoinCell":  # every cell may be waiting to rejoin
@@ -124,9 +124,13 @@ def _log_refusal(call: Call, operation: Operation, refusal: RequestError) -> Non
     _log.warning(event, principal=principal, method=operation.name, reason=refusal.reason.name)
 
 
+def _is_probe(request: Message | None) -> bool:
+    return type(request) is kv_pb2.GetRequest and request.key == LEADER_PROBE_KEY
+
+
 def _is_unprivileged_probe(operation: Operation, request: Message, call: Call) -> bool:
     """Returns whether an authenticated caller reads `LEADER_PROBE_KEY` without permission to see it."""
-    if call.judgement is None or type(request) is not kv_pb2.GetRequest or request.key != LEADER_PROBE_KEY:
+    if call.judgement is None or not _is_probe(request):
         return False
     try:
         call.judgement.check(operation, request)

@@ -14,9 +14,9 @@ from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 from google.protobuf.message import DecodeError
 
+from kvraft.api.authorization import LEADER_PROBE_KEY
 from kvraft.api.operations import Operation, operations
 from kvraft.node.serving import Serving
-from kvraft.rpc import gate
 from kvraft.rpc.authority import Authority
 from kvraft.rpc.batched_reads import BatchedReads
 from kvraft.rpc.batched_writes import BatchedWrites
@@ -42,7 +42,7 @@ class _Route(NamedTuple):
 
 def _is_special_get(request: kv_pb2.GetRequest) -> bool:
     is_linearizable = request.consistency in (0, common_pb2.CONSISTENCY_LINEARIZABLE)
-    return not is_linearizable or request.min_revision > 0 or request.key == gate.LEADER_PROBE_KEY
+    return not is_linearizable or request.min_revision > 0 or request.key == LEADER_PROBE_KEY
 
 
 def _is_ephemeral(request: message_pb2.SendMessageRequest) -> bool:

@@ -18,6 +18,8 @@ import structlog
 
 from kvraft import compiled
 from kvraft.api.addresses import AddressError, MemberAddresses
+from kvraft.api.authorization import AUTH_DISABLED_WARNING
+from kvraft.api.reasons import Reason
 from kvraft.config.settings import RELOADABLE, ServerConfig, reloaded
 from kvraft.config.values import ConfigError
 from kvraft.machine.errors import UnknownCommandError
@@ -308,6 +310,7 @@ class _Server:
             cluster=cluster,
             backups_kept=self._config.backups_kept,
             media=self._config.media,
+            require_auth=self._config.require_auth,
         )
 
     def reload(self, load: Callable[[], ServerConfig]) -> None:
@@ -387,6 +390,7 @@ class _Server:
                 config=self._config,
                 node=self._node,
                 calls=self._client_port.gate.calls,
+                authority=self._client_port.authority,
                 disk=self._disk,
                 log=self._log,
                 tls=self._tls,
@@ -417,11 +421,18 @@ class _Server:
         to serve from, and room on the disk; and gives back the memory that a burst has left."""
         heap = Heap()
         serving: bool | None = None
+        was_auth_enabled: bool | None = None
         health = ServingStatus(self._node, self._role_changed.set)
         while True:
             self._role_changed.clear()
             replica = self._node.replica
+            authority = self._client_port.authority
+            authority.look(self._client_port.gate.calls.streams)
             can_serve = health.poll()
+            if can_serve and authority.is_enabled is not was_auth_enabled:
+                was_auth_enabled = authority.is_enabled
+                self._log_auth(is_enabled=was_auth_enabled)
+            can_serve = can_serve and (authority.is_enabled or not authority.is_required)
             if can_serve is not serving:
                 serving = can_serve
                 await self._client_port.set_health(serving=serving)
@@ -432,7 +443,6 @@ class _Server:
             )
             self._supervisor.tell("WATCHDOG=1")
             self._log_alarms()
-            self._client_port.authority.look(self._client_port.gate.calls.streams)
             if replica.members.is_removed and not self._stop_requested.is_set():
                 logger.error(REMOVED, node=self._identity.node_id)
                 with contextlib.suppress(OSError):  # on a full disk the others have to say it again
@@ -440,6 +450,14 @@ class _Server:
                 self._stop_requested.set()
             await asyncio.to_thread(heap.give_back)
             await until_set(self._role_changed, WATCH_INTERVAL_S)
+
+    def _log_auth(self, *, is_enabled: bool) -> None:
+        if is_enabled:
+            logger.info("auth is enabled")
+        elif self._config.require_auth:
+            logger.warning(f"refusing clients: {Reason.AUTH_DISABLED.what}; {Reason.AUTH_DISABLED.advice}")
+        elif self._config.tls_cert_file is not None:
+            logger.warning(AUTH_DISABLED_WARNING)
 
     def _log_alarms(self) -> None:
         """Logs what is wrong when it begins, and when it ends."""

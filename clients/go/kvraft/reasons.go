@@ -236,6 +236,9 @@ const CredentialsMissing Reason = "CREDENTIALS_MISSING"
 // CredentialsInvalid: the token is invalid, expired or revoked.
 const CredentialsInvalid Reason = "CREDENTIALS_INVALID"
 
+// AuthDisabled: auth is not enabled, and `require_auth` forbids serving without it.
+const AuthDisabled Reason = "AUTH_DISABLED"
+
 // Forbidden: the caller lacks the required permission.
 const Forbidden Reason = "FORBIDDEN"
 
@@ -317,7 +320,7 @@ const MessageTooLarge Reason = "MESSAGE_TOO_LARGE"
 // repeats tells whether a call that failed so may succeed if it is made again.
 func (reason Reason) repeats() bool {
 	switch reason {
-	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, MediaStoreUnavailable, RightsChanged, CallerChanged, ShardMoved, ShardMoving, ConnectFailed, ConnectionLost:
+	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, MediaStoreUnavailable, AuthDisabled, RightsChanged, CallerChanged, ShardMoved, ShardMoving, ConnectFailed, ConnectionLost:
 		return true
 	}
 	return false

@@ -115,7 +115,9 @@ class OpsEndpoint:
         subject = self._subject
         if subject is None:
             return _checked({"started": False})
-        return _checked(await self._in_node_loop(readiness.checks(subject.node)))
+        checks = await self._in_node_loop(readiness.checks(subject.node))
+        authority = subject.authority
+        return _checked({**checks, "auth": authority.is_enabled} if authority.is_required else checks)
 
     async def _startupz(self, _: Request) -> Response:
         return _checked({"started": self._subject is not None})

@@ -21,6 +21,7 @@ from kvraft.metrics.table import Kind, Labelled, Metric, Value
 from kvraft.node.alarms import name_of
 from kvraft.node.disk import ThreadedDisk
 from kvraft.node.node import Node
+from kvraft.rpc.authority import Authority
 from kvraft.rpc.calls import Calls
 from kvraft.rpc.users.media_keeper import MediaKeeper
 from kvraft.server.ops.cell_metrics import CELL_METRICS
@@ -48,6 +49,7 @@ class Subject:
     config: ServerConfig
     node: Node
     calls: Calls
+    authority: Authority
     disk: ThreadedDisk
     log: LogStorage
     tls: NodeTls
