@@ -198,7 +198,12 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
             raise _refused(f"cell {cell_id} belongs to another cluster")
         if own is None and envelope.cluster_name == self._cluster_name and envelope.HasField("incarnation"):
             self._node.cells.identity.note_expected()
-        elif own is None and (not cell_id or envelope.cluster_name != self._cluster_name):
+        elif own is None and envelope.cluster_name != self._cluster_name:
+            raise _refused(
+                f"the node is not a cell of a cluster named {envelope.cluster_name!r}: its cluster_name is "
+                f"{self._cluster_name!r}"
+            )
+        elif own is None and not cell_id:
             raise _refused(f"the node is not a cell of a cluster named {envelope.cluster_name!r}")
 
 

@@ -3,6 +3,8 @@
 A node that begins a cluster votes as one that has never voted. One that has lost its data directory looks the
 same, and two such of three could elect each other beside the third, which has everything. So a cluster begins
 when all its initial members have met: whoever belongs to it refuses a node that it knows with other data.
+
+Two new nodes that are configured differently cannot tell which of them is wrong, so both log it and wait.
 """
 
 from __future__ import annotations
@@ -30,6 +32,21 @@ ANSWER_TIMEOUT_S = 1.0
 PAUSE_S = 0.05
 ROUNDS_PER_LINE = 10
 """How often it is told who is waited for."""
+MISCONFIGURED = grpc.StatusCode.INVALID_ARGUMENT
+"""The status of a node without data whose configuration differs from the caller's."""
+OTHER_CLUSTER = grpc.StatusCode.ALREADY_EXISTS
+"""The status of a node whose data belongs to a cluster with another name, or to another cell."""
+
+
+def difference(request: raft_pb2.MeetRequest, node_id: int, cluster_name: str, cell: int) -> str:
+    """Describes how the caller's cluster name or cell differs from this node's; empty if neither does."""
+    for key, own, other in (
+        ("cluster_name", cluster_name, request.cluster_name),
+        ("cell", cell, request.cell),
+    ):
+        if own != other:
+            return f"{key} is {own!r} on node {node_id} but {other!r} on node {request.envelope.sender_id}"
+    return ""
 
 
 class Founder(raft_pb2_grpc.RaftServiceServicer):
@@ -55,12 +72,15 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
         self._credentials = credentials
         self._transport = transport
         self._others = {peer: address for peer, address in peer_addresses.items() if peer != node_id}
+        self._disagreements: dict[int, grpc.aio.AioRpcError] = {}
+        """By peer, while it answers with MISCONFIGURED or OTHER_CLUSTER."""
 
     async def meet(self, port: PeerPort) -> int | None:
         """Waits until all others have answered, and answers them by `port` until something else is served
         there. Returns the id of a cluster that is there and expects this node as a learner; None: one begins.
 
-        Raises DataDirectoryError if the cluster is there and knows this node with other data."""
+        Raises DataDirectoryError if the cluster is there and knows this node with other data, or if a
+        majority of the initial members belongs to another cluster."""
         missing, rounds = dict(self._others), 0
         await port.serve(self)
         async with self._stubs() as stubs:
@@ -76,12 +96,21 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
                 }
                 if missing:
                     rounds += 1
+                    self._check_majority()
                     if rounds % ROUNDS_PER_LINE == 0:
                         logger.info(
                             "waiting for all initial members to bootstrap the cluster", missing=missing
                         )
-                    await asyncio.sleep(PAUSE_S)
+                    await asyncio.sleep(ANSWER_TIMEOUT_S if self._disagreements else PAUSE_S)
         return None
+
+    def _check_majority(self) -> None:
+        """Raises DataDirectoryError if a majority of the initial members belongs to another cluster."""
+        others = [each for each in self._disagreements.values() if each.code() is OTHER_CLUSTER]
+        if 2 * len(others) > len(self._others) + 1:
+            raise DataDirectoryError(
+                f"the other initial members belong to another cluster: {others[0].details()}"
+            )
 
     @contextlib.asynccontextmanager
     async def _stubs(self) -> AsyncIterator[dict[int, Any]]:
@@ -103,6 +132,7 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
             target_id=peer,
             sender_build=convert.build_to_proto(levels.OWN),
         )
+        before = self._disagreements.pop(peer, None)
         try:
             answer: raft_pb2.MeetResponse = await stub.Meet(
                 raft_pb2.MeetRequest(envelope=envelope, cluster_name=self._cluster_name, cell=self._cell),
@@ -112,18 +142,30 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
         except grpc.aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.FAILED_PRECONDITION:
                 raise DataDirectoryError(f"the cluster already exists: {error.details()}") from None
+            if error.code() in (MISCONFIGURED, OTHER_CLUSTER):
+                self._disagreements[peer] = error
+                if before is None or before.details() != error.details():
+                    logger.error(
+                        "cannot bootstrap the cluster; correct the wrong setting and restart that node",
+                        problem=error.details(),
+                    )
             return None
         return answer
 
     async def Meet(  # noqa: N802 - the name of the RPC
         self, request: raft_pb2.MeetRequest, context: grpc.aio.ServicerContext[Any, Any]
     ) -> raft_pb2.MeetResponse:
-        said = request.envelope
-        if (said.cluster_id, said.target_id) != (self._cluster_id, self._node_id):
+        said, own = request.envelope, self._node_id
+        if (said.cluster_id, said.target_id) != (self._cluster_id, own):
+            members = ", ".join(map(str, sorted([own, *self._others])))
+            problem = difference(request, own, self._cluster_name, self._cell) or (
+                f"node {own} has the initial members {members}, but node {said.sender_id} lists others"
+                if said.target_id == own
+                else f"node {said.sender_id} lists the address of node {own} for node {said.target_id}"
+            )
             await context.abort(
-                grpc.StatusCode.FAILED_PRECONDITION,
-                f"node {self._node_id} is configured for another cluster: cluster_name and initial_members "
-                "must be the same on all nodes, and so must cell",
+                MISCONFIGURED,
+                f"{problem}; cluster_name, cell and initial_members must be the same on all nodes",
             )
         return raft_pb2.MeetResponse(joins=False)
 

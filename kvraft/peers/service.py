@@ -19,7 +19,7 @@ from kvraft.node.forwarding import ForwardedGroup, GroupRefused
 from kvraft.node.levels import FeatureLevelError
 from kvraft.node.node import Node
 from kvraft.node.offers import SnapshotRefusedError, check_offer
-from kvraft.peers import convert, snapshots
+from kvraft.peers import convert, founding, snapshots
 from kvraft.peers.convert import PeerProtocolError
 from kvraft.peers.network import PeerNetwork
 from kvraft.peers.streams import ACCEPTED, REMOVED, InboundStreams, read_each
@@ -83,7 +83,10 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
             )
         sender = members.member(NodeId(envelope.sender_id))
         joins = sender is not None and not sender.is_voter and not sender.incarnation
-        if joins and (request.cluster_name, request.cell) == (own.cluster_name, self._cell):
+        difference = founding.difference(request, own.node_id, own.cluster_name, self._cell)
+        if difference and envelope.cluster_id != own.cluster_id:
+            await context.abort(founding.OTHER_CLUSTER, difference)
+        if joins:
             envelope.cluster_id = own.cluster_id  # which it cannot know yet
         await self._check(envelope, context)
         return raft_pb2.MeetResponse(joins=joins, cluster_id=own.cluster_id)

@@ -10,9 +10,11 @@ from typing import Any
 import grpc
 import grpc.aio
 import pytest
+from structlog.testing import capture_logs
 
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
 from kvraft.local.child_nodes import loopback_members
+from kvraft.peers import founding
 from kvraft.peers.founding import Founder
 from kvraft.peers.port import PeerPort
 from kvraft.storage.errors import DataDirectoryError
@@ -41,10 +43,10 @@ async def ports(count: int) -> AsyncIterator[tuple[list[PeerPort], dict[int, str
             await port.close()
 
 
-def founder(node_id: int, addresses: dict[int, str], cluster_id: int = 7) -> Founder:
+def founder(node_id: int, addresses: dict[int, str], cluster_id: int = 7, name: str = "chat") -> Founder:
     return Founder(
         cluster_id=cluster_id,
-        cluster_name="chat",
+        cluster_name=name,
         node_id=node_id,
         peer_addresses=addresses,
         credentials=None,
@@ -88,16 +90,60 @@ def test_who_is_expected_with_an_empty_data_directory_waits_for_nobody_else() ->
     asyncio.run(story())
 
 
-def test_who_was_told_of_other_members_is_refused() -> None:
+@pytest.mark.parametrize(
+    ("name", "problem"),
+    [
+        ("chta", "cluster_name is 'chta' on node 2 but 'chat' on node 1"),
+        ("chat", "node 2 has the initial members 1, 2, but node 1 lists others"),
+    ],
+)
+def test_a_misconfigured_member_is_reported_and_awaited(
+    monkeypatch: pytest.MonkeyPatch, name: str, problem: str
+) -> None:
+    monkeypatch.setattr(founding, "ANSWER_TIMEOUT_S", 0.2)
+
     async def story() -> None:
         async with ports(2) as ((one, two), addresses):
-            other = asyncio.create_task(founder(2, addresses, cluster_id=8).meet(two))
-            with pytest.raises(DataDirectoryError, match="initial_members must be the same"):
-                await founder(1, addresses).meet(one)
-            other.cancel()
-            await asyncio.wait((other,))
+            await two.serve(founder(2, addresses, cluster_id=8, name=name))
+            with capture_logs() as lines:
+                correct = asyncio.create_task(founder(1, addresses).meet(one))
+                while not (correct.done() or any(problem in each.get("problem", "") for each in lines)):
+                    await asyncio.wait((correct,), timeout=0.01)
+            assert not correct.done()
+            await two.serve(founder(2, addresses))
+            assert await correct is None
 
-    asyncio.run(story())
+    asyncio.run(asyncio.wait_for(story(), 60))
+
+
+class Foreign(raft_pb2_grpc.RaftServiceServicer):
+    """A member of a running cluster with another name."""
+
+    def __init__(self) -> None:
+        self.was_asked_again = asyncio.Event()
+        self._calls = 0
+
+    async def Meet(self, request: raft_pb2.MeetRequest, context: Any) -> None:  # noqa: N802
+        self._calls += 1
+        if self._calls > 1:
+            self.was_asked_again.set()
+        await context.abort(founding.OTHER_CLUSTER, founding.difference(request, 2, "test", 0))
+
+
+def test_only_a_majority_in_another_cluster_stops_a_new_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(founding, "ANSWER_TIMEOUT_S", 0.2)
+
+    async def story() -> None:
+        async with ports(3) as ((one, two, three), addresses):
+            await two.serve(foreign := Foreign())
+            new = asyncio.create_task(founder(1, addresses).meet(one))
+            await foreign.was_asked_again.wait()
+            assert not new.done()
+            await three.serve(Foreign())
+            with pytest.raises(DataDirectoryError, match="is 'test' on node 2 but 'chat' on node 1"):
+                await new
+
+    asyncio.run(asyncio.wait_for(story(), 60))
 
 
 def test_a_node_without_data_tells_a_restored_leader_to_call_again() -> None:

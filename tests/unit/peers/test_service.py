@@ -467,3 +467,13 @@ def test_an_initial_member_that_has_no_data_is_told_whether_to_begin(
                 assert (await call).joins is joins
 
     runner.run(story())
+
+
+def test_a_new_node_with_another_cluster_name_learns_both_names(runner: asyncio.Runner, disk: Disk) -> None:
+    async def story() -> None:
+        async with Service(Node(), disk) as stub:
+            envelope = raft_pb2.Envelope(cluster_id=99, sender_id=LEADER, target_id=FOLLOWER)
+            with pytest.raises(grpc.aio.AioRpcError, match=r"cluster_name is '\w+' on .* but 'typo' on"):
+                await stub.Meet(raft_pb2.MeetRequest(envelope=envelope, cluster_name="typo"))
+
+    runner.run(story())
