@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from decimal import Decimal
 from functools import wraps
 from typing import Any
 
 import click
 
 from kvctl.parameters import SECONDS_MAX, UINT64_MAX
+from kvraft.api.units import MILLISECONDS, SIZE_PREFIXES, parse_duration_ms, parse_size
 
-_SECONDS = {"w": 604_800, "d": 86_400, "h": 3_600, "m": 60, "s": 1}
-_NUMBER = r"[0-9]{1,20}(?:\.[0-9]{1,9})?"
-_DURATION_PART = re.compile(rf"({_NUMBER})([wdhms])")
-_SIZE = re.compile(rf"({_NUMBER}) ?(?:([kmgt])(i?))?b?", re.IGNORECASE | re.ASCII)
-_PREFIXES = "KMGT"
+_SECONDS = {unit: MILLISECONDS[unit] // 1_000 for unit in "dhms"}
 
 
 class _Time(click.ParamType[datetime]):
@@ -48,10 +43,10 @@ class Duration(click.ParamType[float]):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         if self._may_be_off and value in ("off", "0"):
             return 0.0
-        text = f"{value}s" if re.fullmatch(_NUMBER, value) else value
-        if not text or _DURATION_PART.sub("", text):
-            self.fail(f"{value!r} is not a duration such as 30s, 15m, 12h, 7d or 2w.", param, ctx)
-        seconds = sum(float(number) * _SECONDS[unit] for number, unit in _DURATION_PART.findall(text))
+        try:
+            seconds = float(parse_duration_ms(value, default_unit="s") / 1_000)
+        except ValueError as error:
+            self.fail(f"{error}.", param, ctx)
         if not 1 <= seconds <= self._at_most:
             self.fail(f"{value} is not in range: 1s to {duration_text(self._at_most)}.", param, ctx)
         return seconds
@@ -63,12 +58,10 @@ class _Size(click.ParamType[int]):
     name = "size"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        match = _SIZE.fullmatch(value)
-        if match is None:
-            self.fail(f"{value!r} is not a size such as 1048576, 500MB or 64MiB.", param, ctx)
-        number, prefix, is_binary = match.groups()
-        exponent = _PREFIXES.index(prefix.upper()) + 1 if prefix else 0
-        size = Decimal(number) * (1024 if is_binary else 1000) ** exponent
+        try:
+            size = parse_size(value)
+        except ValueError as error:
+            self.fail(f"{error}.", param, ctx)
         if 0 < size < 1 or size > UINT64_MAX:
             self.fail(f"{value} is not in range: 0 to {UINT64_MAX:,} bytes.", param, ctx)
         return int(size)
@@ -117,6 +110,6 @@ def duration_text(seconds: float) -> str:
 
 def size_text(size_bytes: int) -> str:
     """Returns a size in a binary unit, such as `64 MiB`."""
-    exponent = min(max(0, size_bytes.bit_length() - 1) // 10, len(_PREFIXES))
-    unit = f"{_PREFIXES[exponent - 1]}iB" if exponent else "B"
+    exponent = min(max(0, size_bytes.bit_length() - 1) // 10, len(SIZE_PREFIXES))
+    unit = f"{SIZE_PREFIXES[exponent - 1]}iB" if exponent else "B"
     return f"{round(size_bytes / 1024**exponent, 1):.12g} {unit}"

@@ -15,5 +15,6 @@ Modules:
     media_uris     the URIs of media files
     digest         row hashes and the state digest
     text_files     encodings, line endings and letter case of users' files
+    units          sizes and durations with units
     copyable       exceptions that can be pickled
 """

@@ -8,6 +8,7 @@ import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from decimal import Decimal
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, get_args
@@ -17,6 +18,7 @@ from kvraft.api.addresses import MemberAddresses, parse_address
 from kvraft.api.invitation import Invitation
 from kvraft.api.limits import LEASE_TTL_MS_MAX, MEDIA_BYTES_MAX
 from kvraft.api.shards import CELL_ID_MAX
+from kvraft.api.units import parse_duration_ms, parse_size
 from kvraft.backup.retention import Retention
 from kvraft.process.logs import LogFormat, LogLevel
 from kvraft.wire.transports import TransportSetting
@@ -41,14 +43,50 @@ class ValueKind:
     from_text: Callable[[str], Any]
 
 
-def _whole_number(minimum: int, maximum: int, unit: str, multiple_of: int = 1) -> ValueKind:
+def _whole_number(minimum: int, maximum: int, multiple_of: int = 1) -> ValueKind:
     def from_toml(value: object) -> int:
         if type(value) is not int or not minimum <= value <= maximum or value % multiple_of:
             raise ValueError(value)
         return value
 
-    allowed = f"an integer from {minimum:,} to {maximum:,}{unit}"
+    allowed = f"an integer from {minimum:,} to {maximum:,}"
+    if multiple_of > 1:
+        allowed += f" that is a multiple of {multiple_of}"
     return ValueKind(allowed, "N", from_toml, lambda text: from_toml(int(text)))
+
+
+def _with_units(plain: ValueKind, parse: Callable[[str], Decimal], metavar: str, allowed: str) -> ValueKind:
+    """Extends a number by strings with a unit. Fractions of the base unit are dropped, but never to 0, which
+    disables many limits."""
+
+    def has_unit(value: object) -> bool:
+        return isinstance(value, str) and value.rstrip()[-1:].isalpha()
+
+    def from_toml(value: Any) -> Any:
+        if not has_unit(value):
+            return plain.from_toml(value)
+        if 0 < (amount := parse(value.strip())) < 1:
+            raise ValueError(value)
+        return plain.from_toml(int(amount))
+
+    def from_text(text: str) -> Any:
+        return from_toml(text) if has_unit(text) else plain.from_text(text)
+
+    return ValueKind(f"{plain.allowed} {allowed}", metavar, from_toml, from_text)
+
+
+def _size(minimum: int, maximum: int, multiple_of: int = 1) -> ValueKind:
+    plain = _whole_number(minimum, maximum, multiple_of)
+    return _with_units(plain, parse_size, "SIZE", '(bytes), or a size in that range, such as "64MiB"')
+
+
+def _duration(minimum_ms: int, maximum_ms: int) -> ValueKind:
+    return _with_units(
+        _whole_number(minimum_ms, maximum_ms),
+        lambda text: parse_duration_ms(text, default_unit="ms"),
+        "DURATION",
+        f'(milliseconds), or a duration in that range, such as "{"30s" if maximum_ms >= 30_000 else "20ms"}"',
+    )
 
 
 def _text(pattern: str, metavar: str, allowed: str) -> ValueKind:
@@ -171,7 +209,7 @@ def _read_members_text(text: str) -> dict[int, MemberAddresses]:
     return _read_members(tables)
 
 
-_NODE_ID = _whole_number(1, _NODE_ID_MAX, "")
+_NODE_ID = _whole_number(1, _NODE_ID_MAX)
 _ADDRESS = ValueKind(
     "host:port, or [IPv6]:port, with a port from 1 to 65,535", "HOST:PORT", _read_address, _read_address
 )
@@ -181,8 +219,6 @@ _DIRECTORY = ValueKind(
     read_directory,
     read_directory,
 )
-_MILLISECONDS = " (milliseconds)"
-_BYTES = " (bytes)"
 
 _BOOLEAN = ValueKind("true or false", "BOOLEAN", _read_boolean, text_files.boolean)
 _PEM_FILE = ValueKind("the path of a PEM file", "FILE", _read_file_path, _read_file_path)
@@ -194,7 +230,7 @@ KEYS: Mapping[str, ValueKind] = {
     "cluster_name": _text(
         r"[A-Za-z0-9._-]{1,64}", "NAME", "1 to 64 letters, digits, dots, underscores and hyphens"
     ),
-    "cell": _whole_number(0, CELL_ID_MAX, ""),
+    "cell": _whole_number(0, CELL_ID_MAX),
     "data_dir": _DIRECTORY,
     "client_address": _ADDRESS,
     "peer_address": _ADDRESS,
@@ -211,27 +247,27 @@ KEYS: Mapping[str, ValueKind] = {
         _read_invitation,
         _read_invitation,
     ),
-    "election_timeout_ms": _whole_number(50, 60_000, _MILLISECONDS),
-    "heartbeat_interval_ms": _whole_number(10, 30_000, _MILLISECONDS),
-    "thrift_ms": _whole_number(0, 100, _MILLISECONDS),
-    "flush_interval_ms": _whole_number(100, 600_000, _MILLISECONDS),
-    "segment_bytes": _whole_number(64 << 10, 1 << 30, _BYTES + ", a multiple of 4096", multiple_of=4_096),
-    "erasure_delay_ms": _whole_number(0, 1 << 40, _MILLISECONDS),
-    "erasure_deadline_ms": _whole_number(1_000, 30 * 86_400_000, _MILLISECONDS),
-    "log_retained_bytes": _whole_number(0, 1 << 50, _BYTES),
-    "client_connections_max": _whole_number(1, 1_000_000, ""),
+    "election_timeout_ms": _duration(50, 60_000),
+    "heartbeat_interval_ms": _duration(10, 30_000),
+    "thrift_ms": _duration(0, 100),
+    "flush_interval_ms": _duration(100, 600_000),
+    "segment_bytes": _size(64 << 10, 1 << 30, multiple_of=4_096),
+    "erasure_delay_ms": _duration(0, 1 << 40),
+    "erasure_deadline_ms": _duration(1_000, 30 * 86_400_000),
+    "log_retained_bytes": _size(0, 1 << 50),
+    "client_connections_max": _whole_number(1, 1_000_000),
     "transport": _one_of(get_args(TransportSetting), "NAME"),
-    "disk_reserve_bytes": _whole_number(0, 1 << 50, _BYTES),
-    "state_quota_bytes": _whole_number(0, 1 << 50, _BYTES),
-    "memory_bytes_max": _whole_number(32 << 20, 1 << 40, _BYTES),
-    "history_revisions_max": _whole_number(1, 1 << 40, ""),
-    "history_bytes_max": _whole_number(0, 1 << 50, _BYTES),
-    "history_age_ms_max": _whole_number(0, 1 << 50, _MILLISECONDS),
+    "disk_reserve_bytes": _size(0, 1 << 50),
+    "state_quota_bytes": _size(0, 1 << 50),
+    "memory_bytes_max": _size(32 << 20, 1 << 40),
+    "history_revisions_max": _whole_number(1, 1 << 40),
+    "history_bytes_max": _size(0, 1 << 50),
+    "history_age_ms_max": _duration(0, 1 << 50),
     "local_socket": ValueKind(
         f"the path of a socket, at most {SOCKET_PATH_BYTES_MAX} bytes", "PATH", _read_socket, _read_socket
     ),
     "backup_directory": _DIRECTORY,
-    "backup_interval_ms": _whole_number(5_000, LEASE_TTL_MS_MAX, _MILLISECONDS),
+    "backup_interval_ms": _duration(5_000, LEASE_TTL_MS_MAX),
     "backup_keep": ValueKind(
         'retention counts, such as "last=7,daily=7,weekly=5"', "COUNTS", _read_retention, _read_retention
     ),
@@ -243,14 +279,14 @@ KEYS: Mapping[str, ValueKind] = {
     ),
     "media_s3_endpoint": _text(r"https?://[^\s/@]+(/\S*)?", "URL", "an http or https URL"),
     "media_s3_region": _text(r"[A-Za-z0-9_-]{1,64}", "NAME", "the name of a region, such as eu-west-1"),
-    "media_file_bytes_max": _whole_number(1, MEDIA_BYTES_MAX, _BYTES),
-    "media_quota_bytes": _whole_number(0, 1 << 50, _BYTES),
-    "media_lifetime_ms": _whole_number(0, 100 * LEASE_TTL_MS_MAX, _MILLISECONDS),
-    "media_unattached_ms": _whole_number(1_000, LEASE_TTL_MS_MAX, _MILLISECONDS),
-    "media_upload_timeout_ms": _whole_number(500, 3_600_000, _MILLISECONDS),
-    "media_uploads_max": _whole_number(1, 10_000, ""),
+    "media_file_bytes_max": _size(1, MEDIA_BYTES_MAX),
+    "media_quota_bytes": _size(0, 1 << 50),
+    "media_lifetime_ms": _duration(0, 100 * LEASE_TTL_MS_MAX),
+    "media_unattached_ms": _duration(1_000, LEASE_TTL_MS_MAX),
+    "media_upload_timeout_ms": _duration(500, 3_600_000),
+    "media_uploads_max": _whole_number(1, 10_000),
     "ops_address": _ADDRESS,
-    "slow_call_ms": _whole_number(1, 3_600_000, _MILLISECONDS),
+    "slow_call_ms": _duration(1, 3_600_000),
     "tracing_endpoint": _text(r"https?://[^\s/]+(/\S*)?", "URL", "an http or https URL"),
     "tracing_ratio": ValueKind(
         "a number from 0 to 1", "RATIO", _read_ratio, lambda text: _read_ratio(float(text))

@@ -3,7 +3,7 @@
     methods = ["SendMessage", "PullMessages", "AcknowledgeMessages"]   # all others are refused
     requests_per_second = 50       # of one token
     streams_max = 5                # of one token, at a time
-    request_bytes_max = 65_536
+    request_bytes_max = "64KiB"    # or a number of bytes
 
 What is left out is not limited by the gateway. Callers without a token count as one.
 """
@@ -21,6 +21,7 @@ from kvraft.api import text_files
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import carried, names_of_rpcs, operations
 from kvraft.api.reasons import Reason
+from kvraft.api.units import parse_size
 from kvraft.client.errors import PermissionDenied, ResourceExhausted
 from kvraft.v1.pipeline_pb2 import WriteCommand
 from kvraft.v1.user_data_pb2 import UserDataCommand
@@ -125,6 +126,11 @@ def read_policy(path: Path) -> Policy:
             raise ValueError(f"{path}: methods must be a list of RPC names")
         if strange := [each for each in methods if each not in names_of_rpcs().values()]:
             raise ValueError(f"{path}: methods: unknown RPC {strange[0]}")
+    if isinstance(size := found.get("request_bytes_max"), str):
+        try:
+            found["request_bytes_max"] = int(parse_size(size))
+        except ValueError as error:
+            raise ValueError(f"{path}: request_bytes_max: {error}") from None
     for name, value in found.items():
         if type(value) is not int or value < 1:
             raise ValueError(f"{path}: {name} must be a positive integer")

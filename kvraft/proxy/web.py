@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, get_args
 import click
 
 from kvraft.api.addresses import is_loopback, parse_address
+from kvraft.api.units import parse_duration_ms
 from kvraft.process.logs import LogFormat, LogLevel, configure_logs
 from kvraft.process.usage import refuse
 from kvraft.tls.files import TlsFiles
@@ -22,6 +23,19 @@ CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 STOP_GRACE_S = 5
 """How long answers that are under way may take once the process is to end."""
+
+
+class _Seconds(click.FloatRange):
+    """A number of seconds, or a duration with units."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if isinstance(value, str) and value[-1:].isalpha():
+            try:
+                value = float(parse_duration_ms(value, default_unit="s") / 1_000)
+            except ValueError as error:
+                self.fail(str(error), param, ctx)
+        return super().convert(value, param, ctx)
+
 
 _file = click.Path(exists=True, dir_okay=False, path_type=Path)
 _FLAGS = (
@@ -59,10 +73,11 @@ _FLAGS = (
     click.option(
         "--timeout",
         "timeout_s",
-        type=click.FloatRange(0.1, 600),
+        type=_Seconds(0.1, 600),
+        metavar="DURATION",
         default=5.0,
         show_default=True,
-        help="Default timeout of a request to the cluster, in seconds.",
+        help="Default timeout of a request to the cluster, in seconds or with a unit, such as 500ms.",
     ),
     click.option(
         "--connections-max",

@@ -37,7 +37,7 @@ def test_accepted(kind: click.ParamType[object], text: str, value: object) -> No
     ("kind", "text", "problem"),
     [
         (DURATION, "off", "not a duration"),
-        (DURATION, "5ms", "not a duration"),
+        (DURATION, "5ms", "not in range"),
         (DURATION, "1h30", "not a duration"),
         (DURATION, "1M", "not a duration"),
         (DURATION, "0", "not in range"),

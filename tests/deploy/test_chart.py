@@ -61,7 +61,9 @@ def test_what_lies_here_is_what_the_chart_makes(values: Path) -> None:
         ),
         ("tls.enabled=true", "tls needs two issuers"),
         ("media.bucket=s3://chat,media.claimName=media", "set media.bucket or media.claimName, not both"),
-        ("config.state_quota_bytes=10Gi", "config.state_quota_bytes must be a number"),
+        ("config.state_quota_bytes=10h", "config.state_quota_bytes must be a number of bytes or a size"),
+        ("config.history_age_ms_max=1GiB", "must be a number of milliseconds or a duration"),
+        ("config.media_uploads_max=1k", "config.media_uploads_max must be a number"),
         ("config.node_id=1", "config.node_id is set per pod"),
         ("restore.file=monday.kvraft", "set backups.claimName"),
         ("config.cell=1", "config.cell is set by the chart"),
@@ -183,12 +185,14 @@ def test_command_line_values_reach_the_node(tmp_path: Path) -> None:
         "replicas=1,podAntiAffinity=required,podAnnotations.scrape=true,config.data_dir=/elsewhere",
         "config.ops_address=0.0.0.0:9700,config.log_format=text,config.thrift_ms=0",
         "config.tracing_ratio=0.1,config.state_quota_bytes=1e10",
+        "config.history_bytes_max=10Gi,config.history_age_ms_max=24h",
     )
     text = found["Secret/chat-config"]["stringData"]["pod-1.toml"]
     config = _loaded(text, 1, tmp_path)
     assert list(config.initial_members) == [1]
     assert (config.ops_address, config.log_format) == ("0.0.0.0:9700", "text")
     assert (config.tracing_ratio, config.state_quota_bytes, config.thrift_ms) == (0.1, 10**10, 0)
+    assert (config.history_bytes_max, config.history_age_ms_max) == (10 << 30, 86_400_000)
     assert "ignored: config.data_dir\n" in text
     pod = found["StatefulSet/chat"]["spec"]["template"]
     assert pod["metadata"]["annotations"]["scrape"] == "true"

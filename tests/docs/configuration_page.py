@@ -25,6 +25,10 @@ Each setting of `kvraft serve` is a key in a TOML file (`node_id`), an environme
 and a flag (`--node-id`). Flags override variables, which override the file. `--config` or `KVRAFT_CONFIG`
 names the file; unknown keys in it are rejected. In `KVRAFT_INITIAL_MEMBERS`, separate members with spaces.
 
+Sizes take the units `KB`, `MB`, `GB`, `TB`, `KiB`, `MiB`, `GiB` and `TiB`, and durations `ms`, `s`, `m`, `h`,
+`d` and `w`: `state_quota_bytes = "200GiB"`, `--backup-interval-ms 1d12h`. A plain number has the unit in the
+setting's name.
+
 SIGHUP reloads the settings marked *reloadable*; the others need a restart.
 [Operating a node](../operating/operations.md#configuration) has an example file and describes validation.
 """

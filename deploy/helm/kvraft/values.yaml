@@ -31,7 +31,8 @@ balance:
 
 # Node settings (docs/operating/operations.md). The chart manages the cluster name, paths, TLS and the client and peer addresses.
 config: {}
-#  state_quota_bytes: 10000000000
+#  state_quota_bytes: 7GiB
+#  backup_interval_ms: 12h
 
 storage:
   # Enough for about 7 GB of state: a year of history at 1 message/s (docs/operating/capacity.md).

@@ -283,6 +283,48 @@ def test_a_number_is_within_its_limits(key: str, minimum: int, maximum: int) -> 
         assert flag(key) in refused(**{key: str(number)})
 
 
+@pytest.mark.parametrize(
+    ("key", "text", "value"),
+    [
+        ("state_quota_bytes", "200GiB", 200 << 30),
+        ("disk_reserve_bytes", "1.5 GB", 1_500_000_000),
+        ("segment_bytes", "4Mi", 4 << 20),
+        ("backup_interval_ms", "24h", 86_400_000),
+        ("history_age_ms_max", "1d12h", 129_600_000),
+        ("election_timeout_ms", "1.5s", 1_500),
+        ("thrift_ms", "20ms", 20),
+    ],
+)
+def test_sizes_and_durations_take_units(path: Path, key: str, text: str, value: int) -> None:
+    path.write_text(f'{FILE}{key} = "{text}"')
+    from_variable = load(environment={f"KVRAFT_{key.upper()}": text}, **FLAGS)
+    for config in (load(path), from_variable, load_with(**{key: text})):
+        assert getattr(config, key) == value
+
+
+def test_every_size_and_duration_takes_units() -> None:
+    for key, kind in KEYS.items():
+        assert (kind.metavar == "SIZE") == ("_bytes" in key)
+        assert (kind.metavar == "DURATION") == ("_ms" in key)
+
+
+@pytest.mark.parametrize(
+    ("key", "text"),
+    [
+        ("state_quota_bytes", "24h"),
+        ("state_quota_bytes", "0.5B"),
+        ("state_quota_bytes", "-1GiB"),
+        ("segment_bytes", "1MB"),
+        ("backup_interval_ms", "1GiB"),
+        ("backup_interval_ms", "1M"),
+        ("backup_interval_ms", "1s"),
+        ("media_uploads_max", "1k"),
+    ],
+)
+def test_a_wrong_unit_or_amount_is_refused(key: str, text: str) -> None:
+    assert refused(**{key: text}).startswith(f"{flag(key)} is {text!r}; it must be")
+
+
 def test_segments_are_whole_pages() -> None:
     for number in (64 << 10, 68 << 10, 1 << 30):
         assert load_with(segment_bytes=str(number)).segment_bytes == number

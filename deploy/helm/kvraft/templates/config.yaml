@@ -14,10 +14,19 @@
 {{- end }}
 {{- /* --set passes decimals and exponents as strings. */}}
 {{- if and (kindIs "string" $value) (regexMatch "_(ratio|bytes|ms|max)$" $key) }}
-{{- if not (regexMatch `^[0-9]*\.?[0-9]+([eE][-+]?[0-9]+)?$` $value) }}
+{{- if regexMatch `^[0-9]*\.?[0-9]+([eE][-+]?[0-9]+)?$` $value }}
+{{- $value = float64 $value }}
+{{- else if regexMatch "_bytes(_max)?$" $key }}
+{{- if not (regexMatch `(?i)^[0-9]+(\.[0-9]+)? ?([kmgt]i?)?b?$` $value) }}
+{{- fail (printf "config.%s must be a number of bytes or a size such as 200GiB, not %q" $key $value) }}
+{{- end }}
+{{- else if regexMatch "_ms(_max)?$" $key }}
+{{- if not (regexMatch `^([0-9]+(\.[0-9]+)? ?(ms|[smhdw]))+$` $value) }}
+{{- fail (printf "config.%s must be a number of milliseconds or a duration such as 24h, not %q" $key $value) }}
+{{- end }}
+{{- else }}
 {{- fail (printf "config.%s must be a number, not %q" $key $value) }}
 {{- end }}
-{{- $value = float64 $value }}
 {{- end }}
 {{- if not (or (hasKey $keys $key) (kindIs "invalid" $value)) }}
 {{- $_ := set $keys $key $value }}
