@@ -11,6 +11,8 @@ from pathlib import Path
 
 from kvraft.api import text_files
 
+_MFD_CLOEXEC = 1
+
 
 class TlsError(ValueError):
     """A certificate, a key or a list of authorities cannot be used; the message says which, and why."""
@@ -73,8 +75,8 @@ class Pem:
 
 @contextmanager
 def _temporary_file(data: bytes) -> Iterator[Path]:
-    if hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
-        with open(os.memfd_create("pem"), "wb") as file:
+    if os.path.isdir("/proc/self/fd") and (descriptor := _memory_file()) >= 0:
+        with open(descriptor, "wb") as file:
             file.write(data)
             file.flush()
             yield Path(f"/proc/self/fd/{file.fileno()}")
@@ -85,6 +87,16 @@ def _temporary_file(data: bytes) -> Iterator[Path]:
             path = Path(directory, "pem")
             path.write_bytes(data)
             yield path
+
+
+def _memory_file() -> int:
+    """Returns a descriptor, or -1. A Python built against an old C library lacks `os.memfd_create`."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create("pem")
+    import ctypes
+
+    create = getattr(ctypes.CDLL(None), "memfd_create", None)
+    return -1 if create is None else int(create(b"pem", _MFD_CLOEXEC))
 
 
 Inspector = Callable[[Pem], Iterable[tuple[str, str]]]

@@ -192,6 +192,14 @@ def test_pem_files_from_windows_are_accepted(
     assert Authorities(files.directory.parent).certify_node(2, ["node2"]).is_dir()
 
 
+def test_a_node_needs_neither_memfd_create_nor_a_temporary_directory(
+    files: Files, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    monkeypatch.setattr("tempfile.tempdir", str(files.directory / "missing"))
+    assert peers_connect(files.start())
+
+
 def test_config_check_validates_certificates(files: Files) -> None:
     words = ["config", "check", *(f"{flag(key)}={value}" for key, value in files.flags.items())]
     files.start(has_data=True)
