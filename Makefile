@@ -354,6 +354,10 @@ bench-cpu: install ## Measure the CPU time of each stage of put, send, deliver a
 bench-media: install ## Measure the throughput and peak memory of a 100 MB upload and download (S3 needs seaweedfs)
 	$(BIN)/python -m bench.media
 
+.PHONY: bench-links
+bench-links: install ## Compare the nghttp2 and grpcio transports on distant and slow links
+	$(BIN)/python -m bench.links
+
 .PHONY: bench-history
 bench-history: install ## Compare the cost of a history page at 1,000 and 1,000,000 stored messages
 	$(BIN)/python -m bench.history

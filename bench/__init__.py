@@ -16,6 +16,7 @@ failover        `make bench-failover`: from the death of a leader to the next wr
 flush           `make bench-flush`: a put while the state is written to its files
 media           `make bench-media`: throughput and peak memory of a large upload and download
 seaweed         an S3-compatible server for it
+links           `make bench-links`: both transports on distant and slow links
 scale           `make scale`: what grows with the number of users
 large_state     `make bench-large-state`: a state 10 times the memory limit
 chat_state      builds that state

@@ -12,7 +12,7 @@ from kvraft.api.addresses import check_address, check_socket
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.config.settings import ServerConfig
 from kvraft.process.descriptors import client_connections, raise_limit
-from kvraft.transport.limits import Limits
+from kvraft.transport.limits import CLIENT_KEEPALIVE_TIMEOUT_S, Limits
 from kvraft.wire import transports
 
 logger = structlog.get_logger(__name__)
@@ -34,7 +34,11 @@ def within_limits(config: ServerConfig) -> ServerConfig:
 
 def client_limits(config: ServerConfig) -> Limits:
     """Returns the limits of the client port."""
-    return Limits(message_bytes_max=CLIENT_MESSAGE_BYTES_MAX, connections_max=config.client_connections_max)
+    return Limits(
+        message_bytes_max=CLIENT_MESSAGE_BYTES_MAX,
+        connections_max=config.client_connections_max,
+        keepalive_timeout_s=CLIENT_KEEPALIVE_TIMEOUT_S,
+    )
 
 
 def log_build(config: ServerConfig) -> None:

@@ -14,11 +14,12 @@ The library parses HTTP/2 and compresses headers. This package adds gRPC, TLS an
     messages            reading and writing messages, with backpressure
     connection          socket I/O and keepalive
     floods              limits on frames that carry no work
+    windows             growth of stream windows on distant links
     uploads             admission of messages larger than a stream's window
     fields              metadata and status as header fields
     compression         gzip and deflate
     tls                 TLS over memory buffers
-    listeners           binding of TCP and Unix sockets
+    listeners           binding and options of TCP and Unix sockets
     limits              sizes and timeouts
     interfaces          the features that `grpc.aio` lacks, for code that uses them where present
     nghttp2             the Cython binding

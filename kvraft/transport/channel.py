@@ -20,6 +20,7 @@ from kvraft.transport.limits import Limits
 from kvraft.transport.listeners import split_address
 from kvraft.transport.messages import Codec
 from kvraft.transport.tls import Tls
+from kvraft.transport.windows import Windows
 
 CONNECT_TIMEOUT_S = 3.0
 """For the TCP connection to one address. A new attempt is sooner than the kernel's later retransmissions."""
@@ -28,8 +29,8 @@ RETRY_S = 0.1
 
 
 class _ClientConnection(Connection):
-    def __init__(self, limits: Limits, tls: Tls | None) -> None:
-        super().__init__(limits, tls, is_server=False)
+    def __init__(self, limits: Limits, windows: Windows, tls: Tls | None) -> None:
+        super().__init__(limits, windows, tls, is_server=False)
         self.settled = asyncio.Event()
         """Set when the handshake has succeeded or failed."""
         self.is_lost = False
@@ -58,6 +59,7 @@ class Channel:
         self._address = address
         self._tls = tls
         self._limits = limits
+        self._windows = Windows(limits)
         self._connections: list[_ClientConnection] = []
         """The last is for new calls. Earlier ones finish theirs after a GOAWAY."""
         self._connecting: asyncio.Task[str] | None = None
@@ -169,5 +171,5 @@ class Channel:
 
     def _open(self, host: str) -> _ClientConnection:
         return _ClientConnection(
-            self._limits, None if self._tls is None else Tls(self._tls, server_name=host)
+            self._limits, self._windows, None if self._tls is None else Tls(self._tls, server_name=host)
         )

@@ -7,17 +7,22 @@ import contextlib
 import contextvars
 import fcntl
 import ssl
+import sys
 import termios
 from collections.abc import Sequence
 from time import monotonic
 from typing import cast
 
+import structlog
+
 from kvraft.transport import fields, limits
 from kvraft.transport.floods import FloodGuard
 from kvraft.transport.limits import Limits
+from kvraft.transport.listeners import limit_unsent, peer_name
 from kvraft.transport.nghttp2 import ProtocolError, Session, Stream
 from kvraft.transport.tls import Tls
 from kvraft.transport.uploads import Uploads
+from kvraft.transport.windows import Windows
 
 WRITE_BYTES = 128 << 10
 """The output taken from the session for one write. The rest stays with its streams under backpressure."""
@@ -28,12 +33,16 @@ LINGER_ROUNDS = 10
 STALL_GRACE_S = 0.25
 """A timeout is confirmed after this delay, because timers run before reads when this process was stalled."""
 
+_log = structlog.get_logger(__name__)
+
 
 class Connection(asyncio.Protocol):
     """Subclasses decide what happens with streams that have no owner."""
 
-    def __init__(self, port_limits: Limits, tls: Tls | None, *, is_server: bool) -> None:
+    def __init__(self, port_limits: Limits, windows: Windows, tls: Tls | None, *, is_server: bool) -> None:
         self.limits = port_limits
+        self.windows = windows
+        self.peer = ""
         self.loop = asyncio.get_running_loop()
         self.session = Session(
             is_server=is_server,
@@ -55,9 +64,17 @@ class Connection(asyncio.Protocol):
         self._heard_s = monotonic()
         self._floods = FloodGuard(self._heard_s)
         self._timer: asyncio.TimerHandle | None = None
+        self._written_bytes = 0
         self._is_paused = False
         self._is_flush_due = False
         self._is_flushing = False
+
+    @property
+    def round_trip_s(self) -> float:
+        """From sending the settings to their acknowledgement; not positive until then."""
+        return self.session.settings_ack_s - (
+            self._opened_s if self._tls is None else self._tls.established_s
+        )
 
     # --- for subclasses -----------------------------------------------------------------------
 
@@ -83,6 +100,8 @@ class Connection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._socket = cast(asyncio.Transport, transport)
+        self.peer = peer_name(transport.get_extra_info("peername"))
+        limit_unsent(transport.get_extra_info("socket"))
         self._set_timer(min(self.limits.handshake_timeout_s, self.limits.keepalive_interval_s))
         self._opened_s = monotonic()
         self.data_received(b"")
@@ -152,6 +171,7 @@ class Connection(asyncio.Protocol):
         if self._socket.is_closing():
             return False
         if data:
+            self._written_bytes += len(data)
             self._socket.write(data)
         return len(plain) >= WRITE_BYTES
 
@@ -179,9 +199,7 @@ class Connection(asyncio.Protocol):
         if left_s > 0:
             self._set_timer(left_s)
         else:
-            self._timer = self.loop.call_later(
-                self.limits.keepalive_timeout_s, self._expect_input, self._heard_s, False
-            )
+            self._await_input(self._written_bytes, _bytes_in_transit(self._socket))
             self.session.ping()
             self.flush()
         if not self.close_reason:
@@ -193,13 +211,30 @@ class Connection(asyncio.Protocol):
         else:
             self.abort("the handshake timed out")
 
-    def _expect_input(self, heard_s: float, is_final: bool) -> None:
+    def _await_input(self, ping_offset: int, ahead_bytes: int, waited_s: float = 0) -> None:
+        """`ahead_bytes` precede the ping and have not been delivered for `waited_s`."""
+        left_s = self.limits.keepalive_timeout_s - waited_s
+        delay_s = min(left_s, self.limits.keepalive_interval_s) if left_s > 0 else STALL_GRACE_S
+        self._timer = self.loop.call_later(
+            delay_s, self._expect_input, self._heard_s, ping_offset, ahead_bytes, waited_s + delay_s
+        )
+
+    def _expect_input(self, heard_s: float, ping_offset: int, ahead_bytes: int, waited_s: float) -> None:
+        """Output after the ping is no sign of life, because the kernel of a hung process accepts it too."""
+        still_ahead = max(0, _bytes_in_transit(self._socket) - (self._written_bytes - ping_offset))
         if self._heard_s != heard_s:
             self._keep_alive()
-        elif is_final:
-            self.abort("the peer did not answer a keepalive ping")
+        elif still_ahead < ahead_bytes:
+            self._await_input(ping_offset, still_ahead)
+        elif waited_s <= self.limits.keepalive_timeout_s:
+            self._await_input(ping_offset, ahead_bytes, waited_s)
         else:
-            self._timer = self.loop.call_later(STALL_GRACE_S, self._expect_input, heard_s, True)
+            _log.warning(
+                "closing a connection that did not answer a keepalive ping",
+                address=self.peer,
+                silent_s=round(monotonic() - heard_s),
+            )
+            self.abort("the peer did not answer a keepalive ping")
 
     # --- closing ------------------------------------------------------------------------------
 
@@ -223,7 +258,7 @@ class Connection(asyncio.Protocol):
         self._timer = self.loop.call_later(LINGER_S, self._end_linger, rounds, context=self._context)
 
     def _end_linger(self, rounds: int) -> None:
-        if rounds and _has_output_in_transit(self._socket):
+        if rounds and _bytes_in_transit(self._socket):
             self._linger(rounds - 1)
         else:
             self._socket.abort()
@@ -249,11 +284,11 @@ class Connection(asyncio.Protocol):
             self._dispatch(self.session.take_changed())
 
 
-def _has_output_in_transit(transport: asyncio.Transport) -> bool:
-    """Includes the kernel's send queue, which is discarded if input arrives for a closed socket."""
+def _bytes_in_transit(transport: asyncio.Transport) -> int:
+    """Returns the output that the peer has not acknowledged. It includes the kernel's send queue, which is
+    discarded if input arrives for a closed socket."""
     if transport.is_closing():
-        return False
-    if transport.get_write_buffer_size():
-        return True
+        return 0
     socket = transport.get_extra_info("socket")
-    return socket is not None and any(fcntl.ioctl(socket.fileno(), termios.TIOCOUTQ, bytes(4)))
+    queued = b"" if socket is None else fcntl.ioctl(socket.fileno(), termios.TIOCOUTQ, bytes(4))
+    return transport.get_write_buffer_size() + int.from_bytes(queued, sys.byteorder)

@@ -11,6 +11,9 @@ METADATA_BYTES_MAX = 32 << 10
 CONTINUATIONS_MAX = 16
 """CONTINUATION frames in one header block."""
 CONNECTION_WINDOW_BYTES = 16 << 20
+"""Also the maximum window of a stream."""
+CLIENT_KEEPALIVE_TIMEOUT_S = 60.0
+"""As long as grpcio waits. A client may be busy, or a proxy may hold the ping behind a download."""
 SMALL_MESSAGE_BYTES = 16 << 10
 """A write returns at once while its stream has no more than this unsent. Larger requests are not batched."""
 
@@ -22,7 +25,9 @@ class Limits:
     message_bytes_max: int
     connections_max: int = 1
     window_bytes: int = 128 << 10
-    """How far a sender may run ahead of the reader on one stream."""
+    """How far a sender may run ahead of the reader on a new stream."""
+    window_growth_bytes_max: int = 64 << 20
+    """What the windows of all streams together may grow by."""
     upload_bytes_max: int = 32 << 20
     """The total size of the messages larger than the window that one connection may be sending."""
     held_bytes_max: int = 384 << 20
@@ -33,3 +38,4 @@ class Limits:
     keepalive_interval_s: float = 10.0
     """A connection is pinged after this much silence."""
     keepalive_timeout_s: float = 5.0
+    """For the response to a ping. It starts again while the peer receives the data that precedes the ping."""

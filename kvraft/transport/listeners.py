@@ -1,7 +1,8 @@
-"""Listening sockets and peer names, with grpcio's address conventions."""
+"""Listening sockets, socket options and peer names, with grpcio's address conventions."""
 
 from __future__ import annotations
 
+import contextlib
 import os
 import socket
 from typing import Any
@@ -9,6 +10,9 @@ from typing import Any
 LOCAL = "unix:"
 """The prefix of a Unix socket's address, and the peer name of its connections."""
 BACKLOG = 4_096
+UNSENT_BYTES_MAX = 128 << 10
+_TCP_NOTSENT_LOWAT = 25
+"""Linux's number. Some builds of Python lack the name."""
 _WILDCARDS = ("0.0.0.0", "::")  # noqa: S104 - compared, not bound
 
 
@@ -57,6 +61,14 @@ def _bind_unix(path: str) -> socket.socket:
         listener.close()
         raise
     return listener
+
+
+def limit_unsent(connected: socket.socket | None) -> None:
+    """Keeps output that TCP cannot send yet out of the kernel. On a slow link, megabytes there would delay
+    pings and other calls, and hide the reader's progress from a handler."""
+    if connected is not None:
+        with contextlib.suppress(OSError):  # not TCP, or already closed
+            connected.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
 
 
 def remove_socket_file(path: str) -> None:

@@ -45,6 +45,7 @@ class Messages(DirectStream):
         "_reader",
         "_reads",
         "_stream",
+        "_window_bytes",
         "_writers",
         "was_compressed",
     )
@@ -59,7 +60,7 @@ class Messages(DirectStream):
         self._reader: asyncio.Future[None] | None = None
         self._writers: list[asyncio.Future[None]] = []
         self._consumer: Callable[[Any], None] | None = None
-        self._reads = 0
+        self._reads = self._window_bytes = 0  # the window is 0 until it is first resized
         self._is_pushing = self._is_uploading = False
         self.was_compressed = False
         """Whether the last message was received compressed."""
@@ -100,6 +101,9 @@ class Messages(DirectStream):
         if stream.is_closed:
             stream.owner = None
             self._end_upload()
+            if self._window_bytes:
+                self._connection.windows.release(self._window_bytes)
+                self._window_bytes = 0
 
     # --- reading ------------------------------------------------------------------------------
 
@@ -187,15 +191,20 @@ class Messages(DirectStream):
             self._check_size("Received", size - PREFIX_BYTES)
         if 0 < size <= received or stream.is_ended or stream.is_closed:
             return True
-        allowed = window = connection.limits.window_bytes
-        if size > window:
-            self._is_uploading = True
-            if connection.uploads.admit(self, size):
-                allowed += size
+        initial = connection.limits.window_bytes
+        window = self._window_bytes or initial
         available = stream.window_bytes
-        increment = allowed - received - available
-        if available >= 0 and (increment >= window // 2 or (increment > 0 and received + available < size)):
-            stream.open_window(increment)
+        granted = received + available
+        if size > initial:
+            self._is_uploading = True
+            if not connection.uploads.admit(self, size):
+                return False
+            granted -= size  # an admitted message does not count against the window
+        if available >= 0 and (window - granted >= initial // 2 or received + available < size):
+            window = self._window_bytes = connection.windows.resize(
+                stream, window, connection.round_trip_s, granted_bytes=granted
+            )
+            stream.open_window(window - granted)
             connection.flush_soon()
         return False
 

@@ -41,6 +41,10 @@ class Stream:
     """Whether a header block exceeded the limit and was truncated."""
     received_bytes: int
     """Buffered and not yet taken."""
+    sample_bytes: int
+    """Received since the application last set it to 0."""
+    sample_start_s: float
+    """When the first of `sample_bytes` arrived."""
     unsent_bytes: int
     window_bytes: int
     """How much the peer may still send; -1 if the stream is not open."""
@@ -91,6 +95,8 @@ class Session:
     """Frames other than DATA that wait to be sent."""
     deadline_s: float
     """No later than the earliest deadline of a stream."""
+    settings_ack_s: float
+    """When the peer acknowledged the initial settings; 0 until then."""
     has_settings: bool
     has_goaway: bool
     has_output: bool

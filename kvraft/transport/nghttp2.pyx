@@ -227,7 +227,8 @@ cdef class Stream:
     cdef public object owner
     cdef readonly int32_t id
     cdef readonly bytes headers, trailers
-    cdef readonly double deadline_s
+    cdef readonly double deadline_s, sample_start_s
+    cdef public uint64_t sample_bytes
     cdef readonly uint32_t error_code
     cdef readonly bint is_ended, is_finished, is_closed, is_oversized
     cdef Session session
@@ -377,7 +378,7 @@ cdef class Stream:
 cdef class Session:
     cdef readonly size_t held_bytes
     cdef readonly uint64_t opened_streams, completed_streams, useful_frames, control_frames, resets, ping_acks
-    cdef readonly double deadline_s
+    cdef readonly double deadline_s, settings_ack_s
     cdef readonly bint has_settings, has_goaway
     cdef void *handle
     cdef bint is_server
@@ -613,6 +614,9 @@ cdef int on_data(
     check(nghttp2_session_consume_connection(handle, size))  # stream windows provide the backpressure
     if stream is not None and stream.headers is not None and not (session.is_server and stream.is_finished):
         stream.hold(&stream.inbound, data, size)
+        if stream.sample_bytes == 0:
+            stream.sample_start_s = session.now_s
+        stream.sample_bytes += size
         stream.touch()
     return 0
 
@@ -623,6 +627,8 @@ cdef int on_frame(void *handle, const frame_t *frame, Session session) except -9
         session.ping_acks += frame.flags & ACK
     elif frame.type == SETTINGS:
         session.has_settings = True
+        if frame.flags & ACK:  # the library refuses a second one
+            session.settings_ack_s = session.now_s
     elif frame.type == GOAWAY:
         session.has_goaway = True
     elif frame.type == HEADERS or (frame.type == DATA and frame.flags & END_STREAM):

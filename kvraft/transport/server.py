@@ -19,6 +19,7 @@ from kvraft.transport.limits import Limits
 from kvraft.transport.request_head import RequestHead, RequestHeads
 from kvraft.transport.server_connection import ServerConnection
 from kvraft.transport.tls import Tls
+from kvraft.transport.windows import Windows
 
 _log = structlog.get_logger(__name__)
 
@@ -28,6 +29,7 @@ class Server(BatchingServer):
 
     def __init__(self, limits: Limits) -> None:
         self.limits = limits
+        self.windows = Windows(limits)
         self._handlers: list[grpc.GenericRpcHandler] = []
         self._unary_handlers: dict[str, UnaryHandler] = {}
         self.heads = RequestHeads(self._unary_handlers)

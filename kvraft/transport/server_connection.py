@@ -14,12 +14,12 @@ import structlog
 from kvraft.transport import fields
 from kvraft.transport.connection import Connection
 from kvraft.transport.limits import METADATA_BYTES_MAX, SMALL_MESSAGE_BYTES, Limits
-from kvraft.transport.listeners import peer_name
 from kvraft.transport.nghttp2 import Stream
 from kvraft.transport.request_head import RequestHead, RequestHeads
 from kvraft.transport.server_call import ServerCall
 from kvraft.transport.tls import Tls
 from kvraft.transport.unary import UnaryGroup
+from kvraft.transport.windows import Windows
 
 BODY_WAIT_S = 0.02
 """How long a batchable call may wait for its body. Then a task takes over, which can refuse it unread."""
@@ -39,6 +39,7 @@ class Port(Protocol):
     """The server, as its connections use it."""
 
     limits: Limits
+    windows: Windows
     heads: RequestHeads
 
     def handler_of(self, head: RequestHead) -> Any: ...
@@ -56,10 +57,9 @@ class ServerConnection(Connection):
     """The server's side of one connection."""
 
     def __init__(self, port: Port, tls: Tls | None) -> None:
-        super().__init__(port.limits, tls, is_server=True)
+        super().__init__(port.limits, port.windows, tls, is_server=True)
         self._port = port
         self._small_bytes = min(SMALL_MESSAGE_BYTES, port.limits.message_bytes_max)
-        self.peer = ""
         self.held_bytes = 0
         """As last reported to the server."""
         self._auth_context: Mapping[str, Iterable[bytes]] | None = None
@@ -75,7 +75,6 @@ class ServerConnection(Connection):
         self._active_s = monotonic()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.peer = peer_name(transport.get_extra_info("peername"))
         super().connection_made(transport)
         if not self._port.admit(self):
             self.abort("too many connections")

@@ -8,6 +8,7 @@ import ipaddress
 import ssl
 from collections.abc import Mapping
 from functools import lru_cache
+from time import monotonic
 from typing import Any
 
 from kvraft.tls.files import Pem
@@ -42,7 +43,7 @@ def _context(pem: Pem, *, is_server: bool) -> ssl.SSLContext:
 class Tls:
     """The TLS state of one connection."""
 
-    __slots__ = ("_incoming", "_outgoing", "_tls", "is_closed", "is_established")
+    __slots__ = ("_incoming", "_outgoing", "_tls", "established_s", "is_closed", "is_established")
 
     def __init__(self, pem: Pem, *, server_name: str | None = None) -> None:
         """A client passes the `server_name` to verify. A server with CA certificates requires mTLS."""
@@ -52,6 +53,7 @@ class Tls:
             self._incoming, self._outgoing, server_side=is_server, server_hostname=server_name
         )
         self.is_established = False
+        self.established_s = 0.0
         self.is_closed = False
         """Whether the peer has sent close_notify."""
 
@@ -62,7 +64,7 @@ class Tls:
         try:
             if not self.is_established:
                 self._tls.do_handshake()
-                self.is_established = True
+                self.is_established, self.established_s = True, monotonic()
             while not self.is_closed and (self._incoming.pending or self._tls.pending()):
                 records.append(self._tls.read(RECORD_BYTES))
                 self.is_closed = not records[-1]

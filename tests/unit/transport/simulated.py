@@ -13,7 +13,7 @@ from unittest import mock
 import grpc
 import hpack
 
-from kvraft.transport import client_call, connection, server_connection
+from kvraft.transport import client_call, connection, server_connection, windows
 from kvraft.transport.channel import Channel
 from kvraft.transport.limits import Limits
 from kvraft.transport.messages import Messages
@@ -57,6 +57,7 @@ def run(test) -> None:
         with (
             mock.patch.object(connection, "monotonic", time),
             mock.patch.object(server_connection, "monotonic", time),
+            mock.patch.object(windows, "monotonic", time),
             mock.patch.object(client_call, "monotonic", time),
         ):
             runner.run(asyncio.wait_for(test, 3_600))
@@ -120,12 +121,20 @@ class Socket(asyncio.Transport):
         self._loop.call_soon(self._deliver)
 
     def _deliver(self) -> None:
+        if not self.is_blocked:
+            self.deliver(len(self._buffer))
+
+    def deliver(self, size_bytes: int) -> None:
+        """Passes on the start of the buffer, even while it is blocked."""
         other = self.other
-        if self.is_blocked or other is None or other.is_closing():
+        if other is None or other.is_closing():
             return
-        data, self._buffer = bytes(self._buffer), bytearray()
+        data, self._buffer = bytes(self._buffer[:size_bytes]), self._buffer[size_bytes:]
+        is_drained = not self._buffer
         if data:
             other.protocol.data_received(data)
+        if not is_drained:
+            return
         if self._has_eof and not other.is_closing():
             other.protocol.eof_received()
             other.abort()
