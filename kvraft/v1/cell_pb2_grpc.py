@@ -149,7 +149,7 @@ class CellServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DrainCell(self, request, context):
-        """Marks a cell as draining, so that no shard can move to it. It moves no shards by itself.
+        """Marks a cell as draining, so that no shard can move to it. It does not move any shards.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -179,7 +179,7 @@ class CellServiceServicer:
 
     def LabelCell(self, request, context):
         """Sets or clears the region of a cell. Refused if the shards of its previous region would have no
-        open cell. It moves no shards by itself.
+        open cell. It does not move any shards.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -187,7 +187,7 @@ class CellServiceServicer:
 
     def LabelShards(self, request, context):
         """Sets or clears the region of consecutive shards, which can then move only to cells of that
-        region. Refused if the region has no open cell. It moves no shards by itself.
+        region. Refused if the region has no open cell. It does not move any shards.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -95,8 +95,8 @@ class LeaseServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RevokeLease(self, request, context):
-        """Revokes a lease, deleting its keys and closing its sessions. The first 10,000 keys and sessions
-        are removed in one revision, and the rest shortly afterwards in batches of 10,000. An unknown
+        """Revokes a lease, deleting its keys and closing its sessions. Each revision removes up to 10,000
+        keys and sessions, of which at most 100 are sessions; the rest follow shortly. An unknown
         lease returns NOT_FOUND with reason LEASE_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

@@ -119,7 +119,7 @@ class MessageServiceServicer:
         longer queued.
 
         Reusing the ID with different content returns INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. A
-        recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If no queue has room,
+        recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If no queue has space,
         returns RESOURCE_EXHAUSTED with reason QUEUE_FULL, unless the history can keep the message. A
         sender outside the group receives PERMISSION_DENIED with reason NOT_MEMBER.
         """

@@ -314,7 +314,7 @@ class HeldLease:
         await self._revoke()
 
     async def end(self) -> None:
-        """Revokes the lease, even if cancelled. Never fails; does nothing if it was lost or released."""
+        """Revokes the lease, even if canceled. Never fails; does nothing if it was lost or released."""
         if self._stop():
             if self._is_lost:
                 self._lose()  # the clock knew it before the event loop came to tell it

@@ -25,7 +25,7 @@ class Barrier:
 
     async def hold(self, *, lease_id: int = 0) -> bool:
         """Closes the barrier, or returns False if it is already closed. The barrier reopens if this call is
-        cancelled, or when the optional lease expires or is revoked. Raises KvraftError."""
+        canceled, or when the optional lease expires or is revoked. Raises KvraftError."""
         result = await self._releases.take(
             lambda: self._kv.compare_and_set(self._key, b"", expected_revision=0, lease_id=lease_id),
             self._undo,
@@ -37,7 +37,7 @@ class Barrier:
             await self._kv.compare_and_delete(self._key, expected_revision=held.header.revision)
 
     async def release(self) -> None:
-        """Opens the barrier and wakes all waiters, even if cancelled. Raises KvraftError."""
+        """Opens the barrier and wakes all waiters, even if canceled. Raises KvraftError."""
         await self._releases.run(lambda: self._kv.delete(self._key))
 
     async def wait(self) -> None:

@@ -34,7 +34,7 @@ class Leadership(Held):
     """
 
     async def resign(self) -> None:
-        """Passes leadership to the next candidate, even if cancelled. Idempotent."""
+        """Passes leadership to the next candidate, even if canceled. Idempotent."""
         await self._place.leave()
 
     async def __aenter__(self) -> Self:

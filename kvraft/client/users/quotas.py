@@ -14,7 +14,7 @@ class Quotas:
     """The cluster's limits on what users can store for one another. 0 means that a limit is disabled."""
 
     queue_share_percent: int
-    """The part of a queue that one sender or group can use, as a percentage of the room that all others
+    """The part of a queue that one sender or group can use, as a percentage of the space that all others
     leave."""
     user_history_bytes: int
     """Bytes of direct history per user."""

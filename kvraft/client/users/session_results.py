@@ -11,7 +11,7 @@ from kvraft.v1 import session_pb2
 
 
 class OpenMode(StrEnum):
-    """The behaviour of `open` when the device already has a session."""
+    """The behavior of `open` when the device already has a session."""
 
     TAKE_OVER = "take-over"
     """Replace the existing session."""

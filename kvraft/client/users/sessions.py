@@ -310,7 +310,7 @@ class Gateway:
         return await self._releases.take(take, self.close)
 
     async def close(self, session: Session) -> bool:
-        """Closes a session of this gateway, even if cancelled. Returns False if the session has already ended
+        """Closes a session of this gateway, even if canceled. Returns False if the session has already ended
         or moved to another gateway."""
         if self._probe is not None:
             self._probe.discard(session)
@@ -333,5 +333,5 @@ class Gateway:
         await self._lease.begin()
 
     async def end(self) -> None:
-        """Revokes the lease and ends its sessions, even if cancelled."""
+        """Revokes the lease and ends its sessions, even if canceled."""
         await self._lease.end()

@@ -427,7 +427,7 @@ METRICS: tuple[Metric[Seen], ...] = (
     Metric(
         COUNTER,
         "kvraft_queue_dropped_total",
-        "Accepted messages and events that a queue had no room for. Every node of a cell counts them.",
+        "Accepted messages and events that a queue had no space for. Every node of a cell counts them.",
         lambda seen: seen.node.replica.applying.dropped,
     ),
     Metric(

@@ -136,7 +136,7 @@ func (AuditEntry_Action) EnumDescriptor() ([]byte, []int) {
 // starts with the defaults, and one that is upgraded from feature level 2 with none.
 type Quotas struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The part of a queue that one sender or group can use, as a percentage of the room that all others
+	// The part of a queue that one sender or group can use, as a percentage of the space that all others
 	// leave, 1 to 100 (default 25).
 	QueueSharePercent uint32 `protobuf:"varint,1,opt,name=queue_share_percent,json=queueSharePercent,proto3" json:"queue_share_percent,omitempty"`
 	// Bytes of direct history per user, at least 1 MiB (default 64 MiB).

@@ -63,7 +63,7 @@ type CellServiceClient interface {
 	RejoinCell(ctx context.Context, in *RejoinCellRequest, opts ...grpc.CallOption) (*RejoinCellResponse, error)
 	// Returns the progress and the losses of a cell's last rejoin.
 	GetCellRestore(ctx context.Context, in *GetCellRestoreRequest, opts ...grpc.CallOption) (*GetCellRestoreResponse, error)
-	// Marks a cell as draining, so that no shard can move to it. It moves no shards by itself.
+	// Marks a cell as draining, so that no shard can move to it. It does not move any shards.
 	DrainCell(ctx context.Context, in *DrainCellRequest, opts ...grpc.CallOption) (*DrainCellResponse, error)
 	// Removes a draining cell that owns no shards. Its ID is never used again.
 	RemoveCell(ctx context.Context, in *RemoveCellRequest, opts ...grpc.CallOption) (*RemoveCellResponse, error)
@@ -73,10 +73,10 @@ type CellServiceClient interface {
 	// Cancels the move of a shard, unless it is committed. The source keeps all shards of that move.
 	AbortMove(ctx context.Context, in *AbortMoveRequest, opts ...grpc.CallOption) (*AbortMoveResponse, error)
 	// Sets or clears the region of a cell. Refused if the shards of its previous region would have no
-	// open cell. It moves no shards by itself.
+	// open cell. It does not move any shards.
 	LabelCell(ctx context.Context, in *LabelCellRequest, opts ...grpc.CallOption) (*LabelCellResponse, error)
 	// Sets or clears the region of consecutive shards, which can then move only to cells of that
-	// region. Refused if the region has no open cell. It moves no shards by itself.
+	// region. Refused if the region has no open cell. It does not move any shards.
 	LabelShards(ctx context.Context, in *LabelShardsRequest, opts ...grpc.CallOption) (*LabelShardsResponse, error)
 	// Returns the size and the recent command rate of each shard of a cell.
 	GetShardUsage(ctx context.Context, in *GetShardUsageRequest, opts ...grpc.CallOption) (*GetShardUsageResponse, error)
@@ -245,7 +245,7 @@ type CellServiceServer interface {
 	RejoinCell(context.Context, *RejoinCellRequest) (*RejoinCellResponse, error)
 	// Returns the progress and the losses of a cell's last rejoin.
 	GetCellRestore(context.Context, *GetCellRestoreRequest) (*GetCellRestoreResponse, error)
-	// Marks a cell as draining, so that no shard can move to it. It moves no shards by itself.
+	// Marks a cell as draining, so that no shard can move to it. It does not move any shards.
 	DrainCell(context.Context, *DrainCellRequest) (*DrainCellResponse, error)
 	// Removes a draining cell that owns no shards. Its ID is never used again.
 	RemoveCell(context.Context, *RemoveCellRequest) (*RemoveCellResponse, error)
@@ -255,10 +255,10 @@ type CellServiceServer interface {
 	// Cancels the move of a shard, unless it is committed. The source keeps all shards of that move.
 	AbortMove(context.Context, *AbortMoveRequest) (*AbortMoveResponse, error)
 	// Sets or clears the region of a cell. Refused if the shards of its previous region would have no
-	// open cell. It moves no shards by itself.
+	// open cell. It does not move any shards.
 	LabelCell(context.Context, *LabelCellRequest) (*LabelCellResponse, error)
 	// Sets or clears the region of consecutive shards, which can then move only to cells of that
-	// region. Refused if the region has no open cell. It moves no shards by itself.
+	// region. Refused if the region has no open cell. It does not move any shards.
 	LabelShards(context.Context, *LabelShardsRequest) (*LabelShardsResponse, error)
 	// Returns the size and the recent command rate of each shard of a cell.
 	GetShardUsage(context.Context, *GetShardUsageRequest) (*GetShardUsageResponse, error)

@@ -32,7 +32,7 @@ const (
 // A device need not wait for `ready` before it sends calls.
 type ConnectDeviceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Required in the first frame, which must arrive within 10 s, and not allowed afterwards.
+	// Required in the first frame, which must arrive within 10 s, and not allowed afterward.
 	Hello *ConnectDeviceRequest_Hello `protobuf:"bytes,1,opt,name=hello,proto3" json:"hello,omitempty"`
 	// Replaces the token, without interrupting anything. It must be for the same user and device.
 	// The server responds with `refreshed`, or closes the connection.
@@ -136,7 +136,7 @@ type ConnectDeviceResponse struct {
 	// Every message that was queued at `ready` has been delivered and acknowledged. It may repeat
 	// after a failover.
 	QueueEmpty bool `protobuf:"varint,5,opt,name=queue_empty,json=queueEmpty,proto3" json:"queue_empty,omitempty"`
-	// The presence of every user of a new subscription, and afterwards each change. Entries may
+	// The presence of every user of a new subscription, and afterward each change. Entries may
 	// repeat after a failover. Of several entries for one user, the last is current.
 	Presences []*GetPresenceResponse_Presence `protobuf:"bytes,6,rep,name=presences,proto3" json:"presences,omitempty"`
 	// Why the presence subscription has ended. The connection stays open.

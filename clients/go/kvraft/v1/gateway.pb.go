@@ -637,7 +637,7 @@ type MultiplexResponse_Failure struct {
 	// Serialized google.rpc.Status.
 	Status []byte `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
 	// Whether the call failed because the node has lost its leadership or is stopping. The handle
-	// will be closed, and the gateway may repeat the call after resuming.
+	// will be closed, and the gateway may retry the call after resuming.
 	IsInterrupted bool `protobuf:"varint,3,opt,name=is_interrupted,json=isInterrupted,proto3" json:"is_interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

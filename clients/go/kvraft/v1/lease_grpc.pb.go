@@ -48,8 +48,8 @@ type LeaseServiceClient interface {
 	// Renews leases over a stream. Concurrent renewals are batched into one log entry. An unknown
 	// lease is reported with `ttl_ms` 0.
 	KeepAliveLeases(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[KeepAliveLeasesRequest, KeepAliveLeasesResponse], error)
-	// Revokes a lease, deleting its keys and closing its sessions. The first 10,000 keys and sessions
-	// are removed in one revision, and the rest shortly afterwards in batches of 10,000. An unknown
+	// Revokes a lease, deleting its keys and closing its sessions. Each revision removes up to 10,000
+	// keys and sessions, of which at most 100 are sessions; the rest follow shortly. An unknown
 	// lease returns NOT_FOUND with reason LEASE_NOT_FOUND.
 	RevokeLease(ctx context.Context, in *RevokeLeaseRequest, opts ...grpc.CallOption) (*RevokeLeaseResponse, error)
 	// Returns a lease's remaining TTL and, optionally, its keys.
@@ -143,8 +143,8 @@ type LeaseServiceServer interface {
 	// Renews leases over a stream. Concurrent renewals are batched into one log entry. An unknown
 	// lease is reported with `ttl_ms` 0.
 	KeepAliveLeases(grpc.BidiStreamingServer[KeepAliveLeasesRequest, KeepAliveLeasesResponse]) error
-	// Revokes a lease, deleting its keys and closing its sessions. The first 10,000 keys and sessions
-	// are removed in one revision, and the rest shortly afterwards in batches of 10,000. An unknown
+	// Revokes a lease, deleting its keys and closing its sessions. Each revision removes up to 10,000
+	// keys and sessions, of which at most 100 are sessions; the rest follow shortly. An unknown
 	// lease returns NOT_FOUND with reason LEASE_NOT_FOUND.
 	RevokeLease(context.Context, *RevokeLeaseRequest) (*RevokeLeaseResponse, error)
 	// Returns a lease's remaining TTL and, optionally, its keys.

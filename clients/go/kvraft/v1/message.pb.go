@@ -239,7 +239,7 @@ type SendOutcome int32
 const (
 	// The outcome is hidden by the SENDER view.
 	SendOutcome_SEND_OUTCOME_UNSPECIFIED SendOutcome = 0
-	// The message was added to at least one queue or, if none has room, to the history.
+	// The message was added to at least one queue or, if all are full, to the history.
 	SendOutcome_SEND_OUTCOME_QUEUED SendOutcome = 1
 	// The message will be queued at its delivery time.
 	SendOutcome_SEND_OUTCOME_SCHEDULED SendOutcome = 2
@@ -1460,7 +1460,7 @@ type DeviceResult struct {
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
 	// Sequence number in the device's queue, or 0 if the queue is full or the message is scheduled.
 	Seq uint64 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"`
-	// Whether the queue has no room: it holds 10,000 messages or 64 MiB, or the sender or group has
+	// Whether the queue is full: it holds 10,000 messages or 64 MiB, or the sender or group has
 	// used up its share (`Quotas.queue_share_percent`).
 	QueueFull     bool `protobuf:"varint,4,opt,name=queue_full,json=queueFull,proto3" json:"queue_full,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -7119,7 +7119,7 @@ func (x *LeaseChangesResult) GetBatches() []*ChangeBatch {
 	return nil
 }
 
-// Tells a device to read history again.
+// Asks a device to read history again.
 type MessageEvent_Synchronize struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The other side of the conversation. If unset, any conversation may be affected.
@@ -8125,7 +8125,7 @@ type PushEntry_Alert struct {
 	// Type of the message content.
 	ContentType ContentType `protobuf:"varint,3,opt,name=content_type,json=contentType,proto3,enum=kvraft.v1.ContentType" json:"content_type,omitempty"`
 	// ID of the message. In an `approximate` entry, it, the sender and the content type are unset for
-	// a group message that the device's queue had no room for.
+	// a group message that the device's queue had no space for.
 	MessageId string `protobuf:"bytes,4,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
 	// Revision of the message.
 	Revision      uint64 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`

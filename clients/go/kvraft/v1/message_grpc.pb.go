@@ -57,7 +57,7 @@ type MessageServiceClient interface {
 	// longer queued.
 	//
 	// Reusing the ID with different content returns INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. A
-	// recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If no queue has room,
+	// recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If no queue has space,
 	// returns RESOURCE_EXHAUSTED with reason QUEUE_FULL, unless the history can keep the message. A
 	// sender outside the group receives PERMISSION_DENIED with reason NOT_MEMBER.
 	SendMessage(ctx context.Context, in *SendMessageRequest, opts ...grpc.CallOption) (*SendMessageResponse, error)
@@ -254,7 +254,7 @@ type MessageServiceServer interface {
 	// longer queued.
 	//
 	// Reusing the ID with different content returns INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. A
-	// recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If no queue has room,
+	// recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If no queue has space,
 	// returns RESOURCE_EXHAUSTED with reason QUEUE_FULL, unless the history can keep the message. A
 	// sender outside the group receives PERMISSION_DENIED with reason NOT_MEMBER.
 	SendMessage(context.Context, *SendMessageRequest) (*SendMessageResponse, error)
