@@ -46,7 +46,7 @@ def test_who_has_no_certificate_is_not_let_in_and_told_why(cluster: LocalCluster
     for tls, why in (
         (None, "it may require TLS"),
         (TlsFiles(ca_file=cluster.tls.ca_file), "and a client certificate"),
-        (TlsFiles(ca_file=node / "peer-ca.pem"), "failed verification against the configured CA"),
+        (TlsFiles(ca_file=node / "peer-ca.pem"), "the CA file may be another cluster's"),
         (of_peer, "and a client certificate"),
     ):
         with (
@@ -54,6 +54,13 @@ def test_who_has_no_certificate_is_not_let_in_and_told_why(cluster: LocalCluster
             pytest.raises(Unavailable, match=why),
         ):
             client.kv.get(b"key")
+
+
+def test_a_peer_port_is_named_as_the_likely_cause(cluster: LocalCluster) -> None:
+    with SyncClient(cluster.endpoint(1), tls=cluster.tls) as client:
+        peer_address = client.cluster.status().members[0].peer_address
+    with SyncClient(peer_address, tls=cluster.tls) as client, pytest.raises(Unavailable, match="peer port"):
+        client.cluster.status(peer_address)
 
 
 def test_all_authorities_and_certificates_change_under_load(cluster: LocalCluster, tmp_path: Path) -> None:

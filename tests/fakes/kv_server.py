@@ -417,7 +417,7 @@ def _without_value(kv: kv_pb2.KeyValue) -> kv_pb2.KeyValue:
 class FakeServer:
     """Serves a node on a free port of the loopback for as long as it is entered."""
 
-    def __init__(self, node: FakeNode | None = None) -> None:
+    def __init__(self, node: FakeNode | None = None, address: str = "127.0.0.1:0") -> None:
         self.node = node or FakeNode()
         self._threads = ThreadPoolExecutor(8)
         self._server = grpc.server(
@@ -431,7 +431,7 @@ class FakeServer:
         client_pb2_grpc.add_ClientServiceServicer_to_server(_ClientServicer(self.node), self._server)
         pipeline_pb2_grpc.add_PipelineServiceServicer_to_server(_PipelineServicer(self.node), self._server)
         cluster_pb2_grpc.add_ClusterServiceServicer_to_server(_ClusterServicer(self.node), self._server)
-        self.endpoint = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
+        self.endpoint = f"127.0.0.1:{self._server.add_insecure_port(address)}"
 
     def stop(self) -> None:
         """At once: calls under way are cut off, as when the process dies."""

@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import DeadlineExceeded, KvraftError, OutcomeUnknown, Unavailable
-from kvraft.client.wire.endpoint import Endpoint
+from kvraft.client.wire.endpoint import CONNECT_WAIT_S, Endpoint
 from kvraft.client.wire.method import Method, ResponseT
 from kvraft.client.wire.pacing import Pacing
 from kvraft.client.wire.status import error_of_attempt, in_doubt
@@ -95,10 +95,11 @@ class Attempts:
                     await self._get_over(self._error)
                 except KvraftError as final:
                     raise in_doubt(final, maybe_applied=self._maybe_applied) from None
+            self._endpoint = None
             try:
                 self._endpoint = await self._route.find()
+                await self._endpoint.settle(min(CONNECT_WAIT_S, self.time_s))
             except KvraftError as error:
-                self._endpoint = None
                 self.failed(error)
             else:
                 return self._endpoint

@@ -27,7 +27,7 @@ from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.background import BackgroundTask, broken
 from kvraft.client.wire.batches import Batch, ReadBatch, ReadCall, WriteBatch, WriteCall
 from kvraft.client.wire.deadlines import Deadlines
-from kvraft.client.wire.endpoint import Endpoint
+from kvraft.client.wire.endpoint import CONNECT_WAIT_S, Endpoint
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import Leader
 from kvraft.client.wire.method import Method
@@ -305,6 +305,11 @@ class BatchStream:
 
     async def _run_stream(self, endpoint: Endpoint) -> None:
         """Sends batches on one stream until it ends."""
+        try:
+            await endpoint.settle(min(CONNECT_WAIT_S, self._failover.timeout_s / 2))
+        except Unavailable as error:
+            self._failure = partial(_of_connecting, error)
+            return
         self._must_reconnect = False
         self._silent_since_s = None
         self._resend = deque(self._in_flight.values())
@@ -482,6 +487,10 @@ def _closed(call: WriteCall | ReadCall) -> KvraftError:
             reason="CANCELLED",
         )
     return Unavailable(f"{call.name} was not sent before the client was closed.", reason="CANCELLED")
+
+
+def _of_connecting(error: Unavailable, name: str, _writes: bool) -> KvraftError:
+    return Unavailable(f"{name} was not sent: {error}", reason=error.reason)
 
 
 def _of_status(status: grpc.aio.AioRpcError, address: str, name: str, writes: bool) -> KvraftError:

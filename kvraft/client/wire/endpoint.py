@@ -13,13 +13,17 @@ import grpc
 from google.protobuf.message import Message
 
 from kvraft.api import text_files
+from kvraft.api.reasons import Reason
+from kvraft.client.errors import ClientClosed, Unavailable
 from kvraft.client.wire import tracing
 from kvraft.client.wire.links import Links
 from kvraft.client.wire.method import Method, ResponseT, serialize
 
 AnswerT = TypeVar("AnswerT")
 
-_READY = grpc.ChannelConnectivity.READY
+CONNECT_WAIT_S = 1.0
+"""How long a call waits for a connection before it tries the next endpoint. The handshake continues."""
+_READY, _FAILED = grpc.ChannelConnectivity.READY, grpc.ChannelConnectivity.TRANSIENT_FAILURE
 _LATE_S = 0.2
 """How much later than gRPC's deadline, which counts by the wall clock, this process's own is."""
 
@@ -55,7 +59,7 @@ class Endpoint:
     """Calls one node. The channel is made with the first call, in the event loop of the caller, and another
     one when the certificates are others; streams that are under way stay where they are."""
 
-    __slots__ = ("_channel", "_credentials", "_earlier", "_links", "_streams", "address")
+    __slots__ = ("_channel", "_credentials", "_earlier", "_handshake", "_links", "_streams", "address")
 
     def __init__(self, address: str, links: Links) -> None:
         self.address = address
@@ -67,6 +71,8 @@ class Endpoint:
         """Each is there for as long as a call is under way on it."""
         self._streams = weakref.WeakSet[grpc.aio.Call]()
         """Those that may be under way."""
+        self._handshake: asyncio.Task[bool] | None = None
+        """Shared by all calls that wait for the connection, so that they resume in order."""
 
     async def unary(self, method: Method[ResponseT], request: Message, timeout_s: float) -> ResponseT:
         """Raises AioRpcError, within `timeout_s` and a moment."""
@@ -112,17 +118,43 @@ class Endpoint:
         call.add_done_callback(partial(_let_go, channel))
         return call
 
+    @property
+    def is_connecting(self) -> bool:
+        """Whether a call would have to wait for a handshake."""
+        return self._channel is not None and self._channel.get_state() is grpc.ChannelConnectivity.CONNECTING
+
+    def connect(self) -> grpc.ChannelConnectivity:
+        """Starts connecting if there is no connection, and returns the current state."""
+        return self._connected().get_state(try_to_connect=True)
+
+    async def settle(self, timeout_s: float) -> None:
+        """Connects, and waits until a call would be sent or rejected at once. A request that timed out during
+        the handshake could not be told from one that was sent. Raises Unavailable."""
+        if self.connect() in (_READY, _FAILED):
+            return
+        if self._handshake is None or self._handshake.done():
+            self._handshake = asyncio.create_task(self._await_handshake(), name="kvraft-connect")
+        done, _ = await asyncio.wait((self._handshake,), timeout=timeout_s)
+        if not any(not task.cancelled() and task.result() for task in done):
+            raise Unavailable(
+                f"no connection to {self.address} was established in time [CONNECT_FAILED]. Check the "
+                "address, the network and that the node is running.",
+                reason=Reason.CONNECT_FAILED.name,
+            )
+
+    async def _await_handshake(self) -> bool:
+        """Returns False if the channel was closed meanwhile."""
+        with contextlib.suppress(ClientClosed, grpc.aio.UsageError):
+            while (state := self.connect()) not in (_READY, _FAILED):
+                await self._connected().wait_for_state_change(state)
+            return True
+        return False
+
     async def is_reached(self, timeout_s: float) -> bool:
         """Connects, unless it is. Returns whether it could."""
-        channel = self._connected()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                while (state := channel.get_state(try_to_connect=True)) is not _READY:
-                    if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
-                        return False
-                    await channel.wait_for_state_change(state)
-                return True
-        return False
+        with contextlib.suppress(Unavailable):
+            await self.settle(timeout_s)
+        return self.connect() is _READY
 
     def relay(
         self, path: str, headers: Sequence[tuple[str, str]], timeout_s: float | None
@@ -145,6 +177,8 @@ class Endpoint:
         for channel in (*self._earlier, self._channel):
             await _hear_out(channel)
             await channel.close()
+        if self._handshake is not None:
+            await asyncio.wait((self._handshake,), timeout=_LATE_S)  # closing is a change of state
 
     def _connected(self) -> grpc.aio.Channel:
         """Returns the channel, which every call needs: so none is made that the client may not make. Raises

@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 
 from kvraft.api.addresses import is_loopback
 from kvraft.api.authorization import ANONYMOUS
+from kvraft.client.errors import Unavailable
 from kvraft.client.wire.attempts import Attempts, Route
 from kvraft.client.wire.endpoint import Endpoint, is_local, parse_endpoints
 from kvraft.client.wire.links import Links
@@ -150,10 +151,26 @@ class Failover:
         if address not in self.addresses:
             raise ValueError(f"{address!r} is not one of the client's endpoints {', '.join(self.addresses)}")
         endpoint = self._endpoints[self.addresses.index(address)]
+        is_in_backoff = endpoint.connect() is grpc.ChannelConnectivity.TRANSIENT_FAILURE
         try:
-            return await endpoint.unary(method, request, self.timeout_s)
+            return await self._call_once(endpoint, method, request)
+        except Unavailable as error:
+            if not (is_in_backoff and "Connection refused" in str(error)):
+                raise
+        # gRPC has only repeated an earlier refusal, and the node may have started since.
+        fresh = Endpoint(address, self.links.unshared())
+        try:
+            return await self._call_once(fresh, method, request)
+        finally:
+            await fresh.close()
+
+    async def _call_once(self, endpoint: Endpoint, method: Method[ResponseT], request: Message) -> ResponseT:
+        pacing = self.pacing()
+        await endpoint.settle(pacing.left_s)
+        try:
+            return await endpoint.unary(method, request, pacing.left_s)
         except grpc.aio.AioRpcError as status:
-            raise error_of_attempt(status, method, address) from None
+            raise error_of_attempt(status, method, endpoint.address) from None
 
     async def attempt(self, method: Method[ResponseT], request: Message, timeout_s: float) -> ResponseT:
         """Makes one attempt at the endpoint in use. Raises KvraftError."""
@@ -175,6 +192,10 @@ class Failover:
         """This one does not work: the next one, unless another call has left it already."""
         if self.uses(endpoint):
             self._in_use.index = (self._in_use.index + 1) % len(self._endpoints)
+        if not self.binding.is_closed and endpoint.is_connecting:
+            # All may be distant. One handshake after the other would use up the timeout.
+            for each in self._endpoints:
+                each.connect()
 
     async def close(self) -> None:
         self.binding.close()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import time
 from pathlib import Path
 
@@ -28,11 +29,12 @@ CHANNEL_OPTIONS: tuple[tuple[str, int | str], ...] = (
     # Repeating is decided in `failover`, where it is known what may be repeated.
     ("grpc.enable_retries", 0),
     ("grpc.service_config_disable_resolution", 1),
-    # An address that does not answer fails within a second, and a node that returns is found
-    # within one; gRPC's defaults are 20 and 120 seconds.
+    # A node that returns is found within a second; gRPC's default is 120.
     ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.min_reconnect_backoff_ms", 1_000),
     ("grpc.max_reconnect_backoff_ms", 1_000),
+    # Despite its name, the deadline for a connection, which takes three round trips with TLS. Calls fail
+    # over sooner: see `endpoint.CONNECT_WAIT_S`.
+    ("grpc.min_reconnect_backoff_ms", 5_000),
     # A name whose address has changed is looked up again within a second; by default within 30.
     ("grpc.dns_min_time_between_resolutions_ms", 1_000),
     # A half-open connection is noticed after 15 seconds. Matches what the server permits.
@@ -62,6 +64,12 @@ class Links:
         self._token = None if token is None else ShownToken(token)
         self._credentials = None if tls is None else CallerCredentials(tls)
         self._next_look_s = time.monotonic() + _LOOK_INTERVAL_S
+
+    def unshared(self) -> Links:
+        """Returns links whose channels share neither connections nor their backoff with others."""
+        other = copy.copy(self)
+        other._options = (*self._options, ("grpc.use_local_subchannel_pool", 1))
+        return other
 
     @property
     def headers(self) -> Headers:

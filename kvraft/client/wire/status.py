@@ -54,9 +54,16 @@ ANSWER_GONE = frozenset({Reason.ANSWER_ERASED.name, Reason.ANSWER_TOO_LARGE.name
 _BROKEN = ("Internal error from Core", "Received RST_STREAM")
 _HANDSHAKES = {
     "WRONG_VERSION_NUMBER": "the server does not use TLS: connect without certificates",
-    "CERTIFICATE_VERIFY_FAILED": "the server certificate failed verification against the configured CA",
+    "certificate has expired": "the server certificate or its CA has expired",
+    "CERTIFICATE_VERIFY_FAILED": (
+        "the server certificate is not trusted: this may be a node's peer port instead of its client port, "
+        "or the CA file may be another cluster's"
+    ),
     "is not in peer certificate": "the server certificate is for another host",
-    "Unwrap failed": "the server sent a TLS alert; it may require mTLS and a client certificate from its CA",
+    "Unwrap failed": (
+        "the server sent a TLS alert; it may require mTLS and a client certificate from its CA "
+        "(--cert-file, --key-file)"
+    ),
     "Socket closed": (
         "the server closed the connection; it may require TLS (tls, --ca-file) and a client certificate"
     ),

@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
 
+import grpc
 import pytest
 
 from kvraft.client import (
@@ -279,6 +280,7 @@ class SlowNodes:
         self.asked: list[str] = []
         self._takes_s = takes_s
         monkeypatch.setattr(Endpoint, "unary", lambda endpoint, *call: self._renew(endpoint, call[2]))
+        monkeypatch.setattr(Endpoint, "connect", lambda _: grpc.ChannelConnectivity.READY)
 
     async def _renew(self, endpoint: Endpoint, timeout_s: float) -> lease_pb2.KeepAliveLeaseResponse:
         self.asked.append(endpoint.address)

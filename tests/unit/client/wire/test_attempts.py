@@ -27,11 +27,16 @@ LATE = DeadlineExceeded("late", reason="REVISION_NOT_REACHED")
 UNKNOWN = OutcomeUnknown("unknown", reason="CONNECTION_LOST")
 
 
+class Connected(Endpoint):
+    async def settle(self, timeout_s: float) -> None:
+        """Needs no network."""
+
+
 class Ring:
     """Leads to one endpoint after the other."""
 
     def __init__(self) -> None:
-        self._endpoints = [Endpoint(address, Links(None)) for address in ("a:1", "b:1")]
+        self._endpoints = [Connected(address, Links(None)) for address in ("a:1", "b:1")]
 
     async def find(self) -> Endpoint:
         return self._endpoints[0]

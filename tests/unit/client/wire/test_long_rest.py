@@ -77,6 +77,7 @@ def opened(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     for kind in ("stream", "bidirectional"):
         monkeypatch.setattr(Endpoint, kind, stream)
     monkeypatch.setattr(Endpoint, "unary", unary)
+    monkeypatch.setattr(Endpoint, "connect", lambda _: grpc.ChannelConnectivity.READY)
     return names
 
 

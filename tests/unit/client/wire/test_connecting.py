@@ -1,0 +1,91 @@
+"""Endpoints that are slow to connect, never connect, or have only just started."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+
+from kvraft.client import Client, KeyRange, Status, SyncClient, Unavailable
+from tests.fakes.kv_server import FakeServer, dead_endpoint
+
+HANDSHAKE_S = 1.4
+"""Three round trips of 470 ms."""
+
+
+@asynccontextmanager
+async def distant(address: str) -> AsyncIterator[str]:
+    """Yields an address that forwards each connection to `address` after HANDSHAKE_S."""
+    host, port = address.split(":")
+
+    async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        try:
+            while data := await reader.read(1 << 16):
+                writer.write(data)
+        finally:
+            writer.close()
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with suppress(OSError, asyncio.CancelledError):
+            await asyncio.sleep(HANDSHAKE_S)
+            from_node, to_node = await asyncio.open_connection(host, port)
+            await asyncio.gather(copy(reader, to_node), copy(from_node, writer))
+        writer.close()
+
+    server = await asyncio.start_server(serve, "127.0.0.1", 0)
+    try:
+        yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    finally:
+        server.close()
+
+
+@pytest.fixture
+def silent() -> Iterator[str]:
+    """An address that never completes a handshake."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        yield f"127.0.0.1:{listener.getsockname()[1]}"
+
+
+def test_a_distant_node_is_reached() -> None:
+    async def story(address: str) -> None:
+        async with (
+            distant(address) as one,
+            distant(address) as two,
+            distant(address) as three,
+            Client(one, timeout_s=10) as writer,
+            Client(two, timeout_s=10) as reader,
+            Client(three, timeout_s=10) as observer,
+        ):
+            put, status, statuses = await asyncio.gather(
+                writer.kv.put(b"k", b"v"), reader.cluster.status(), observer.cluster.status_of_all()
+            )
+            assert put.header.revision == 1
+            assert status.cluster_name == "test"
+            assert isinstance(statuses[three], Status)
+
+    with FakeServer() as server:
+        asyncio.run(story(server.endpoint))
+
+
+def test_a_write_that_cannot_be_retried_passes_a_silent_endpoint(silent: str) -> None:
+    with FakeServer() as server, SyncClient([silent, server.endpoint], timeout_s=3) as client:
+        assert client.kv.delete_range(KeyRange.prefix(b"k")).deleted == 0
+
+
+def test_a_write_to_a_silent_endpoint_was_not_applied(silent: str) -> None:
+    with SyncClient(silent, timeout_s=0.3) as client:
+        with pytest.raises(Unavailable) as failure:
+            client.kv.put(b"k", b"v")
+        assert (failure.value.reason, failure.value.applied) == ("CONNECT_FAILED", "no")
+        assert client.cluster.status_of_all()[silent].reason == "CONNECT_FAILED"
+
+
+def test_a_node_has_a_status_as_soon_as_it_has_started() -> None:
+    address = dead_endpoint()
+    with SyncClient(address) as client:
+        assert isinstance(client.cluster.status_of_all()[address], Unavailable)
+        with FakeServer(address=address):
+            assert isinstance(client.cluster.status_of_all()[address], Status)
