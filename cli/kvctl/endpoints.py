@@ -35,6 +35,18 @@ def answering(answers: Mapping[str, AnswerT | KvraftError]) -> dict[str, AnswerT
     return {endpoint: each for endpoint, each in answers.items() if not isinstance(each, KvraftError)}
 
 
+def authorized(answers: dict[str, AnswerT | KvraftError]) -> dict[str, AnswerT | KvraftError]:
+    """Returns the answers. Raises the denial if all nodes that responded rejected the caller's credentials:
+    nothing is known about those nodes."""
+    from kvraft.client import PermissionDenied, Unauthenticated
+
+    if not answering(answers):
+        for answer in answers.values():
+            if isinstance(answer, PermissionDenied | Unauthenticated):
+                raise answer
+    return answers
+
+
 def of_member(answers: Mapping[str, Status | KvraftError], member_id: int) -> tuple[str, Status]:
     """Returns the endpoint of a member, and what it answered. Raises Failure."""
     from kvraft.client import KvraftError
@@ -64,7 +76,13 @@ def answered(
 
 
 def unreachable(error: KvraftError) -> str:
-    return f"unreachable ({error.reason})"
+    """Returns why an endpoint gave no result. One that returned an error is not unreachable."""
+    from kvraft.client import DeadlineExceeded, Unavailable
+
+    if error.reason == "UNIMPLEMENTED":
+        return f"not a client port ({error.reason})"
+    is_silent = isinstance(error, Unavailable | DeadlineExceeded)
+    return f"{'unreachable' if is_silent else 'request rejected'} ({error.reason})"
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +111,7 @@ def _health(endpoint: str, answer: Status | KvraftError) -> Health:
     from kvraft.client import KvraftError
 
     if isinstance(answer, KvraftError):
-        return Health(endpoint, False, False, f"unreachable ({answer.reason})")
+        return Health(endpoint, False, False, unreachable(answer))
     role = f"member {answer.header.member_id}, {answer.role}"
     if not answer.header.leader_id:
         return Health(endpoint, True, False, f"{role}, no leader (term {answer.header.term})")

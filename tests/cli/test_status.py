@@ -2,10 +2,13 @@ from __future__ import annotations
 
 import json
 
+import grpc
+import pytest
+
 from kvctl.commands.status import COLUMNS
 from kvraft.v1 import cluster_pb2
 from tests.cli.conftest import Run
-from tests.fakes.kv_server import FakeNode, FakeServer, dead_endpoint
+from tests.fakes.kv_server import Failure, FakeNode, FakeServer, dead_endpoint
 
 
 def test_every_endpoint_has_a_row_also_one_that_does_not_answer(run: Run, server: FakeServer) -> None:
@@ -55,3 +58,23 @@ def test_no_endpoint_at_all_is_exit_code_3(run: Run) -> None:
     assert result.exit_code == 3
     assert json.loads(result.stdout)[0]["reachable"] is False
     assert json.loads(result.stderr)["error"]["exit_code"] == 3
+
+
+NO_TOKEN = Failure(code=grpc.StatusCode.UNAUTHENTICATED, reason="CREDENTIALS_MISSING")
+
+
+@pytest.mark.parametrize("command", ["status", "health", "compact 1", "log verify", "rolling-restart true"])
+def test_without_a_token_no_node_is_called_unreachable(run: Run, node: FakeNode, command: str) -> None:
+    for method in ("Status", "Get"):
+        node.fail(method, NO_TOKEN, times=10)
+    result = run(*command.split())
+    assert result.exit_code == 9
+    assert "CREDENTIALS_MISSING" in result.stderr
+    assert "reachable" not in result.output
+
+
+def test_a_node_that_rejects_the_request_is_not_unreachable(run: Run, server: FakeServer) -> None:
+    with FakeServer(FakeNode(member_id=2)) as other:
+        other.node.fail("Status", NO_TOKEN)
+        result = run("--endpoints", f"{server.endpoint},{other.endpoint}", "status")
+    assert "request rejected (CREDENTIALS_MISSING)" in result.stdout.splitlines()[2]

@@ -7,7 +7,7 @@ import time
 import click
 
 from kvctl.connection import connect
-from kvctl.endpoints import of_member
+from kvctl.endpoints import authorized, of_member
 from kvctl.output import show
 from kvctl.parameters import POSITIVE
 from kvctl.progress import bar
@@ -32,7 +32,7 @@ def compact(settings: Settings, *, member_id: int) -> None:
     kvctl compact 2
     """
     with connect(settings) as client:
-        endpoint, before = of_member(client.cluster.status_of_all(), member_id)
+        endpoint, before = of_member(authorized(client.cluster.status_of_all()), member_id)
         client.cluster.compact_state(endpoint)
         with bar("copying", lambda: before.state_bytes) as tell:
             while (status := client.cluster.status(endpoint)).compacted_bytes is not None:

@@ -9,7 +9,7 @@ import click
 
 from kvctl.cells import mismatches
 from kvctl.connection import connect
-from kvctl.endpoints import Health, answering, healths, unhealthy
+from kvctl.endpoints import Health, answering, authorized, healths, unhealthy
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.output import show
@@ -35,7 +35,7 @@ def health(settings: Settings, *, cluster: bool) -> None:
     """
     endpoints = _members(settings) if cluster else None
     with connect(settings, endpoints=endpoints) as client:
-        error, statuses = _serves(client), client.cluster.status_of_all()
+        error, statuses = _serves(client), authorized(client.cluster.status_of_all())
         leaderless = _leaderless(statuses.values())
         mismatched = [] if leaderless or not answering(statuses) else mismatches(client)
     failure = "; ".join(mismatched) or error or leaderless

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.connection import connect_async
+from kvctl.endpoints import authorized
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.groups import CommandGroup
@@ -54,7 +55,7 @@ async def _verify(settings: Settings) -> None:
     async with connect_async(settings) as client:
         deadline = time.monotonic() + settings.timeout_s
         while True:
-            found, silent = _sorted(await client.cluster.status_of_all())
+            found, silent = _sorted(authorized(await client.cluster.status_of_all()))
             first = max(each.first_log_index for each in found.values())
             last = min(each.applied_index for each in found.values())
             if last >= first or time.monotonic() > deadline:

@@ -13,7 +13,7 @@ import click
 
 from kvctl.children import exit_code_of, pass_on
 from kvctl.connection import connect_async
-from kvctl.endpoints import answering, of_member
+from kvctl.endpoints import answering, authorized, of_member
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.log_comparison import compare
@@ -77,6 +77,7 @@ def rolling_restart(
 
 async def _restart_all(settings: Settings, command: Sequence[str], pause_s: float, patience_s: float) -> None:
     async with connect_async(settings) as client:
+        authorized(await client.cluster.status_of_all())
         before = await _healthy(client, 0)
         for member_id in _order(before):
             found = await _healthy(client, 0)

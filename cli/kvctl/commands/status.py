@@ -9,7 +9,7 @@ import click
 
 from kvctl.cells import mismatches
 from kvctl.connection import LOOK_S, connect
-from kvctl.endpoints import answered, answering, healths, objects_of, unreachable
+from kvctl.endpoints import answered, answering, authorized, healths, objects_of, unreachable
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.output import Columns, Table, show, warn
@@ -66,7 +66,7 @@ def status(settings: Settings, *, check: bool, all_cells: bool) -> None:
     from kvraft.client import KvraftError
 
     with connect(settings) as client:
-        answers = client.cluster.status_of_all()
+        answers = authorized(client.cluster.status_of_all())
         shard_map = _shard_map(client, answers, is_required=all_cells)
         mismatched = mismatches(client) if check and all_cells and shard_map.is_sharded else []
     others = [each for cell in shard_map.live_cells for each in cell.endpoints if each not in answers]
