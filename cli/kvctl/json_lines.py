@@ -59,17 +59,9 @@ class _Number(str):
     __slots__ = ()
 
 
-def unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Builds a JSON object. Raises BadLineError where a repeated name would silently lose a value."""
-    found = dict(pairs)
-    if len(found) < len(pairs):
-        for name, value in pairs:
-            if found[name] != value:
-                raise BadLineError(f"`{name}` occurs twice with different values")
-    return found
-
-
-_DECODER = json.JSONDecoder(object_pairs_hook=unique_fields, parse_int=_Number, parse_float=_Number)
+_DECODER = json.JSONDecoder(
+    object_pairs_hook=text_files.unique_fields, parse_int=_Number, parse_float=_Number
+)
 
 
 class Fields:
@@ -78,12 +70,11 @@ class Fields:
     def __init__(self, values: dict[str, Any], known: Collection[str]) -> None:
         self._values: dict[str, Any] = {}
         self.unknown: list[str] = []
-        self.nulls: list[str] = []
         for written, value in values.items():
             name = written if written in known else written.strip().lower()
             if value is None:
-                self.nulls.append(name)
-            elif name not in known:
+                continue
+            if name not in known:
                 self.unknown.append(written)
             elif self._values.setdefault(name, value) is not value and self._values[name] != value:
                 raise BadLineError(f"`{name}` occurs twice with different values")
@@ -96,7 +87,10 @@ class Fields:
         try:
             values = _DECODER.decode(line.rstrip())
         except json.JSONDecodeError as error:
-            raise BadLineError(f"invalid JSON: {error.msg}, column {error.colno}; {hint}") from None
+            found = text_files.json_problem(error)
+            raise BadLineError(f"invalid JSON: {found.msg}, column {found.colno}; {hint}") from None
+        except text_files.JsonValueError as error:
+            raise BadLineError(str(error)) from None
         except RecursionError:
             raise BadLineError("the JSON is nested too deeply") from None
         if not isinstance(values, dict):

@@ -99,8 +99,7 @@ def render(delivery: Delivery, user_id: str, device_id: str) -> bytes:
 
 
 def _payload(fields: Fields) -> bytes:
-    may_be_lost = fields.unknown or "text" in fields.nulls or "payload" in fields.nulls
-    if may_be_lost and not any(name in fields for name in _CONTENT):
+    if not any(name in fields for name in _CONTENT):
         raise fields.missing('`text`, `payload` or `media` (write "text":"" for an empty message)')
     text = fields.text("text", "").encode()
     payload = fields.from_base64("payload") if "payload" in fields else b""

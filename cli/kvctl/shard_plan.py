@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from itertools import groupby
 from typing import TYPE_CHECKING, Any
 
+from kvraft.api import text_files
 from kvraft.api.shards import CELL_ID_MAX, MOVE_SHARDS_MAX, SHARDS
 
 if TYPE_CHECKING:
@@ -196,15 +197,12 @@ def ranges_of(owners: Sequence[int]) -> Iterator[ShardRange]:
 
 def parse(text: str) -> Plan:
     """Reads a plan file. Raises ValueError."""
-    try:
-        document = json.loads(text)
-        plan = Plan(
-            tuple(_number(each, CELL_ID_MAX) for each in document["open_cells"]),
-            tuple(ShardRange(**_numbers(each)) for each in document["before"]),
-            tuple(PlannedMove(**_numbers(each)) for each in document["moves"]),
-        )
-    except (KeyError, TypeError, AttributeError, ValueError, RecursionError):
-        raise ValueError("it was not written by 'kvctl shard plan'") from None
+    document = text_files.parse_json(text)
+    plan = Plan(
+        tuple(_number(place, each) for place, each in _items(document, "open_cells")),
+        tuple(ShardRange(**_numbers(ShardRange, *each)) for each in _items(document, "before")),
+        tuple(PlannedMove(**_numbers(PlannedMove, *each)) for each in _items(document, "moves")),
+    )
     if sum(each.shard_count for each in plan.before) != SHARDS:
         raise ValueError(f"it does not list the owners of {SHARDS:,} shards")
     owners, moving = plan.owners_before, set[int]()
@@ -219,13 +217,23 @@ def parse(text: str) -> Plan:
     return plan
 
 
-def _numbers(fields: Any) -> dict[str, int]:
-    return {name: _number(value, CELL_ID_MAX) for name, value in fields.items()}
+def _items(document: Any, name: str) -> list[tuple[str, Any]]:
+    """Returns the items of a list in the plan, each after its place."""
+    if not isinstance(document, dict) or not isinstance(document.get(name), list):
+        raise ValueError(f"it has no list `{name}`, so it was not written by 'kvctl shard plan'")
+    return [(f"{name}[{index}]", each) for index, each in enumerate(document[name])]
 
 
-def _number(value: Any, most: int) -> int:
-    if type(value) is not int or not 0 <= value <= most:
-        raise ValueError(value)
+def _numbers(kind: type[ShardRange | PlannedMove], place: str, item: Any) -> dict[str, int]:
+    names = [each.name for each in fields(kind)]
+    if not isinstance(item, dict) or item.keys() != set(names):
+        raise ValueError(f"its `{place}` must have exactly the fields {', '.join(names)}")
+    return {name: _number(f"{place}.{name}", item[name]) for name in names}
+
+
+def _number(place: str, value: Any) -> int:
+    if type(value) is not int or not 0 <= value <= CELL_ID_MAX:
+        raise ValueError(f"its `{place}` is {json.dumps(value)}, not an integer from 0 to {CELL_ID_MAX:,}")
     return value
 
 

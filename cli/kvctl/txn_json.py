@@ -8,14 +8,13 @@
 from __future__ import annotations
 
 import base64
-import json
 from collections.abc import Callable
 from typing import Any, TypeVar
 
 import click
 
-from kvctl.json_lines import BadLineError, unique_fields
 from kvctl.txn_text import relate
+from kvraft.api import text_files
 from kvraft.client import Compare, Delete, DeleteRange, Get, KeyRange, Put, Range, Txn, TxnOperation
 
 _DEPTH_MAX = 8
@@ -39,13 +38,9 @@ ItemT = TypeVar("ItemT")
 def parse_json(text: str) -> Txn:
     """Raises click.UsageError, which names line and column, or the place in the document."""
     try:
-        return _txn(_Object("", json.loads(text, object_pairs_hook=unique_fields)))
-    except BadLineError as error:
-        raise click.UsageError(str(error)) from None
-    except json.JSONDecodeError as error:
-        raise click.UsageError(f"line {error.lineno}, column {error.colno}: {error.msg}") from None
-    except (ValueError, RecursionError):
-        raise click.UsageError("a number has too many digits, or the JSON is nested too deeply") from None
+        return _txn(_Object("", text_files.parse_json(text)))
+    except ValueError as error:
+        raise click.UsageError(f"stdin: {error}") from None
 
 
 class _Object:

@@ -13,12 +13,11 @@ Double quotes know \\, \", \n, \t and \xNN; what is in single quotes, or in none
 
 from __future__ import annotations
 
-import os
 import re
 
 import click
 
-from kvctl.encoding import from_typed
+from kvctl.encoding import from_typed, to_text
 from kvraft.client import Compare, Delete, DeleteRange, Get, KeyRange, Put, Range, Txn, TxnOperation
 from kvraft.client.kv.compare import OperandT, Side
 
@@ -106,8 +105,10 @@ class _Line:
     def data(self, what: str, word: re.Pattern[str] = _WORD) -> bytes:
         """Returns a string, in quotes or not."""
         text = self._string(what, word)
+        if not self._hexadecimal:
+            return text.encode(errors="surrogateescape")
         try:
-            return from_typed(text, hexadecimal=self._hexadecimal)
+            return from_typed(text, hexadecimal=True)
         except click.UsageError as error:
             raise self.error(error.message) from None
 
@@ -147,10 +148,10 @@ class _Line:
             if len(code) == 3:
                 return bytes.fromhex(code[1:].decode())
             if code not in _ESCAPES:
-                raise self.error(f"invalid escape {os.fsdecode(escape[0])}; write a backslash as \\\\")
+                raise self.error(f"invalid escape {to_text(escape[0])}; write a backslash as \\\\")
             return _ESCAPES[code]
 
-        return os.fsdecode(_ESCAPE.sub(replace, os.fsencode(text)))
+        return _ESCAPE.sub(replace, text.encode(errors="surrogateescape")).decode(errors="surrogateescape")
 
 
 def _compare(line: _Line) -> Compare:

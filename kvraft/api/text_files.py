@@ -2,7 +2,7 @@
 
 All readers accept the same forms: UTF-8, UTF-16 or UTF-32, with or without a byte order mark (BOM); LF, CRLF
 or CR line endings; plain or gzip. Legacy 8-bit encodings cannot be told apart, so they are rejected with the
-line number. Binary data (values, backups, encryption keys) must not be read through this module.
+line number. Binary data (values, backups, binary keys) must not be read through this module.
 """
 
 from __future__ import annotations
@@ -99,6 +99,52 @@ def encoding_problem(line: str) -> str | None:
     code = ord(found[0])
     what = f"byte 0x{code & 0xFF:02x}" if 0xDC80 <= code <= 0xDCFF else f"surrogate U+{code:04X}"
     return f"invalid {what} in column {found.start() + 1}; save the file as UTF-8"
+
+
+def parse_json(text: str) -> Any:
+    """Parses a JSON document. Raises ValueError with the cause, and the line and column of a syntax error."""
+    for number, line in enumerate(text.split("\n"), 1):
+        if problem := encoding_problem(line):
+            raise ValueError(f"line {number:,}: {problem}")
+    try:
+        return json.loads(text, object_pairs_hook=unique_fields, parse_constant=_no_number)
+    except json.JSONDecodeError as error:
+        found = json_problem(error)
+        raise ValueError(f"line {found.lineno:,}, column {found.colno}: invalid JSON: {found.msg}") from None
+    except JsonValueError:
+        raise
+    except (ValueError, RecursionError):
+        raise ValueError("a number has too many digits, or the JSON is nested too deeply") from None
+
+
+class JsonValueError(ValueError):
+    """JSON has a value that Python's parser would accept or silently drop."""
+
+
+def unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Builds a JSON object. Raises JsonValueError where a repeated name would silently lose a value."""
+    found = dict(pairs)
+    if len(found) < len(pairs):
+        for name, value in pairs:
+            if found[name] != value:
+                raise JsonValueError(f"`{name}` occurs twice with different values")
+    return found
+
+
+def _no_number(word: str) -> None:
+    raise JsonValueError(f"{word} is not a valid JSON number")
+
+
+def json_problem(error: json.JSONDecodeError) -> json.JSONDecodeError:
+    """Returns the error with the cause and position of a common mistake, if it is one."""
+    before, rest = error.doc[: error.pos].rstrip(), error.doc[error.pos :]
+    if before.endswith(",") and rest.startswith(("}", "]")):
+        return json.JSONDecodeError("trailing comma", error.doc, len(before) - 1)
+    if rest.startswith(("//", "/*", "#")):
+        return json.JSONDecodeError("comments are not allowed", error.doc, error.pos)
+    if not rest.strip():
+        return json.JSONDecodeError("unexpected end of input", error.doc, len(before))
+    return json.JSONDecodeError(error.msg.removesuffix(" at").removesuffix(" starting"), error.doc, error.pos)
 
 
 def split_list(text: str) -> list[str]:

@@ -68,11 +68,16 @@ def _checksum(fields: Mapping[str, Any]) -> str:
 def parse(text: str) -> Line:
     """Raises ValueError, whose message follows the words "line N"."""
     try:
-        return _parse(dict(json.loads(text)))
+        return _parse(dict(text_files.parse_json(text)))
     except _ModifiedError:
         raise ValueError("was modified") from None
-    except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
-        raise ValueError("is truncated or was not written by `kvctl audit export`") from None
+    except KeyError as error:
+        cause = f"it lacks the field {error}"
+    except (ValueError, OverflowError) as error:
+        cause = str(error).removeprefix("line 1, ")
+    except (TypeError, RecursionError):
+        cause = "a value has the wrong type"
+    raise ValueError(f"is truncated or was not written by `kvctl audit export`: {cause}")
 
 
 class _ModifiedError(Exception):
@@ -104,7 +109,7 @@ def _parse(fields: dict[str, Any]) -> Line:
 
 def _number(value: object) -> int:
     if type(value) is not int or value < 0:
-        raise ValueError(value)
+        raise ValueError(f"{value!r} is not a non-negative integer")
     return value
 
 

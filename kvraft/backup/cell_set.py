@@ -62,12 +62,19 @@ class CellSet:
         if not path.is_file():
             raise BackupError(f"the directory has no {MANIFEST}: it is not a complete backup")
         try:
-            document = json.loads(text_files.decode(path.read_bytes(), str(path)))
+            document = text_files.parse_json(text_files.read_text(path))
+        except text_files.TextFileError as error:
+            raise BackupError(f"{MANIFEST} is damaged: {error.strerror}") from None
+        except ValueError as error:
+            raise BackupError(f"{MANIFEST} is damaged: {error}") from None
+        try:
             digests = {int(each["cell_id"]): int(each["state_digest"], 16) for each in document["cells"]}
             missing = tuple(map(int, document["missing_cells"])) if "missing_cells" in document else ()
             if document["format"] == (_PARTIAL_FORMAT if missing else _FORMAT) and 0 in (*digests, *missing):
                 return cls(directory, int(document["hold_id"], 16), digests, missing)
-        except (text_files.TextFileError, ValueError, KeyError, TypeError, OverflowError, RecursionError):
+        except KeyError as error:
+            raise BackupError(f"{MANIFEST} is damaged: it lacks the field {error}") from None
+        except (ValueError, TypeError, OverflowError):
             pass
         raise BackupError(f"{MANIFEST} is damaged or has an unsupported version")
 

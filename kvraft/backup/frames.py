@@ -18,14 +18,19 @@ import os
 import struct
 import sys
 from collections.abc import Iterator
-from typing import IO
+from contextlib import suppress
+from typing import IO, TYPE_CHECKING
 
+from kvraft.api import text_files
 from kvraft.backup.errors import BackupError
 
 if sys.version_info >= (3, 14):
     from compression import zstd
 else:
     from backports import zstd
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 KEY_BYTES_MIN = 32
 FRAME_BYTES_MAX = 64 << 20
@@ -43,14 +48,10 @@ class _Sealed:
     """The cipher of one file."""
 
     def __init__(self, key: bytes, salt: bytes) -> None:
-        from cryptography.hazmat.primitives import hashes
-        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-        from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-
         if len(key) < KEY_BYTES_MIN:
             raise BackupError(f"the key has {len(key)} bytes; at least {KEY_BYTES_MIN} are required")
-        derived = HKDF(algorithm=hashes.SHA256(), length=32, salt=salt, info=_MAGIC).derive(key)
-        self._cipher = AESGCM(derived)
+        self._key, self._salt = key, salt
+        self._cipher = _cipher(key, salt)
 
     def seal(self, number: int, data: bytes) -> bytes:
         return self._cipher.encrypt(_NONCE.pack(number), data, None)
@@ -58,10 +59,36 @@ class _Sealed:
     def open(self, number: int, data: bytes) -> bytes:
         from cryptography.exceptions import InvalidTag
 
-        try:
+        with suppress(InvalidTag):
             return self._cipher.decrypt(_NONCE.pack(number), data, None)
-        except InvalidTag:
-            raise BackupError("the backup was encrypted with another key") from None
+        for key in _other_spellings(self._key) if number == 0 else ():
+            self._cipher = _cipher(key, self._salt)
+            with suppress(InvalidTag):
+                return self._cipher.decrypt(_NONCE.pack(number), data, None)
+        raise BackupError("the backup was encrypted with another key")
+
+
+def _cipher(key: bytes, salt: bytes) -> AESGCM:
+    from cryptography.hazmat.primitives import hashes
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+    from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+
+    return AESGCM(HKDF(algorithm=hashes.SHA256(), length=32, salt=salt, info=_MAGIC).derive(key))
+
+
+def _other_spellings(key: bytes) -> list[bytes]:
+    """Returns what a text key may have been before an editor or a copy changed its line endings, its final
+    newline or its encoding. Encryption always uses the exact bytes, as every release does."""
+    try:
+        text = text_files.decode(key, "the key").strip()
+    except text_files.TextFileError:
+        return []
+    return [
+        f"{mark}{text}{end}".replace("\n", newline).encode(encoding)
+        for mark, encoding in (("", "utf-8"), ("\ufeff", "utf-8"), ("\ufeff", "utf-16-le"))
+        for newline in ("\n", "\r\n")
+        for end in ("\n", "")
+    ]
 
 
 class FrameWriter:

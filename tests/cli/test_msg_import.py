@@ -176,6 +176,8 @@ def test_interrupted_it_leaves_a_mark(served: Served, tmp_path: Path) -> None:
         ('{"id":"1","from":"a","to":"z","body":"hi"}', "unknown fields: `body`"),
         ('{"id":"1","from":"a","to":"z","text":null,"body":"hi"}', "unknown fields: `body`"),
         ('{"id":"1","from":"a","to":"z","to":"y"}', "`to` occurs twice"),
+        ('{"id":"1","from":"a","to":"z"}', "missing `text`, `payload` or `media`"),
+        ('{"id":"1","from":"a","to":"z",}', "trailing comma, column 30"),
         ('{"id":"","from":"a","to":"z"}', "`id` is empty"),
         (json.dumps(line(1, receipt="never")), "`receipt` is 'never'"),
         *(
@@ -192,7 +194,7 @@ def test_interrupted_it_leaves_a_mark(served: Served, tmp_path: Path) -> None:
         ('{"to":"b","id":"1","from":"a","type":"SMELL"}', "`type` is 'SMELL'"),
         ('{"to":"b","id":"1","from":"a","payload":"?"}', "not valid base64"),
         ('{"to":"b","id":"1","from":"a","payload":"b2xk","text":"new"}', "`text` and `payload`"),
-        ('{"to":"b","id":"1","from":"a","time":"soon"}', "`time`"),
+        ('{"to":"b","id":"1","from":"a","text":"","time":"soon"}', "`time`"),
         ('{"to":"b","id":"1","from":"a","media":{}}', "missing `uri`"),
         ('{"to":"b","id":"1","from":"a","media":{"uri":"u","sha256":"x"}}', "`media`"),
     ],

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import re
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import asdict, replace
@@ -87,5 +88,25 @@ def test_a_plan_is_stale_after_any_change_but_its_own() -> None:
 )
 def test_an_edited_plan_is_validated(change: dict[str, Any]) -> None:
     document = {**asdict(shard_plan.balance(map_of([0] * SHARDS, 2))), **change}
-    with pytest.raises(ValueError, match=r"^(it|the move) "):
+    with pytest.raises(ValueError, match=r"^(its?|the move) "):
         shard_plan.parse(json.dumps(document))
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ('{\n  "open_cells": [0, 1],\n}', "line 2, column 23: invalid JSON: trailing comma"),
+        ("{\n  // two cells\n}", "line 2, column 3: invalid JSON: comments are not allowed"),
+        ('{\n  "open_cells": [0\n', "line 2, column 19: invalid JSON: unexpected end"),
+        ('{"moves": [], "moves": [1]}', "`moves` occurs twice"),
+        ('{"open_cells": [Infinity]}', "Infinity is not a valid JSON number"),
+        ('{"open_cells": [0, "1"]}', '`open_cells[1]` is "1", not an integer'),
+        (
+            '{"open_cells": [], "before": [{"first": 0}]}',
+            "`before[0]` must have exactly the fields first_shard",
+        ),
+    ],
+)
+def test_an_invalid_plan_is_rejected_with_the_place_and_the_cause(text: str, cause: str) -> None:
+    with pytest.raises(ValueError, match=re.escape(cause)):
+        shard_plan.parse(text)

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
+
+import pytest
 
 from tests.cli.served import Served
 
@@ -32,3 +36,20 @@ def test_an_audit_export_with_blank_lines(served: Served, tmp_path: Path) -> Non
         file.write_text(f"\n{text}\n", encoding="utf-16", newline="\r\n")
         assert served.run("audit", "verify", str(file)).exit_code == code
     assert served.run("user", "audit").stdout.split()[:4] == ["REVISION", "TIME", "ACTION", "USER"]
+
+
+@pytest.mark.parametrize(
+    ("flags", "text"),
+    [(["--json"], '{"success": [{"put": {"key": "clé", "value": "voilà"}}]}'), ([], '\nput clé "voilà"\n')],
+)
+def test_a_transaction_is_utf_8_in_an_ascii_locale(served: Served, flags: list[str], text: str) -> None:
+    environment = {**served.environment, "LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
+    command = [sys.executable, "-m", "kvctl", "txn", *flags]
+    subprocess.run(command, input=text.encode(), env=environment, check=True, timeout=60)
+    with served.client() as client:
+        assert client.kv.get("clé".encode()).kv.value == "voilà".encode()
+
+
+def test_a_json_transaction_in_another_encoding_is_rejected_with_the_line(served: Served) -> None:
+    result = served.run("txn", "--json", stdin='{"success":\n["é"]}'.encode("latin-1"))
+    assert (result.exit_code, "line 2: invalid byte 0xe9 in column 3" in result.stderr) == (2, True)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import os
 import sys
 
 import click
@@ -71,12 +70,11 @@ def txn(settings: Settings, *, as_document: bool) -> None:
 
 
 def _read_stdin() -> str:
-    """Returns stdin like a command-line argument: quoted keys and values may hold any bytes, including CR."""
+    """Returns stdin with invalid bytes as surrogates: quoted keys and values may hold any bytes."""
     data = sys.stdin.buffer.read()
     text = "".join(text_files.stream_lines(io.BytesIO(data), "stdin", keep_line_endings=True))
     try:
-        return os.fsdecode(
-            (text if "\n" in text else text.replace("\r", "\n")).encode(errors="surrogateescape")
-        )
+        text.encode(errors="surrogateescape")
     except UnicodeEncodeError:
         raise click.UsageError("stdin is invalid UTF-16: it has an unpaired surrogate") from None
+    return text if "\n" in text else text.replace("\r", "\n")

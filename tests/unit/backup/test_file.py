@@ -117,3 +117,19 @@ def test_parts_must_come_to_what_the_summary_says() -> None:
     assert "not in order" in refusal(written(iter([manifest, *rows, summary, summary])))
     assert "not in order" in refusal(written(parts(ROWS[::-1])))
     assert "truncated" in refusal(written(iter([manifest, *rows])))
+
+
+def test_a_text_key_survives_other_line_endings_and_encodings() -> None:
+    lines = ["Jm0vX3RoaXMgaXMgbm8gc2VjcmV0", "YnV0IGl0IGlzIGxvbmcgZW5vdWdo"]
+    unix, windows = "\n".join(lines), "\r\n".join(lines)
+    keys = [
+        unix.encode(),
+        f"{unix}\n".encode(),
+        *(f"{windows}\r\n".encode(e) for e in ("utf-8-sig", "utf-16")),
+    ]
+    for original in keys:
+        file = written(parts(), original)
+        for copy in keys:
+            assert verify(io.BytesIO(file), copy).row_count == len(ROWS)
+            assert describe(io.BytesIO(file), copy).row_count == len(ROWS)
+        assert "another key" in refusal(file, unix.lower().encode())
