@@ -12,65 +12,95 @@ from kvctl.groups import CommandGroup
 from kvctl.settings import Settings, global_options, hinting
 from kvraft.version import described
 
-COMMANDS = {
-    "put": "put.put",
-    "get": "get.get",
-    "del": "delete.delete",
-    "ls": "list.list_",
-    "cas": "cas.cas",
-    "txn": "txn.txn",
-    "watch": "watch.watch",
-    "export": "export.export",
-    "import": "import_.import_",
-    "lease": "lease.lease",
-    "lock": "lock.lock",
-    "elect": "elect.elect",
-    "device": "device.device",
-    "session": "session.session",
-    "presence": "presence.presence",
-    "contact": "contact.contact",
-    "group": "group.group",
-    "msg": "msg.msg",
-    "history": "history.history",
-    "media": "media.media",
-    "push": "push.push",
-    "change": "change.change",
-    "settings": "settings.user_settings",
-    "user": "user.user",
-    "quota": "quota.quota",
-    "check": "check.check",
-    "member": "member.member",
-    "cell": "cell.cell",
-    "shard": "shard.shard",
-    "audit": "audit.audit",
-    "auth": "auth.auth",
-    "role": "role.role",
-    "principal": "principal.principal",
-    "token": "token.token",
-    "issuer": "issuer.issuer",
-    "backup": "backup.backup",
-    "log": "log.log",
-    "upgrade": "upgrade.upgrade",
-    "rolling-restart": "rolling_restart.rolling_restart",
-    "compact": "compact.compact",
-    "alarm": "alarm.alarm",
-    "status": "status.status",
-    "usage": "usage.usage",
-    "top": "top.top",
-    "diagnose": "diagnose.diagnose",
-    "health": "health.health",
-    "bench": "bench.bench",
-    "completion": "completion.completion",
-    "help": "help.help_",
-    "version": "help.version",
+TOPICS = {
+    "Keys and values": {
+        "put": "put.put",
+        "get": "get.get",
+        "del": "delete.delete",
+        "ls": "list.list_",
+        "cas": "cas.cas",
+        "txn": "txn.txn",
+        "watch": "watch.watch",
+        "export": "export.export",
+        "import": "import_.import_",
+    },
+    "Leases and locks": {
+        "lease": "lease.lease",
+        "lock": "lock.lock",
+        "elect": "elect.elect",
+    },
+    "Messaging": {
+        "msg": "msg.msg",
+        "history": "history.history",
+        "media": "media.media",
+        "push": "push.push",
+        "change": "change.change",
+    },
+    "Users": {
+        "user": "user.user",
+        "device": "device.device",
+        "session": "session.session",
+        "presence": "presence.presence",
+        "contact": "contact.contact",
+        "group": "group.group",
+        "settings": "settings.user_settings",
+        "quota": "quota.quota",
+    },
+    "Monitoring": {
+        "status": "status.status",
+        "health": "health.health",
+        "top": "top.top",
+        "alarm": "alarm.alarm",
+        "usage": "usage.usage",
+        "diagnose": "diagnose.diagnose",
+        "bench": "bench.bench",
+    },
+    "Cluster and sharding": {
+        "member": "member.member",
+        "upgrade": "upgrade.upgrade",
+        "rolling-restart": "rolling_restart.rolling_restart",
+        "cell": "cell.cell",
+        "shard": "shard.shard",
+    },
+    "Maintenance": {
+        "backup": "backup.backup",
+        "check": "check.check",
+        "log": "log.log",
+        "compact": "compact.compact",
+    },
+    "Security": {
+        "auth": "auth.auth",
+        "role": "role.role",
+        "principal": "principal.principal",
+        "token": "token.token",
+        "issuer": "issuer.issuer",
+        "audit": "audit.audit",
+    },
+    "Other": {
+        "completion": "completion.completion",
+        "help": "help.help_",
+        "version": "help.version",
+    },
 }
-"""Names, modules and their attributes, as they are listed in the help."""
+"""The sections of the help: the name of each command, with its module and attribute."""
+COMMANDS = {name: place for commands in TOPICS.values() for name, place in commands.items()}
 
 
 class _Root(CommandGroup):
     def __init__(self, *args: Any, **attributes: Any) -> None:
         super().__init__(*args, **attributes)
         self.params.extend(global_options(of_command=False))
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, COMMANDS))
+        for topic, names in TOPICS.items():
+            rows = [
+                (name.ljust(width), command.get_short_help_str(formatter.width - width - 6))
+                for name in names
+                if (command := self.get_command(ctx, name)) is not None and not command.hidden
+            ]
+            with formatter.section(topic):
+                formatter.write_dl(rows)
 
     def main(self, *args: Any, **extra: Any) -> Any:
         try:

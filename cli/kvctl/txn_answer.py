@@ -34,7 +34,7 @@ COLUMNS: Columns[_Row] = {
     "#": itemgetter(0),
     "REQUEST": itemgetter(1),
     "KEY": itemgetter(2),
-    "ANSWER": itemgetter(3),
+    "RESULT": itemgetter(3),
 }
 """Of the table that `answer_rows` fills."""
 

@@ -36,3 +36,13 @@ def test_every_option_has_help() -> None:
 
 def test_the_command_reference_is_current() -> None:
     assert kvctl_page.PATH.read_text() == kvctl_page.page(), "run `make docs`"
+
+
+def test_the_commands_are_grouped_by_topic() -> None:
+    sections = {
+        title: [line.split()[0] for line in lines]
+        for title, *lines in map(str.splitlines, CliRunner().invoke(kvctl, ["--help"]).stdout.split("\n\n"))
+    }
+    assert "Commands:" not in sections
+    assert sections["Keys and values:"][:2] == ["put", "get"]
+    assert {"auth", "token"} <= set(sections["Security:"])

@@ -85,7 +85,7 @@ def test_queues(served: Served) -> None:
     shown = dict(line.split() for line in served.run("msg", "queue", "bob", "phone").stdout.splitlines())
     assert (shown["live"], shown["next_seq"], shown["attempts"]) == ("1", "2", "0")
     assert [each["user_id"] for each in objects(served, "msg", "queues", "--nonempty")] == ["bob"]
-    assert served.run("msg", "queues").stdout.splitlines()[0].split()[:3] == ["USER", "DEVICE", "LIVE"]
+    assert served.run("msg", "queues").stdout.splitlines()[0].split()[:3] == ["USER", "DEVICE", "PENDING"]
     assert served.run("msg", "purge", "bob", "phone").stdout == "deleted 1\n"
     assert served.run("msg", "queue", "bob", "watch").exit_code == 1
 

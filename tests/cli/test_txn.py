@@ -58,11 +58,11 @@ def test_a_lock_is_taken_once(run: Run) -> None:
     assert (taken.exit_code, taken.stderr) == (0, "")
     first, *table = lines(taken)
     assert first.startswith("succeeded, revision ")
-    assert table == ["# REQUEST KEY ANSWER", "1 put lock stored"]
+    assert table == ["# REQUEST KEY RESULT", "1 put lock stored"]
     held = run("txn", stdin=LOCK)
     assert (held.exit_code, held.stderr) == (1, "")
     assert lines(held)[0].startswith("the comparisons did not hold, revision ")
-    assert lines(held)[1:] == ["# REQUEST KEY ANSWER", "1 get lock me, myself"]
+    assert lines(held)[1:] == ["# REQUEST KEY RESULT", "1 get lock me, myself"]
 
 
 def test_every_request_and_comparison(run: Run) -> None:
@@ -162,7 +162,7 @@ def test_a_json_document(run: Run) -> None:
     assert gone["delete"]["previous"]["value"] == "1"
     table = run("txn", "--json", stdin=json.dumps(document))
     assert lines(table)[1:] == [
-        "# REQUEST KEY ANSWER",
+        "# REQUEST KEY RESULT",
         "1 put a stored",
         "2 put \\xff stored",
         "3 get .. 1 keys, there are more",

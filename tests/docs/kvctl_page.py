@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from kvctl.root import kvctl
+from kvctl.root import TOPICS, kvctl
 
 PATH = Path(__file__).parents[2] / "docs" / "reference" / "kvctl-commands.md"
 
@@ -41,11 +41,13 @@ def _children(context: click.Context) -> Iterator[click.Context]:
 
 
 def _summaries(root: click.Context) -> str:
-    rows = [
-        (f"[`{child.info_name}`](#{child.info_name})", child.command.get_short_help_str(limit=80))
+    rows = {
+        child.info_name: (f"[`{child.info_name}`](#{child.info_name})", child.command.get_short_help_str(80))
         for child in _children(root)
-    ]
-    return _table("Command", rows)
+    }
+    return "\n\n".join(
+        _table(topic, [rows[name] for name in names if name in rows]) for topic, names in TOPICS.items()
+    )
 
 
 def _section(context: click.Context, level: int) -> Iterator[str]:

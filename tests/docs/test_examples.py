@@ -19,8 +19,9 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from kvctl.root import kvctl
+from kvctl.root import TOPICS, kvctl
 from kvraft.client import AlreadyExists, ContactUpdate, LeaseExists, Put, SyncClient
+from kvraft.commands.main import main as kvraft
 from kvraft.testing import LocalCluster
 from tests.cli.command_tree import commands, groups, named
 
@@ -81,6 +82,7 @@ ANSWERS_NO = {
 REMOVE = {"receive", "cas", "del", "delete", "erase", "purge", "revoke", "rm", "unsubscribe", "clear"}
 """Commands after which others would miss something."""
 SHELL = re.compile(r"[|<>$]")
+COMMAND_LINE = re.compile(r"""(?:^|[(|] ?)(kvctl|kvraft) ((?:'[^']*'|"[^"]*"|[^|<>)'"])*)""")
 ASSIGNMENT = re.compile(r"^\w+=", re.MULTILINE)
 
 
@@ -90,7 +92,7 @@ def examples(command: click.Command) -> list[str]:
     for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
         mark, _, text = paragraph.partition("\n")
         lines = [re.sub(r" {2,}# .*", "", line) for line in text.splitlines()]
-        if mark == "\b" and "kvctl " in lines[0]:
+        if mark == "\b" and COMMAND_LINE.search(lines[0]):
             scripts += ["\n".join(lines)] if ASSIGNMENT.search(text) else lines
     return scripts
 
@@ -116,6 +118,55 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     (tmp_path / "avatar.png").write_bytes(b"\x89PNG")
     (tmp_path / ".config/fish/completions").mkdir(parents=True)
     return tmp_path
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+def test_the_example_of_a_group_needs_no_preparation(folder: Path) -> None:
+    """`test_examples_work` prepares users and devices, which a reader who starts here does not have."""
+    failed = []
+    with LocalCluster(nodes=1) as cluster:
+        environment = {
+            **os.environ,
+            "KVRAFT_ENDPOINTS": cluster.endpoints,
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+        }
+        for name in (*TOPICS["Messaging"], *TOPICS["Users"]):
+            if isinstance(group := kvctl.get_command(click.Context(kvctl), name), click.Group):
+                for script in examples(group):
+                    with_new_users = re.sub(rf"\b({'|'.join(USERS)})\b", rf"\1-{name}", script)
+                    if _exit_code(with_new_users, environment):
+                        failed.append(script)
+    assert failed == []
+
+
+def test_every_example_has_valid_commands_and_options() -> None:
+    """Also those that need files, hosts or clusters that no test has, and those of `kvraft`."""
+    programs = {"kvctl": kvctl, "kvraft": kvraft}
+    for program in programs.values():
+        for _, command in [*commands(program), *groups(program)]:
+            for line in "\n".join(examples(command)).splitlines():
+                for name, typed in COMMAND_LINE.findall(line):
+                    _parse(programs[name], shlex.split(typed), line)
+
+
+def _parse(command: click.Command, arguments: list[str], line: str) -> None:
+    context = click.Context(command, **command.context_settings)
+    try:
+        _, rest, _ = command.make_parser(context).parse_args(arguments)
+        if isinstance(command, click.Group):
+            _, child, following = command.resolve_command(context, rest)
+            assert child is not None
+            _parse(child, following, line)
+        else:
+            assert not rest, line
+    except click.UsageError as error:
+        pytest.fail(f"{line}: {error}")
+
+
+def test_the_examples_of_kvraft_certs_work(folder: Path) -> None:
+    for script in examples(dict(groups(kvraft))[("certs",)]):
+        assert CliRunner().invoke(kvraft, shlex.split(script)[1:]).exit_code == 0, script
 
 
 @pytest.mark.slow

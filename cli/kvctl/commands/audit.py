@@ -29,9 +29,9 @@ if TYPE_CHECKING:
 _COLUMNS: Columns[AuditEntry] = {
     "REVISION": lambda each: each.revision,
     "TIME": lambda each: each.time,
-    "BY": lambda each: each.principal or "-",
+    "PRINCIPAL": lambda each: each.principal or "-",
     "ACTION": lambda each: each.action,
-    "ABOUT": lambda each: each.subject or each.user_id_sha256.hex()[:16],
+    "SUBJECT": lambda each: each.subject or each.user_id_sha256.hex()[:16],
     "NOTE": lambda each: each.note,
 }
 _USER = click.option("--user", "user_id", metavar="USER", help="Show only entries about this user.")

@@ -55,9 +55,9 @@ def contact() -> None:
     are queued for the user.
 
     \b
+    kvctl device add alice phone
     kvctl contact set alice bob --name Bob --favorite
     kvctl contact list alice
-    kvctl contact sync alice --since 17
     kvctl contact block alice eve
     """
 

@@ -27,9 +27,10 @@ def device() -> None:
 
     \b
     kvctl device add alice phone --label "Alice's phone"
+    kvctl device add alice tablet
     kvctl device list alice
     kvctl device prekeys alice
-    kvctl device rm alice phone
+    kvctl device rm alice tablet
     """
 
 

@@ -68,6 +68,9 @@ def group() -> None:
     A message sent to a group is delivered to all its members.
 
     \b
+    kvctl device add ada phone
+    kvctl device add bob phone
+    kvctl device add cyd phone
     kvctl group create friends ada bob cyd --title "Old friends"
     kvctl group role friends bob admin --as ada
     kvctl msg send ada friends "dinner?" --group

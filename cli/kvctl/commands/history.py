@@ -53,6 +53,8 @@ def history() -> None:
     position in its conversation is its revision.
 
     \b
+    kvctl device add alice phone
+    kvctl device add bob phone
     kvctl msg send alice bob "hello" --keep-history
     kvctl history list bob
     kvctl history show bob alice

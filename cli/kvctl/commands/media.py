@@ -46,6 +46,8 @@ def media() -> None:
     reference it can read it. Transfers show a progress bar if stderr is a terminal.
 
     \b
+    kvctl device add alice phone
+    kvctl device add bob phone
     uri=$(kvctl media upload alice avatar.png)
     kvctl msg send alice bob "" --type image --media "$uri"
     kvctl media download "$uri" -f copy.png --viewer bob

@@ -28,9 +28,9 @@ def _votes(member: Member) -> str:
 
 _COLUMNS: Columns[Member] = {
     "ID": lambda each: each.id,
-    "VOTES": _votes,
-    "CLIENTS": lambda each: each.client_address,
-    "PEERS": lambda each: each.peer_address,
+    "VOTER": _votes,
+    "CLIENT ADDRESS": lambda each: each.client_address,
+    "PEER ADDRESS": lambda each: each.peer_address,
     "MATCH": lambda each: each.match_index,
     "ACTIVE": lambda each: each.active,
     "VERSION": lambda each: each.version,

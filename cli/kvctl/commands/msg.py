@@ -27,11 +27,11 @@ if TYPE_CHECKING:
 _QUEUES: Columns[Queue] = {
     "USER": lambda each: each.user_id,
     "DEVICE": lambda each: each.device_id,
-    "LIVE": lambda each: each.live,
+    "PENDING": lambda each: each.live,
     "BYTES": lambda each: each.live_bytes,
     "SCHEDULED": lambda each: each.scheduled,
-    "DEAD": lambda each: each.dead_letters,
-    "NEXT": lambda each: each.next_seq,
+    "DEAD LETTERS": lambda each: each.dead_letters,
+    "NEXT SEQ": lambda each: each.next_seq,
 }
 _EPOCH = click.option(
     "--epoch",
@@ -51,7 +51,7 @@ def msg() -> None:
     \b
     kvctl device add bob phone
     kvctl msg send alice bob "hello"
-    kvctl msg receive bob tablet --follow
+    kvctl msg receive bob phone
     """
 
 

@@ -56,6 +56,7 @@ def push() -> None:
     notify the devices through a provider such as APNs or FCM, and acknowledge the entries.
 
     \b
+    kvctl device add bob phone
     kvctl push set bob phone 740f4707bebcf74f --provider apns
     kvctl push lease
     """

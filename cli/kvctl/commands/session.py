@@ -40,6 +40,7 @@ def session() -> None:
     replaces the old one.
 
     \b
+    kvctl device add alice phone
     lease=$(kvctl lease grant 30)
     kvctl session open alice phone --lease $lease --gateway 10.0.0.7:443
     kvctl session list alice

@@ -32,6 +32,7 @@ def user_settings() -> None:
     """Manage a user's settings and mute conversations.
 
     \b
+    kvctl device add alice phone
     kvctl settings set alice --presence contacts
     kvctl settings show alice
     kvctl settings mute alice bob --for 8h

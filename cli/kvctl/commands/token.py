@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _COLUMNS: Columns[Token] = {
     "TOKEN": lambda each: each.token_id,
     "PRINCIPAL": lambda each: each.principal,
-    "ENDS": lambda each: each.expire_time,
+    "EXPIRES": lambda each: each.expire_time,
     "NOTE": lambda each: each.note,
 }
 

@@ -47,7 +47,7 @@ _COLUMNS: Columns[_Doing] = {
     "P50 MS": lambda each: "-" if each.p50_ms is None else f"{each.p50_ms:g}",
     "P99 MS": lambda each: "-" if each.p99_ms is None else f"{each.p99_ms:g}",
     "ENTRIES/S": lambda each: f"{each.entries_per_s:,.0f}",
-    "BEHIND": lambda each: each.behind,
+    "APPLY LAG": lambda each: each.behind,
     "DEVICES": lambda each: each.receivers,
     "WATCHES": lambda each: each.watches,
     "STATE MB": lambda each: f"{each.state_bytes / 1e6:,.0f}",

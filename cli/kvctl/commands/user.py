@@ -57,6 +57,7 @@ def user() -> None:
     """Suspend users, and export or erase their data.
 
     \b
+    kvctl device add alice phone
     kvctl user status alice
     kvctl user export alice -f alice.jsonl --note "request 17"
     kvctl user erase alice --note "request 18"
