@@ -160,7 +160,7 @@ class Mover:
                 self._unknown.add(cell.cell_id)
                 warn(f"cannot read the alarms of cell {cell.cell_id} from here ({error.reason})")
             return ""
-        alarm = next((each for each in alarms if each.kind not in ignored), None)
+        alarm = next((each for each in alarms if not each.advisory and each.kind not in ignored), None)
         return f"has the alarm {alarm.kind} on node {alarm.member_id}: {alarm.message}" if alarm else ""
 
     def _stop(self, problem: str, reason: str) -> NoReturn:

@@ -63,7 +63,7 @@ groups:
           runbook: docs/operating/monitoring.md#kvraftalarm
 
       - alert: KvraftWarning
-        expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|tls-misconfigured|erasure-overdue"}) == 1
+        expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|tls-misconfigured|erasure-overdue|media-store-unusable"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -174,6 +174,31 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the certificate for {{ $labels.link }} expires in {{ $value | humanizeDuration }}."
           runbook: docs/operating/monitoring.md#kvraftcertificateends
+
+      - alert: KvraftAuthDisabled
+        expr: max by (job) (kvraft_alarm{kind="auth-disabled"}) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: auth is disabled, but the cluster is configured to use it."
+          runbook: docs/operating/monitoring.md#kvraftauthdisabled
+
+      - alert: KvraftTokenExpiring
+        expr: |
+          min by (job) (kvraft_token_expiry_timestamp_seconds) - time()
+          and on (job) kvraft_alarm{kind="token-expiring"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: a principal's token expires in {{ $value | humanizeDuration }}."
+          runbook: docs/operating/monitoring.md#kvrafttokenexpiring
+
+      - alert: KvraftJwksRefreshFails
+        expr: sum by (job, issuer) (increase(kvraft_jwks_refresh_failures_total[3m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the keys of {{ $labels.issuer }} cannot be refreshed."
+          runbook: docs/operating/monitoring.md#kvraftjwksrefreshfails
 
       - alert: KvraftVersionsMixed
         expr: count by (job) (count by (job, version) (kvraft_build_info)) > 1

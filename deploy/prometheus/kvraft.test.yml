@@ -332,6 +332,51 @@ tests:
               summary: "a: the certificate for peers expires in 10m 0s."
               runbook: docs/operating/monitoring.md#kvraftcertificateends
 
+  - name: auth is disabled for a minute during setup, and later for good
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_alarm{job="chat", instance="a", kind="auth-disabled", member="0"}', values: 1 1 stale _x7 1x10}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: KvraftAuthDisabled}
+      - {eval_time: 5m, alertname: KvraftAuthDisabled}
+      - eval_time: 13m
+        alertname: KvraftAuthDisabled
+        exp_alerts:
+          - exp_labels: {severity: critical, job: chat}
+            exp_annotations:
+              summary: "chat: auth is disabled, but the cluster is configured to use it."
+              runbook: docs/operating/monitoring.md#kvraftauthdisabled
+
+  - name: a 1-hour token
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_token_expiry_timestamp_seconds{job="chat", instance="a"}', values: 3600x59}
+      - {series: 'kvraft_alarm{job="chat", instance="a", kind="token-expiring", member="0"}', values: _x48 1x11}
+    alert_rule_test:
+      - {eval_time: 45m, alertname: KvraftTokenExpiring}
+      - eval_time: 50m
+        alertname: KvraftTokenExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat}
+            exp_annotations:
+              summary: "chat: a principal's token expires in 10m 0s."
+              runbook: docs/operating/monitoring.md#kvrafttokenexpiring
+
+  - name: one provider fails briefly, another for good
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_jwks_refresh_failures_total{job="chat", instance="a", issuer="brief"}', values: 0 6 12x20}
+      - {series: 'kvraft_jwks_refresh_failures_total{job="chat", instance="a", issuer="down"}', values: 0+6x20}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: KvraftJwksRefreshFails}
+      - eval_time: 12m
+        alertname: KvraftJwksRefreshFails
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat, issuer: down}
+            exp_annotations:
+              summary: "chat: the keys of down cannot be refreshed."
+              runbook: docs/operating/monitoring.md#kvraftjwksrefreshfails
+
   - name: a move that freezes and cannot commit
     interval: 1m
     input_series:

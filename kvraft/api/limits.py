@@ -228,3 +228,15 @@ TOKEN_DAYS_MAX = 366
 """Maximum lifetime of a principal's token."""
 ISSUERS_MAX = 10
 """Maximum JWT issuers per cluster."""
+ISSUER_AUDIENCES_MAX = 32
+"""Maximum audiences per issuer."""
+ISSUER_KEYS_MAX = 1_000
+"""Maximum signing keys per issuer."""
+KEYS_PER_KID_MAX = 10
+"""Maximum signing keys with the same `kid`, and per issuer if its tokens have no `kid`."""
+JWKS_BYTES_MAX = 1 << 20
+"""Maximum size of one issuer's signing keys, without certificates. 1,000 RSA keys of 4,096 bits fit."""
+ISSUERS_BYTES_MAX = 2 << 20
+"""Maximum size of all issuers with their keys."""
+JWKS_DOWNLOAD_BYTES_MAX = 4 << 20
+"""Maximum size of the response from a JWKS URL."""

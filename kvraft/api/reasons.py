@@ -385,6 +385,13 @@ class Reason(ReasonRow):
     CREDENTIALS_INVALID = _row(
         "UNAUTHENTICATED", "the token is invalid, expired or revoked", "obtain a new token"
     )
+    JWKS_UNAVAILABLE = _row(
+        "UNAVAILABLE",
+        "the token's signing key is unknown, and the download of its issuer's keys is slow or has failed",
+        "retry with the same token",
+        action="repeat",
+        retry_after_ms=1_000,
+    )
     AUTH_DISABLED = _row(
         "UNAVAILABLE",
         "auth is not enabled, and `require_auth` forbids serving without it",
@@ -426,7 +433,7 @@ class Reason(ReasonRow):
     TOKEN_NOT_FOUND = _row("NOT_FOUND", "there is no such token", number=62)
     TOO_MANY_RIGHTS = _row(
         "RESOURCE_EXHAUSTED",
-        "limit of {subject} reached (roles, principals, tokens or issuers)",
+        "limit of {subject} reached (roles, principals, tokens, issuers or bytes of issuers' keys)",
         "delete unused ones",
         number=63,
     )

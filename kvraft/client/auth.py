@@ -173,6 +173,8 @@ class Issuer:
     """The URL from which the nodes refresh `jwks`, if any."""
     audience_claim: str = ""
     """The claim that must contain `audience`; empty: `aud`."""
+    additional_audiences: tuple[str, ...] = ()
+    """Audiences that are accepted in addition to `audience`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -282,6 +284,7 @@ class Auth:
                         each.operations_per_second,
                         each.jwks_url,
                         each.audience_claim,
+                        tuple(each.additional_audiences),
                     )
                     for each in response.issuers
                 ]
@@ -342,12 +345,13 @@ class Auth:
         operations_per_second: int = 0,
         jwks_url: str = "",
         audience_claim: str = "",
+        additional_audiences: Sequence[str] = (),
     ) -> Header:
         """Trusts a JWT issuer, or replaces its settings.
 
         Pass its public keys as a JSON Web Key Set in `jwks`, or a `jwks_url` from which the nodes download
-        and refresh them, or both. `audience_claim` names the claim that must contain `audience` (default:
-        `aud`)."""
+        and refresh them, or both. `audience_claim` names the claim that must contain `audience` or one of
+        `additional_audiences` (default: `aud`)."""
         issuer = auth_pb2.Issuer(
             name=name,
             audience=audience,
@@ -355,6 +359,7 @@ class Auth:
             operations_per_second=operations_per_second,
             jwks_url=jwks_url,
             audience_claim=audience_claim,
+            additional_audiences=additional_audiences,
         )
         return await self._write("update_issuer", auth_pb2.UpdateIssuerRequest(issuer=issuer))
 

@@ -157,6 +157,14 @@ class AlarmKind(StrEnum):
     """A certificate or its renewal fails validation, or clients and peers share a CA."""
     ERASURE_OVERDUE = "erasure-overdue"
     """The member's files still hold erased data after the deadline."""
+    AUTH_DISABLED = "auth-disabled"
+    """Auth is disabled although a JWT issuer is registered or `require_auth` is set."""
+    TOKEN_EXPIRING = "token-expiring"  # noqa: S105 - not a secret
+    """A principal's token expires soon."""
+    JWKS_REFRESH_FAILED = "jwks-refresh-failed"
+    """The member cannot refresh an issuer's keys."""
+    MEDIA_STORE_UNUSABLE = "media-store-unusable"
+    """The member cannot use its media store, or has none although the cluster holds media files."""
 
 
 _ALARM_KINDS = {
@@ -170,6 +178,10 @@ _ALARM_KINDS = {
     cluster_pb2.ALARM_KIND_CERTIFICATE_EXPIRING: AlarmKind.CERTIFICATE_EXPIRING,
     cluster_pb2.ALARM_KIND_TLS_MISCONFIGURED: AlarmKind.TLS_MISCONFIGURED,
     cluster_pb2.ALARM_KIND_ERASURE_OVERDUE: AlarmKind.ERASURE_OVERDUE,
+    cluster_pb2.ALARM_KIND_AUTH_DISABLED: AlarmKind.AUTH_DISABLED,
+    cluster_pb2.ALARM_KIND_TOKEN_EXPIRING: AlarmKind.TOKEN_EXPIRING,
+    cluster_pb2.ALARM_KIND_JWKS_REFRESH_FAILED: AlarmKind.JWKS_REFRESH_FAILED,
+    cluster_pb2.ALARM_KIND_MEDIA_STORE_UNUSABLE: AlarmKind.MEDIA_STORE_UNUSABLE,
 }
 
 
@@ -179,18 +191,22 @@ class Alarm:
 
     kind: AlarmKind
     member_id: int
+    """The affected member, or 0 if the alarm concerns the whole cluster."""
     message: str
     """Human-readable description and remedy."""
     since: datetime = datetime(1970, 1, 1, tzinfo=UTC)
     """When the reporting node detected the condition, by its own clock."""
+    advisory: bool = False
+    """Whether a restart or a shard move is safe in spite of it."""
 
     @classmethod
-    def of(cls, message: cluster_pb2.Alarm) -> Alarm:
+    def of(cls, message: cluster_pb2.Alarm, *, advisory: bool = False) -> Alarm:
         return cls(
             _ALARM_KINDS.get(message.kind, AlarmKind.UNKNOWN),
             message.member_id,
             message.message,
             message.since.ToDatetime(UTC),
+            advisory,
         )
 
 
@@ -264,6 +280,8 @@ class Status:
     bytes_by_kind: Mapping[str, int] = field(default_factory=dict, hash=False)
     """Bytes of keys and values by kind of data, such as `history`. The rest of `state_bytes` is page
     overhead. Empty before 0.4.0, and while the node counts the data of an earlier release."""
+    auth_enabled: bool | None = None
+    """Whether auth is enabled; None for versions before 0.4.0."""
 
     @classmethod
     def of(cls, message: cluster_pb2.StatusResponse) -> Status:
@@ -285,7 +303,10 @@ class Status:
             log_bytes=message.log_bytes,
             uptime_ms=message.uptime_ms,
             members=tuple(map(Member.of, message.members)),
-            alarms=tuple(map(Alarm.of, message.alarms)),
+            alarms=(
+                *map(Alarm.of, message.alarms),
+                *(Alarm.of(each, advisory=True) for each in message.advisory_alarms),
+            ),
             feature_level=message.feature_level,
             feature_level_min=message.feature_level_min,
             feature_level_max=message.feature_level_max,
@@ -294,6 +315,7 @@ class Status:
             transport=message.transport,
             compiled=message.compiled,
             bytes_by_kind=dict(sorted(message.bytes_by_kind.items())),
+            auth_enabled=message.auth_enabled if message.HasField("auth_enabled") else None,
         )
 
 

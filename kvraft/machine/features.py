@@ -72,3 +72,5 @@ CELL_RESTORE = 3
 """A cell can be restored or recovered alone: its channels resume under a new incarnation."""
 REGIONS = 3
 """Cells and shard ranges have region labels."""
+LARGE_KEY_SETS = 3
+"""An issuer may have more than 10 keys, keys with the same `kid`, and several audiences."""

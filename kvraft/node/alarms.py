@@ -6,7 +6,7 @@ are, who is silent, and whose state or clock differs; so who asks all nodes know
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import MappingProxyType
 
 from kvraft.node.leader_clock import SKEW_MS_MAX
@@ -16,6 +16,17 @@ from kvraft.v1 import cluster_pb2
 
 _PATIENCE_MS = {cluster_pb2.ALARM_KIND_MEMBER_DOWN: 5_000, cluster_pb2.ALARM_KIND_NO_LEADER: 5_000}
 """What has to last: a node that is started anew and an election need no operator."""
+
+ADVISORY = frozenset(
+    {
+        cluster_pb2.ALARM_KIND_AUTH_DISABLED,
+        cluster_pb2.ALARM_KIND_TOKEN_EXPIRING,
+        cluster_pb2.ALARM_KIND_JWKS_REFRESH_FAILED,
+        cluster_pb2.ALARM_KIND_MEDIA_STORE_UNUSABLE,
+    }
+)
+"""Kinds that do not make maintenance unsafe. They have a field of their own in the status, because released
+versions of kvctl stop a rolling restart at any entry of `alarms`."""
 
 _FULLNESS = {
     Fullness.LOW: (
@@ -49,7 +60,7 @@ def name_of(kind: cluster_pb2.AlarmKind) -> str:
 class Alarms:
     """The alarms of one node."""
 
-    __slots__ = ("_certificates", "_replica", "_since_ms")
+    __slots__ = ("_certificates", "_replica", "_since_ms", "sources")
 
     def __init__(
         self, replica: Replica, certificates: Mapping[cluster_pb2.AlarmKind, str] = MappingProxyType({})
@@ -59,6 +70,8 @@ class Alarms:
         self._certificates = certificates
         self._since_ms: dict[tuple[cluster_pb2.AlarmKind, int], int] = {}
         """By the monotonic clock."""
+        self.sources: list[Callable[[], Iterable[cluster_pb2.Alarm]]] = []
+        """Functions that return the active alarms of higher layers."""
 
     def look(self, now_ms: int, wall_ms: int) -> list[cluster_pb2.Alarm]:
         """Returns what is wrong now. An alarm has begun when it was first looked at."""
@@ -83,6 +96,8 @@ class Alarms:
                 message=f"node {peer}, or an impostor, violated the peer protocol and was rejected "
                 f"{refusal.count} times; most recently it {refusal.why}",
             )
+        for source in self.sources:
+            yield from source()
         for kind, problem in self._certificates.items():
             message = f"node {own}: {problem}; replace the files, which are reloaded without a restart"
             yield cluster_pb2.Alarm(kind=kind, member_id=own, message=message)

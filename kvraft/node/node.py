@@ -24,7 +24,7 @@ from kvraft.machine.caller import Caller
 from kvraft.machine.results import Answer, Failed
 from kvraft.metrics.histogram import REQUEST_SECONDS, STEP_SECONDS, Histogram
 from kvraft.node import levels
-from kvraft.node.alarms import Alarms
+from kvraft.node.alarms import ADVISORY, Alarms
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions
 from kvraft.node.cells.router import is_numbered_and_moved
@@ -94,7 +94,7 @@ class Node:
         would cost more."""
         self._timer_s = inf
         self._failure: BaseException | None = None
-        self._alarms = Alarms(replica, certificates)
+        self.alarms = Alarms(replica, certificates)
         self.command_seconds = Histogram(REQUEST_SECONDS)
         """What commands take from here until they are applied."""
         self.turn_seconds = Histogram(STEP_SECONDS)
@@ -361,12 +361,13 @@ class Node:
 
     def status(self) -> cluster_pb2.StatusResponse:
         status = status_of(self.replica, self.now_ms())
-        status.alarms.extend(self.look_for_alarms())
+        for alarm in self.look_for_alarms():
+            (status.advisory_alarms if alarm.kind in ADVISORY else status.alarms).append(alarm)
         return status
 
     def look_for_alarms(self) -> list[cluster_pb2.Alarm]:
         """Returns what is wrong. Has to be called now and then, so that it is known since when."""
-        return self._alarms.look(self.now_ms(), time.time_ns() // 1_000_000)
+        return self.alarms.look(self.now_ms(), time.time_ns() // 1_000_000)
 
     def digest_at(self, index: Index) -> int | None:
         digest = self.replica.fence.digest_at(index)

@@ -18,6 +18,7 @@ checks as unary calls. An RPC that maps to a single log command needs no handler
     jwt_verifier, jwt_cache  authentication of end users
     write_quota              how much an end user can write per day
     jwks, jwks_download, jwks_refresh   issuers' public keys
+    auth_alarms              alarms for disabled auth, expiring tokens and failing key refreshes
     token_clock              the time used for token expiry
     logout                   the delay of a revocation's response
     auditing                 audit records of administrative calls

@@ -55,6 +55,7 @@ POLLED_CALLS_MAX = 200
 """Idle end-user calls that one `look` checks while the feature level has no revocation records."""
 _CHANGED = Refused(Reason.CALLER_CHANGED, "the caller's permissions changed during the call")
 _ADMINISTER_AUTH = auth_pb2.Grant(access=operation_pb2.ACCESS_ADMIN, resource=operation_pb2.RESOURCE_AUTH)
+_JWKS_UNAVAILABLE = Refused(Reason.JWKS_UNAVAILABLE)
 _THROTTLED = Refused(Reason.RATE_LIMITED, "too many requests with this invalid or expired token")
 
 
@@ -77,7 +78,7 @@ class Authority:
         self._anonymous = Caller(rights_revision=1)
         self._jwts: JwtCache | None = None
         """Created for the first JWT, because it imports the cryptography libraries."""
-        self._refresher = JwksRefresher(node)
+        self.refresher = JwksRefresher(node)
         self._latest: WeakValueDictionary[tuple[str, str], LatestCredentials] = WeakValueDictionary()
         """By client and caller name, for clients with open streams."""
         self._failures = Counter[int]()
@@ -163,12 +164,12 @@ class Authority:
             return _THROTTLED
         judgement = self._rights_of(credentials)
         if isinstance(judgement, Refused) and judgement.may_be_new:
-            await self._node.fresh()
-            await self._node.cells.refresh_auth()
-            judgement = self.rights_of(credentials)
+            judgement = await self._latest_rights_of(credentials)
         if isinstance(judgement, Refused) and judgement.issuer:
-            await self._refresher.demand(judgement.issuer)
-            judgement = self.rights_of(credentials)
+            is_conclusive = await self.refresher.demand(judgement.issuer)
+            judgement = await self._latest_rights_of(credentials)
+            if isinstance(judgement, Refused) and judgement.issuer and not is_conclusive:
+                return _JWKS_UNAVAILABLE
         if (
             credentials.is_signed
             and isinstance(judgement, Refused)
@@ -176,6 +177,11 @@ class Authority:
         ):
             self._failures[hash(credentials.token)] += 1
         return judgement
+
+    async def _latest_rights_of(self, credentials: Credentials) -> Judgement:
+        await self._node.fresh()
+        await self._node.cells.refresh_auth()
+        return self.rights_of(credentials)
 
     def _note_latest(self, call: Call, credentials: Credentials, name: str) -> None:
         """Offers a call's token to the open streams of the same client."""
@@ -253,7 +259,7 @@ class Authority:
     def look(self, calls: Iterable[Call]) -> None:
         """Ends idle calls that may not continue, and polls JWKS URLs. Called twice a second."""
         self._refresh()
-        self._refresher.poll()
+        self.refresher.poll()
         for call in self._affected(calls):
             if call.is_lapsed():
                 call.end_lapsed()
@@ -300,7 +306,7 @@ class Authority:
             self.is_enabled, self._revision = found.enabled, found.revision
             self._known.clear()
             self._anonymous = Caller(rights_revision=max(1, found.revision))
-            self._refresher.configure()
+            self.refresher.configure()
             if self._jwts is not None:
                 self._jwts.configure(found.revision)
 

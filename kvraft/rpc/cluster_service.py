@@ -13,6 +13,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.invitation import Invitation
 from kvraft.api.limits import PAGE_SIZE_MAX
 from kvraft.api.reasons import Reason
+from kvraft.machine.users.auth import rbac
 from kvraft.node import levels
 from kvraft.node.initial_members import AddressBook
 from kvraft.node.members import invited
@@ -78,6 +79,7 @@ class ClusterServicer:
             response.load.CopyFrom(_load(self._node, CALL.get().meters))
         response.header.CopyFrom(self._headers.at(self._node.revision))
         response.version = __version__
+        response.auth_enabled = rbac.is_enabled(self._node.state)
         response.transport, response.compiled = self._transport, self._is_compiled
         response.cluster_name = self._log.identity.cluster_name
         response.log_bytes = self._log.size_bytes

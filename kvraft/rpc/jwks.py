@@ -3,75 +3,127 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 import jwt
 
-KEYS_MAX = 10
+from kvraft.api.limits import ISSUER_KEYS_MAX, JWKS_BYTES_MAX, KEYS_PER_KID_MAX
+
 RSA_BITS_MIN = 2_048
 ALGORITHMS = ("ES256", "EdDSA", "RS256")
-INPUT_BYTES_MAX = 64 << 10
-STORED_BYTES_MAX = 16 << 10
+KEY_BYTES_MAX = 4 << 10
+SMALL_KEYS_MAX, SMALL_BYTES_MAX = 10, 16 << 10
+"""The limits below `features.LARGE_KEY_SETS`."""
+LARGE = f"more than {SMALL_KEYS_MAX} signing keys, or two with the same kid"
 _MEMBERS = ("kid", "kty", "alg", "crv", "x", "y", "n", "e")
 """The members of a key that verification needs."""
+
+Jwk = dict[str, Any]
 
 
 class SigningKey(NamedTuple):
     """A public key that verifies signatures."""
 
-    key_id: str
     algorithm: str
     key: Any
 
 
-def keys_of(jwks: str) -> Iterator[SigningKey]:
-    """Yields the signing keys of a stored set, which is empty until its first download."""
-    for each in json.loads(jwks)["keys"] if jwks else ():
-        if _problem_of(each) is None:  # earlier releases stored encryption keys too
-            key = jwt.PyJWK(each)
-            yield SigningKey(each["kid"], key.algorithm_name, key.key)
+def parse(jwks: str) -> list[Any]:
+    """Returns all entries of a set. Raises ValueError, whose message quotes nothing from the set."""
+    try:
+        found = json.loads(jwks.removeprefix("\ufeff"))["keys"]
+    except (ValueError, TypeError, KeyError, RecursionError):
+        found = None
+    if not isinstance(found, list):
+        raise ValueError('is not a JSON Web Key Set: {"keys": [...]}')
+    return found
+
+
+def stored_keys(jwks: str) -> list[Jwk]:
+    """Returns the keys of a stored set, which is empty until its first download."""
+    return parse(jwks) if jwks else []
+
+
+def signing_key(key: Any) -> SigningKey:
+    """Converts an entry of a set. Raises ValueError, which describes an unusable one."""
+    if not isinstance(key, dict) or not isinstance(key.get("kid"), str) or not key["kid"]:
+        raise ValueError("a key without a kid")
+    if _is_private(key):
+        raise ValueError("a private key")
+    operations = key.get("key_ops")
+    if key.get("use") not in (None, "sig") or (isinstance(operations, list) and "verify" not in operations):
+        raise ValueError("a key that is not for signatures")
+    try:
+        is_too_large = len(identity(key)) > KEY_BYTES_MAX
+        read = jwt.PyJWK(key)
+    except (jwt.PyJWTError, ValueError, TypeError, KeyError, NotImplementedError, RecursionError):
+        raise ValueError("a key that cannot be parsed") from None
+    if is_too_large:
+        raise ValueError(f"a key of more than {KEY_BYTES_MAX:,} bytes")
+    if read.algorithm_name not in ALGORITHMS:
+        raise ValueError(f"a key that supports none of {', '.join(ALGORITHMS)}")
+    if read.algorithm_name == "RS256" and read.key.key_size < RSA_BITS_MIN:
+        raise ValueError(f"an RSA key of less than {RSA_BITS_MIN} bits")
+    return SigningKey(read.algorithm_name, read.key)
+
+
+def identity(key: Jwk) -> str:
+    """Returns the JSON of the members that verification needs. It is equal for equal keys."""
+    return json.dumps({name: key[name] for name in _MEMBERS if name in key}, separators=(",", ":"))
+
+
+def usable(entries: Iterable[Any]) -> list[Jwk]:
+    """Returns the signing keys, without duplicates."""
+    return list({identity(key): key for key in entries if _problem_of(key) is None}.values())
+
+
+def encode(keys: Iterable[Jwk]) -> str:
+    """Returns the set to store."""
+    return f'{{"keys":[{",".join(map(identity, keys))}]}}'
+
+
+def check(entries: Sequence[Any], keys: Sequence[Jwk]) -> None:
+    """Raises ValueError unless `keys`, the usable `entries`, are within the limits."""
+    if not keys:
+        raise ValueError(
+            f"has no usable signing key; the first is {_problem_of(entries[0])}" if entries else "has no keys"
+        )
+    if len(keys) > ISSUER_KEYS_MAX:
+        raise ValueError(f"has {len(keys):,} signing keys; at most {ISSUER_KEYS_MAX:,} are allowed")
+    if len(encode(keys)) > JWKS_BYTES_MAX:
+        raise ValueError(f"has more than {JWKS_BYTES_MAX:,} bytes of signing keys")
+    if max(Counter(key["kid"] for key in keys).values()) > KEYS_PER_KID_MAX:
+        raise ValueError(f"has more than {KEYS_PER_KID_MAX} keys with the same kid")
+
+
+def is_large(keys: Sequence[Jwk]) -> bool:
+    """Returns whether storing these keys needs `features.LARGE_KEY_SETS`."""
+    shares_kid = len({key["kid"] for key in keys}) < len(keys)
+    return shares_kid or len(keys) > SMALL_KEYS_MAX or len(encode(keys)) > SMALL_BYTES_MAX
 
 
 def normalize(jwks: str) -> str:
-    """Returns the set to store: only usable signing keys, which nodes of every release can read.
+    """Returns the form in which an administrator's set is stored: only its usable signing keys.
 
     Raises ValueError, whose message quotes nothing from the set."""
-    jwks = jwks.removeprefix("\ufeff")
-    try:
-        found = json.loads(jwks)["keys"]
-    except (ValueError, TypeError, KeyError, RecursionError):
-        raise ValueError('is not a JSON Web Key Set: {"keys": [...]}') from None
-    if not isinstance(found, list) or not found:
-        raise ValueError(f"must have 1 to {KEYS_MAX} keys")
-    if any(isinstance(key, dict) and ("d" in key or "k" in key) for key in found):
+    entries = parse(jwks)
+    if any(map(_is_private, entries)):
         raise ValueError("has a private key; provide only public keys")
-    usable = [key for key in found if _problem_of(key) is None]
-    if not usable:
-        raise ValueError(f"has no usable signing key; the first is {_problem_of(found[0])}")
-    if len(usable) > KEYS_MAX:
-        raise ValueError(f"must have 1 to {KEYS_MAX} signing keys")
-    if len({key["kid"] for key in usable}) < len(usable):
-        raise ValueError("has two keys with the same kid")
-    if len(usable) < len(found) or len(jwks.encode()) > STORED_BYTES_MAX:
-        jwks = json.dumps({"keys": [{name: key[name] for name in _MEMBERS if name in key} for key in usable]})
-    if len(jwks.encode()) > STORED_BYTES_MAX:
-        raise ValueError(f"has more than {STORED_BYTES_MAX:,} bytes of signing keys")
-    return jwks
+    keys = usable(entries)
+    check(entries, keys)
+    is_kept = len(keys) == len(entries) and len(jwks.encode()) <= SMALL_BYTES_MAX
+    return jwks.removeprefix("\ufeff") if is_kept else encode(keys)
+
+
+def _is_private(key: Any) -> bool:
+    return isinstance(key, dict) and ("d" in key or "k" in key)
 
 
 def _problem_of(key: Any) -> str | None:
-    if not isinstance(key, dict) or not isinstance(key.get("kid"), str) or not key["kid"]:
-        return "a key without a kid"
-    operations = key.get("key_ops")
-    if key.get("use") not in (None, "sig") or (isinstance(operations, list) and "verify" not in operations):
-        return "a key that is not for signatures"
     try:
-        read = jwt.PyJWK(key)
-    except (jwt.PyJWTError, ValueError, TypeError, KeyError, NotImplementedError):
-        return "a key that cannot be parsed"
-    if read.algorithm_name not in ALGORITHMS:
-        return f"a key that supports none of {', '.join(ALGORITHMS)}"
-    if read.algorithm_name == "RS256" and read.key.key_size < RSA_BITS_MIN:
-        return f"an RSA key of less than {RSA_BITS_MIN} bits"
+        signing_key(key)
+    except ValueError as error:
+        return str(error)
     return None

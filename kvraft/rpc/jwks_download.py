@@ -7,12 +7,14 @@ import time
 import urllib.request
 from http import HTTPStatus
 from http.client import HTTPException
+from typing import Any
 from urllib.parse import urlsplit
 
+from kvraft.api.limits import JWKS_DOWNLOAD_BYTES_MAX
 from kvraft.rpc import jwks
 from kvraft.version import __version__
 
-TIMEOUT_S = 5.0
+TIMEOUT_S = 10.0
 
 
 def check_url(url: str) -> None:
@@ -28,31 +30,32 @@ def check_url(url: str) -> None:
         raise ValueError("must use https; http is allowed only on loopback")
 
 
-def download(url: str) -> str:
-    """Returns the normalized key set. Blocks. Raises OSError, ValueError."""
+def download(url: str) -> tuple[list[Any], list[jwks.Jwk]]:
+    """Returns all entries of the set, and the usable keys among them. Blocks. Raises OSError, ValueError."""
     opener = urllib.request.OpenerDirector()  # no handlers for redirects or other schemes
     opener.add_handler(urllib.request.HTTPHandler())
     opener.add_handler(urllib.request.HTTPSHandler())
     if not _is_loopback(urlsplit(url).hostname or ""):
         opener.add_handler(urllib.request.ProxyHandler())
     opener.addheaders = [("User-Agent", f"kvraft/{__version__}")]
-    deadline_s, body = time.monotonic() + TIMEOUT_S, b""
+    deadline_s, body = time.monotonic() + TIMEOUT_S, bytearray()
     try:
         with opener.open(url, timeout=TIMEOUT_S) as response:
             if response.status != HTTPStatus.OK:
                 raise OSError(f"HTTP status {response.status}")
-            while chunk := response.read1(jwks.INPUT_BYTES_MAX):
+            while chunk := response.read1(64 << 10):
                 body += chunk
-                if len(body) > jwks.INPUT_BYTES_MAX:
-                    raise ValueError(f"the response exceeds {jwks.INPUT_BYTES_MAX:,} bytes")
+                if len(body) > JWKS_DOWNLOAD_BYTES_MAX:
+                    raise ValueError(f"the response exceeds {JWKS_DOWNLOAD_BYTES_MAX:,} bytes")
                 if time.monotonic() > deadline_s:
                     raise TimeoutError("timed out")
     except HTTPException as error:
         raise OSError(f"invalid HTTP response ({type(error).__name__})") from None
     try:
-        return jwks.normalize(body.decode(errors="replace"))
+        entries = jwks.parse(body.decode(errors="replace"))
     except ValueError as error:
         raise ValueError(f"the response {error}") from None
+    return entries, jwks.usable(entries)
 
 
 def _is_loopback(host: str) -> bool:

@@ -13,9 +13,10 @@ from typing import Any, NamedTuple
 import jwt
 
 from kvraft.api.errors import RequestError
+from kvraft.api.limits import KEYS_PER_KID_MAX
 from kvraft.machine.users.auth.revocations import TOKEN_LIFETIME_MS_MAX
+from kvraft.rpc import jwks
 from kvraft.rpc.callers import EXPIRED, TOKEN_CHARACTERS_MAX
-from kvraft.rpc.jwks import SigningKey, keys_of
 from kvraft.rpc.users.checks import check_device_id, check_user_id
 from kvraft.v1 import auth_pb2
 
@@ -41,7 +42,7 @@ class UnknownKeyError(InvalidTokenError):
 class TrustedKey:
     """A signing key and the settings of its issuer."""
 
-    key: SigningKey
+    key: jwks.SigningKey
     issuer: auth_pb2.Issuer
     is_trusted: bool = True
     """False once the key or the settings have changed: its tokens must be verified again."""
@@ -57,25 +58,63 @@ class Claims(NamedTuple):
     key: TrustedKey
 
 
+class _IssuerKeys:
+    """The keys of one issuer by `kid`. Each is converted when a token first names it."""
+
+    def __init__(self, issuer: auth_pb2.Issuer, previous: _IssuerKeys | None) -> None:
+        """Takes over the unchanged keys of `previous`."""
+        self.issuer = issuer
+        self._settings = auth_pb2.Issuer()
+        self._settings.CopyFrom(issuer)
+        self._settings.ClearField("jwks")
+        self._entries: dict[str, list[jwks.Jwk]] = {}
+        self._converted: dict[str, list[TrustedKey]] = {}
+        entries = jwks.stored_keys(issuer.jwks)
+        self._needs_kid = len(entries) > KEYS_PER_KID_MAX
+        for entry in entries:
+            self._entries.setdefault(entry["kid"], []).append(entry)
+        if previous is not None and previous._settings == self._settings:
+            for kid in list(previous._converted):
+                if previous._entries[kid] == self._entries.get(kid):
+                    self._converted[kid] = previous._converted.pop(kid)
+
+    def named(self, kid: object) -> list[TrustedKey]:
+        """Returns the keys that may have signed a token with this `kid`. Raises InvalidTokenError."""
+        if kid is None:
+            if self._needs_kid:
+                raise InvalidTokenError(
+                    f"the token has no `kid`, and its issuer has more than {KEYS_PER_KID_MAX} keys"
+                )
+            return [key for each in self._entries for key in self.named(each)]
+        if not isinstance(kid, str) or kid not in self._entries:
+            return []
+        if kid not in self._converted:
+            usable = jwks.usable(self._entries[kid])  # earlier releases stored encryption keys too
+            self._converted[kid] = [TrustedKey(jwks.signing_key(each), self._settings) for each in usable]
+        return self._converted[kid]
+
+    def distrust(self) -> None:
+        """Makes the tokens of its remaining keys subject to verification again."""
+        for converted in self._converted.values():
+            for each in converted:
+                each.is_trusted = False
+
+
 class JwtVerifier:
     """The issuers that a node trusts."""
 
     def __init__(self) -> None:
-        self._keys: dict[str, list[TrustedKey]] = {}
+        self._keys: dict[str, _IssuerKeys] = {}
 
     def configure(self, issuers: Iterable[auth_pb2.Issuer]) -> None:
         """Replaces the issuers. Unchanged keys stay trusted, so their tokens stay cached."""
         previous, self._keys = self._keys, {}
         for issuer in issuers:
-            settings = auth_pb2.Issuer()
-            settings.CopyFrom(issuer)
-            settings.ClearField("jwks")
-            old = previous.get(issuer.name, [])
-            new = [TrustedKey(key, settings) for key in keys_of(issuer.jwks)]
-            self._keys[issuer.name] = [old.pop(old.index(each)) if each in old else each for each in new]
-        for removed in previous.values():
-            for each in removed:
-                each.is_trusted = False
+            old = previous.get(issuer.name)
+            is_same = old is not None and old.issuer == issuer
+            self._keys[issuer.name] = previous.pop(issuer.name) if is_same else _IssuerKeys(issuer, old)
+        for replaced in previous.values():
+            replaced.distrust()
 
     def verify(self, token: str, now_ms: int) -> Claims:
         """Returns a token's claims. The signature is checked last because it is the expensive step.
@@ -96,7 +135,7 @@ class JwtVerifier:
     def _candidates(self, header: dict[str, Any], issuer: object) -> list[TrustedKey]:
         if not isinstance(issuer, str) or issuer not in self._keys:
             raise UnknownKeyError("the token's `iss` is not a configured issuer")
-        named = [each for each in self._keys[issuer] if header.get("kid") in (None, each.key.key_id)]
+        named = self._keys[issuer].named(header.get("kid"))
         if not named:
             raise UnknownKeyError("the token's `kid` is not a signing key of its issuer", issuer)
         matching = [each for each in named if each.key.algorithm == header.get("alg")]
@@ -154,5 +193,6 @@ def _subject(claims: dict[str, Any]) -> tuple[str, str]:
 def _check_audience(claims: dict[str, Any], issuer: auth_pb2.Issuer) -> None:
     name = issuer.audience_claim or "aud"
     value = claims.get(name)
-    if issuer.audience not in (value if isinstance(value, list) else [value]):
-        raise InvalidTokenError(f"the token's `{name}` does not contain the configured audience")
+    values = value if isinstance(value, list) else [value]
+    if issuer.audience not in values and not any(each in values for each in issuer.additional_audiences):
+        raise InvalidTokenError(f"the token's `{name}` does not contain a configured audience")

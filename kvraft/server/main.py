@@ -42,6 +42,7 @@ from kvraft.process.supervisor import Supervisor
 from kvraft.raft.ready import RoleChange
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import NodeId
+from kvraft.rpc.auth_alarms import AuthAlarms
 from kvraft.rpc.client_port import ClientPort
 from kvraft.rpc.cluster_service import ClusterServicer
 from kvraft.rpc.forwarded_commands import check_commands
@@ -245,6 +246,8 @@ class _Server:
         self._network.start(self._node)
         self._client_server = servers.server(client_limits(config), config.transport)
         self._client_port = self._make_client_port()
+        self._auth_alarms = AuthAlarms(self._node, self._client_port.authority)
+        self._node.alarms.sources.append(self._auth_alarms.find)
         self._apply(config)
         if directory.agreement_file.exists():
             from kvraft.migrations.peers import serve_late_members
@@ -391,6 +394,7 @@ class _Server:
                 node=self._node,
                 calls=self._client_port.gate.calls,
                 authority=self._client_port.authority,
+                auth_alarms=self._auth_alarms,
                 disk=self._disk,
                 log=self._log,
                 tls=self._tls,

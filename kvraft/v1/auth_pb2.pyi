@@ -43,20 +43,22 @@ class Principal(_message.Message):
     def __init__(self, name: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., operations_per_second: _Optional[int] = ...) -> None: ...
 
 class Issuer(_message.Message):
-    __slots__ = ("name", "audience", "jwks", "operations_per_second", "jwks_url", "audience_claim")
+    __slots__ = ("name", "audience", "jwks", "operations_per_second", "jwks_url", "audience_claim", "additional_audiences")
     NAME_FIELD_NUMBER: _ClassVar[int]
     AUDIENCE_FIELD_NUMBER: _ClassVar[int]
     JWKS_FIELD_NUMBER: _ClassVar[int]
     OPERATIONS_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
     JWKS_URL_FIELD_NUMBER: _ClassVar[int]
     AUDIENCE_CLAIM_FIELD_NUMBER: _ClassVar[int]
+    ADDITIONAL_AUDIENCES_FIELD_NUMBER: _ClassVar[int]
     name: str
     audience: str
     jwks: str
     operations_per_second: int
     jwks_url: str
     audience_claim: str
-    def __init__(self, name: _Optional[str] = ..., audience: _Optional[str] = ..., jwks: _Optional[str] = ..., operations_per_second: _Optional[int] = ..., jwks_url: _Optional[str] = ..., audience_claim: _Optional[str] = ...) -> None: ...
+    additional_audiences: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., audience: _Optional[str] = ..., jwks: _Optional[str] = ..., operations_per_second: _Optional[int] = ..., jwks_url: _Optional[str] = ..., audience_claim: _Optional[str] = ..., additional_audiences: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Token(_message.Message):
     __slots__ = ("token_id", "principal", "create_time", "expire_time", "note")

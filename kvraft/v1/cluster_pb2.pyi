@@ -34,6 +34,10 @@ class AlarmKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALARM_KIND_CERTIFICATE_EXPIRING: _ClassVar[AlarmKind]
     ALARM_KIND_TLS_MISCONFIGURED: _ClassVar[AlarmKind]
     ALARM_KIND_ERASURE_OVERDUE: _ClassVar[AlarmKind]
+    ALARM_KIND_AUTH_DISABLED: _ClassVar[AlarmKind]
+    ALARM_KIND_TOKEN_EXPIRING: _ClassVar[AlarmKind]
+    ALARM_KIND_JWKS_REFRESH_FAILED: _ClassVar[AlarmKind]
+    ALARM_KIND_MEDIA_STORE_UNUSABLE: _ClassVar[AlarmKind]
 ROLE_UNSPECIFIED: Role
 ROLE_FOLLOWER: Role
 ROLE_PRE_CANDIDATE: Role
@@ -50,6 +54,10 @@ ALARM_KIND_NO_LEADER: AlarmKind
 ALARM_KIND_CERTIFICATE_EXPIRING: AlarmKind
 ALARM_KIND_TLS_MISCONFIGURED: AlarmKind
 ALARM_KIND_ERASURE_OVERDUE: AlarmKind
+ALARM_KIND_AUTH_DISABLED: AlarmKind
+ALARM_KIND_TOKEN_EXPIRING: AlarmKind
+ALARM_KIND_JWKS_REFRESH_FAILED: AlarmKind
+ALARM_KIND_MEDIA_STORE_UNUSABLE: AlarmKind
 
 class HashLogRequest(_message.Message):
     __slots__ = ("first_index", "last_index")
@@ -267,7 +275,7 @@ class Load(_message.Message):
     def __init__(self, operations: _Optional[int] = ..., calls_open: _Optional[int] = ..., command_counts: _Optional[_Iterable[int]] = ..., command_seconds_max: _Optional[_Iterable[float]] = ..., receivers: _Optional[int] = ..., watches: _Optional[int] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("header", "version", "cluster_name", "role", "commit_index", "applied_index", "first_log_index", "last_log_index", "state_digest", "flushed_index", "state_bytes", "memory_table_bytes", "log_bytes", "uptime_ms", "members", "alarms", "feature_level", "feature_level_min", "feature_level_max", "state_file_bytes", "history_bytes", "compacted_bytes", "load", "transport", "compiled", "bytes_by_kind")
+    __slots__ = ("header", "version", "cluster_name", "role", "commit_index", "applied_index", "first_log_index", "last_log_index", "state_digest", "flushed_index", "state_bytes", "memory_table_bytes", "log_bytes", "uptime_ms", "members", "alarms", "feature_level", "feature_level_min", "feature_level_max", "state_file_bytes", "history_bytes", "compacted_bytes", "load", "transport", "compiled", "bytes_by_kind", "auth_enabled", "advisory_alarms")
     class BytesByKindEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -301,6 +309,8 @@ class StatusResponse(_message.Message):
     TRANSPORT_FIELD_NUMBER: _ClassVar[int]
     COMPILED_FIELD_NUMBER: _ClassVar[int]
     BYTES_BY_KIND_FIELD_NUMBER: _ClassVar[int]
+    AUTH_ENABLED_FIELD_NUMBER: _ClassVar[int]
+    ADVISORY_ALARMS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     version: str
     cluster_name: str
@@ -327,7 +337,9 @@ class StatusResponse(_message.Message):
     transport: str
     compiled: bool
     bytes_by_kind: _containers.ScalarMap[str, int]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., version: _Optional[str] = ..., cluster_name: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., state_digest: _Optional[int] = ..., flushed_index: _Optional[int] = ..., state_bytes: _Optional[int] = ..., memory_table_bytes: _Optional[int] = ..., log_bytes: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., feature_level: _Optional[int] = ..., feature_level_min: _Optional[int] = ..., feature_level_max: _Optional[int] = ..., state_file_bytes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., transport: _Optional[str] = ..., compiled: _Optional[bool] = ..., bytes_by_kind: _Optional[_Mapping[str, int]] = ...) -> None: ...
+    auth_enabled: bool
+    advisory_alarms: _containers.RepeatedCompositeFieldContainer[Alarm]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., version: _Optional[str] = ..., cluster_name: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., state_digest: _Optional[int] = ..., flushed_index: _Optional[int] = ..., state_bytes: _Optional[int] = ..., memory_table_bytes: _Optional[int] = ..., log_bytes: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., feature_level: _Optional[int] = ..., feature_level_min: _Optional[int] = ..., feature_level_max: _Optional[int] = ..., state_file_bytes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., transport: _Optional[str] = ..., compiled: _Optional[bool] = ..., bytes_by_kind: _Optional[_Mapping[str, int]] = ..., auth_enabled: _Optional[bool] = ..., advisory_alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "client_address", "peer_address", "learner", "match_index", "active", "standby", "labels", "incarnation", "version", "feature_level_min", "feature_level_max")

@@ -20,16 +20,23 @@ if TYPE_CHECKING:
     from kvraft.client import Issuer, SyncClient
 
 DOWNLOAD_WAIT_S = 12.0
+KEYS_LISTED_MAX = 10
 
 _COLUMNS: Columns[Issuer] = {
     "ISSUER": lambda each: each.name,
-    "AUDIENCE": lambda each: each.audience,
-    "KEYS": lambda each: (
-        " ".join(key["kid"] for key in json.loads(each.jwks)["keys"]) if each.jwks else "none"
-    ),
+    "AUDIENCE": lambda each: " ".join((each.audience, *each.additional_audiences)),
+    "KEYS": lambda each: _keys_text(_key_ids(each)),
     "OPERATIONS/S": lambda each: each.operations_per_second or "any",
     "JWKS URL": lambda each: each.jwks_url or "-",
 }
+
+
+def _key_ids(found: Issuer) -> list[str]:
+    return [key["kid"] for key in json.loads(found.jwks)["keys"]] if found.jwks else []
+
+
+def _keys_text(key_ids: list[str]) -> str:
+    return f"{len(key_ids):,} keys" if len(key_ids) > KEYS_LISTED_MAX else " ".join(key_ids) or "none"
 
 
 @click.group(cls=CommandGroup)
@@ -66,7 +73,12 @@ def list_(settings: Settings) -> None:
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
 )
 @click.option(
-    "--audience", required=True, metavar="NAME", help="Required value of the tokens' audience claim."
+    "--audience",
+    "audiences",
+    required=True,
+    multiple=True,
+    metavar="NAME",
+    help="Accepted value of the tokens' audience claim. Repeatable.",
 )
 @click.option(
     "--audience-claim", default="", metavar="CLAIM", help="Claim that holds the audience (default: aud)."
@@ -81,7 +93,7 @@ def set_(
     *,
     name: str,
     file: Path | None,
-    audience: str,
+    audiences: tuple[str, ...],
     audience_claim: str,
     jwks_url: str,
     operations: int,
@@ -96,27 +108,29 @@ def set_(
     """
     if file is None and not jwks_url:
         raise click.UsageError("specify JWKS_FILE or --jwks-url")
+    audiences = tuple(dict.fromkeys(audiences))
     with connect(settings) as client:
         header = client.auth.update_issuer(
             name,
             text_files.read_text(file) if file else "",
-            audience=audience,
+            audience=audiences[0],
+            additional_audiences=audiences[1:],
             operations_per_second=operations,
             jwks_url=jwks_url,
             audience_claim=audience_claim,
         )
         if file is None:
             _wait_for_keys(client, name)
-    show(settings, header, f"{name} signs for {audience}")
+    show(settings, header, f"{name} signs for {', '.join(audiences)}")
 
 
 def _wait_for_keys(client: SyncClient, name: str) -> None:
     deadline_s = time.monotonic() + DOWNLOAD_WAIT_S
-    while not any(each.name == name and each.jwks for each in client.auth.get().issuers):
+    while not any(each.name == name and _key_ids(each) for each in client.auth.get().issuers):
         if time.monotonic() > deadline_s:
             raise click.ClickException(
-                "the issuer was saved, but no keys have been downloaded; the leader keeps trying and logs "
-                "the cause as 'JWKS refresh failed'"
+                "the issuer was saved, but no keys have been downloaded; the leader keeps trying, and "
+                "'kvctl alarm list' shows the cause"
             )
         time.sleep(0.2)
 

@@ -173,8 +173,8 @@ def _wrong(answers: Mapping[str, Status | KvraftError], found: Mapping[str, Stat
         name = f"node {each.header.member_id}"
         if not each.header.leader_id:
             return f"{name} has no leader"
-        if each.alarms:
-            return f"{name} has an alarm: {each.alarms[0].message}"
+        if alarms := [alarm for alarm in each.alarms if not alarm.advisory]:
+            return f"{name} has an alarm: {alarms[0].message}"
         if each.applied_index < committed - _BEHIND_MAX:
             return f"{name} is {committed - each.applied_index:,} entries behind"
     return None

@@ -50,7 +50,7 @@ COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
 )
 @pass_settings
 def status(settings: Settings, *, check: bool, all_cells: bool) -> None:
-    """Show the status and alarms of each endpoint.
+    """Show the status and alarms of each endpoint, and whether auth is enabled.
 
     Queries all endpoints concurrently and works without a leader. Healthy nodes with the same APPLIED index
     have the same DIGEST. FILE is the size of the state file, and STATE is the part in use. A line for each
@@ -156,12 +156,28 @@ def _data(answers: dict[str, Status | KvraftError], cells: Mapping[str, int | No
         yield f"{'data' if cell_id is None else f'data of cell {cell_id}'}: {texts[cell_id]}"
 
 
+def _auth(statuses: Mapping[str, Status]) -> Iterator[str]:
+    """Yields the auth state, and the alarms of the whole cluster."""
+    known = {
+        endpoint: each.auth_enabled for endpoint, each in statuses.items() if each.auth_enabled is not None
+    }
+    disabled = [endpoint for endpoint, is_enabled in known.items() if not is_enabled]
+    if disabled:
+        yield "auth: disabled" + ("" if len(disabled) == len(known) else f" on {', '.join(disabled)}")
+    elif known:
+        yield "auth: enabled"
+    shared = (alarm for each in statuses.values() for alarm in each.alarms if not alarm.member_id)
+    yield from {alarm.kind: f"{alarm.kind}: {alarm.message}" for alarm in shared}.values()
+
+
 def _notes(answers: dict[str, Status | KvraftError]) -> Iterator[str]:
     from kvraft.client import KvraftError
 
+    yield from _auth(answering(answers))
     for endpoint, answer in answers.items():
         if not isinstance(answer, KvraftError):
             for alarm in answer.alarms:
-                yield f"{endpoint}: {alarm.kind} on member {alarm.member_id}: {alarm.message}"
+                if alarm.member_id:
+                    yield f"{endpoint}: {alarm.kind} on member {alarm.member_id}: {alarm.message}"
             if answer.transport == "grpcio":
                 yield f"{endpoint}: uses the grpcio transport, which is slower than nghttp2"

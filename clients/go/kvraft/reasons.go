@@ -236,6 +236,9 @@ const CredentialsMissing Reason = "CREDENTIALS_MISSING"
 // CredentialsInvalid: the token is invalid, expired or revoked.
 const CredentialsInvalid Reason = "CREDENTIALS_INVALID"
 
+// JwksUnavailable: the token's signing key is unknown, and the download of its issuer's keys is slow or has failed.
+const JwksUnavailable Reason = "JWKS_UNAVAILABLE"
+
 // AuthDisabled: auth is not enabled, and `require_auth` forbids serving without it.
 const AuthDisabled Reason = "AUTH_DISABLED"
 
@@ -263,7 +266,7 @@ const RoleNotFound Reason = "ROLE_NOT_FOUND"
 // TokenNotFound: there is no such token.
 const TokenNotFound Reason = "TOKEN_NOT_FOUND"
 
-// TooManyRights: limit of N reached (roles, principals, tokens or issuers).
+// TooManyRights: limit of N reached (roles, principals, tokens, issuers or bytes of issuers' keys).
 const TooManyRights Reason = "TOO_MANY_RIGHTS"
 
 // NoAdmin: no valid token with permission to manage auth would remain.
@@ -320,7 +323,7 @@ const MessageTooLarge Reason = "MESSAGE_TOO_LARGE"
 // repeats tells whether a call that failed so may succeed if it is made again.
 func (reason Reason) repeats() bool {
 	switch reason {
-	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, MediaStoreUnavailable, AuthDisabled, RightsChanged, CallerChanged, ShardMoved, ShardMoving, ConnectFailed, ConnectionLost:
+	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, MediaStoreUnavailable, JwksUnavailable, AuthDisabled, RightsChanged, CallerChanged, ShardMoved, ShardMoving, ConnectFailed, ConnectionLost:
 		return true
 	}
 	return false

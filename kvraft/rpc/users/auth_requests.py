@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import GRANTS_MAX, NAME_BYTES_MAX, PRINCIPAL_ROLES_MAX, USER_ID_BYTES_MAX
+from kvraft.api.limits import (
+    GRANTS_MAX,
+    ISSUER_AUDIENCES_MAX,
+    NAME_BYTES_MAX,
+    PRINCIPAL_ROLES_MAX,
+    USER_ID_BYTES_MAX,
+)
 from kvraft.machine import features
 from kvraft.machine.caller import END_USER
 from kvraft.machine.users.auth.rbac import BUILT_IN
@@ -81,7 +87,11 @@ def check_update_issuer(request: auth_pb2.UpdateIssuerRequest) -> None:
     check_id("issuer.name", issuer.name, ISSUER_BYTES_MAX)
     check_new_id("issuer.name", issuer.name)
     check_id("issuer.audience", issuer.audience, ISSUER_BYTES_MAX)
-    check_bytes("issuer.jwks", issuer.jwks, jwks.INPUT_BYTES_MAX)
+    if issuer.additional_audiences:
+        feature_level.require(features.LARGE_KEY_SETS, "more than one audience")
+        check_count("issuer.additional_audiences", issuer.additional_audiences, ISSUER_AUDIENCES_MAX - 1)
+        for audience in issuer.additional_audiences:
+            check_id("issuer.additional_audiences", audience, ISSUER_BYTES_MAX)
     check_bytes("issuer.jwks_url", issuer.jwks_url, URL_BYTES_MAX)
     if issuer.audience_claim:
         check_id("issuer.audience_claim", issuer.audience_claim, ISSUER_BYTES_MAX)
@@ -92,11 +102,15 @@ def check_update_issuer(request: auth_pb2.UpdateIssuerRequest) -> None:
             jwks_download.check_url(issuer.jwks_url)
         except ValueError as error:
             raise invalid("issuer.jwks_url", str(error)) from None
-    if issuer.jwks or not issuer.jwks_url:
+    # A refresh stores an empty set when the provider has withdrawn every key.
+    is_emptied = request.HasField("expected") and issuer.jwks == jwks.encode([])
+    if not issuer.jwks_url or (issuer.jwks and not is_emptied):
         try:
             issuer.jwks = jwks.normalize(issuer.jwks)
         except ValueError as error:
             raise invalid("issuer.jwks", str(error)) from None
+        if jwks.is_large(jwks.stored_keys(issuer.jwks)):
+            feature_level.require(features.LARGE_KEY_SETS, f"a key set with {jwks.LARGE}")
 
 
 def _check_name(field: str, name: str) -> None:

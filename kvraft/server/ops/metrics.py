@@ -21,6 +21,7 @@ from kvraft.metrics.table import Kind, Labelled, Metric, Value
 from kvraft.node.alarms import name_of
 from kvraft.node.disk import ThreadedDisk
 from kvraft.node.node import Node
+from kvraft.rpc.auth_alarms import AuthAlarms
 from kvraft.rpc.authority import Authority
 from kvraft.rpc.calls import Calls
 from kvraft.rpc.users.media_keeper import MediaKeeper
@@ -50,6 +51,7 @@ class Subject:
     node: Node
     calls: Calls
     authority: Authority
+    auth_alarms: AuthAlarms
     disk: ThreadedDisk
     log: LogStorage
     tls: NodeTls
@@ -109,6 +111,11 @@ def _call_seconds(seen: Seen) -> Labelled:
 def _disk_free(seen: Seen) -> Value | Labelled:
     room = seen.node.replica.upkeep.room
     return {} if room is None else room.space.free_bytes
+
+
+def _token_expiry(seen: Seen) -> Value | Labelled:
+    expiry_ms = seen.subject.auth_alarms.next_expiry_ms()
+    return {} if expiry_ms is None else expiry_ms / 1_000
 
 
 def _push_entries(seen: Seen) -> Value:
@@ -486,9 +493,31 @@ METRICS: tuple[Metric[Seen], ...] = (
     Metric(
         GAUGE,
         "kvraft_alarm",
-        "1 for each active alarm on this node (operations.md), by kind and affected member.",
-        lambda seen: {(name_of(alarm.kind), str(alarm.member_id)): 1 for alarm in seen.status.alarms},
+        "1 for each active alarm on this node (operations.md), by kind and affected member (0: the cluster).",
+        lambda seen: {
+            (name_of(alarm.kind), str(alarm.member_id)): 1
+            for alarm in (*seen.status.alarms, *seen.status.advisory_alarms)
+        },
         ("kind", "member"),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_auth_enabled",
+        "1 if auth is enabled.",
+        lambda seen: int(seen.subject.authority.is_enabled),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_token_expiry_timestamp_seconds",
+        "Unix time at which the next valid token of a principal expires. Absent if there is none.",
+        _token_expiry,
+    ),
+    Metric(
+        COUNTER,
+        "kvraft_jwks_refresh_failures_total",
+        "Failed attempts to refresh an issuer's keys from its JWKS URL. They are retried every 10 s.",
+        lambda seen: {(name,): count for name, count in seen.subject.authority.refresher.failures.items()},
+        ("issuer",),
     ),
     Metric(
         GAUGE,

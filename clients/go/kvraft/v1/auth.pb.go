@@ -268,9 +268,10 @@ type Issuer struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Required audience (the `aud` claim by default), 1 to 256 bytes.
 	Audience string `protobuf:"bytes,2,opt,name=audience,proto3" json:"audience,omitempty"`
-	// Public keys as a JSON Web Key Set (RFC 7517) of at most 64 KiB, with 1 to 10 signing keys for
-	// ES256, EdDSA or RS256, each with a unique `kid`. Other keys are dropped. May be empty if
-	// `jwks_url` is set; keys already fetched from the same URL are then kept.
+	// Public keys as a JSON Web Key Set (RFC 7517) with 1 to 1,000 signing keys for ES256, EdDSA or
+	// RS256, each with a `kid`. Other keys are dropped. More than 10 keys, or two with the same `kid`,
+	// need feature level 3. May be empty if `jwks_url` is set; keys already fetched from the same URL
+	// are then kept.
 	Jwks string `protobuf:"bytes,3,opt,name=jwks,proto3" json:"jwks,omitempty"`
 	// Rate limit per end user and node, in operations per second (0: unlimited). See Principal.
 	OperationsPerSecond uint32 `protobuf:"varint,4,opt,name=operations_per_second,json=operationsPerSecond,proto3" json:"operations_per_second,omitempty"`
@@ -278,8 +279,10 @@ type Issuer struct {
 	JwksUrl string `protobuf:"bytes,5,opt,name=jwks_url,json=jwksUrl,proto3" json:"jwks_url,omitempty"`
 	// The claim that must contain `audience`, such as `client_id`; empty: `aud`. Needs feature level 2.
 	AudienceClaim string `protobuf:"bytes,6,opt,name=audience_claim,json=audienceClaim,proto3" json:"audience_claim,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Up to 31 audiences that are accepted in addition to `audience`. Needs feature level 3.
+	AdditionalAudiences []string `protobuf:"bytes,7,rep,name=additional_audiences,json=additionalAudiences,proto3" json:"additional_audiences,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Issuer) Reset() {
@@ -352,6 +355,13 @@ func (x *Issuer) GetAudienceClaim() string {
 		return x.AudienceClaim
 	}
 	return ""
+}
+
+func (x *Issuer) GetAdditionalAudiences() []string {
+	if x != nil {
+		return x.AdditionalAudiences
+	}
+	return nil
 }
 
 // Metadata of a token sent as `authorization: Bearer ...`. The secret is not included.
@@ -1767,14 +1777,15 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"\tPrincipal\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05roles\x18\x02 \x03(\tR\x05roles\x122\n" +
-	"\x15operations_per_second\x18\x03 \x01(\rR\x13operationsPerSecond\"\xc2\x01\n" +
+	"\x15operations_per_second\x18\x03 \x01(\rR\x13operationsPerSecond\"\xf5\x01\n" +
 	"\x06Issuer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\baudience\x18\x02 \x01(\tR\baudience\x12\x12\n" +
 	"\x04jwks\x18\x03 \x01(\tR\x04jwks\x122\n" +
 	"\x15operations_per_second\x18\x04 \x01(\rR\x13operationsPerSecond\x12\x19\n" +
 	"\bjwks_url\x18\x05 \x01(\tR\ajwksUrl\x12%\n" +
-	"\x0eaudience_claim\x18\x06 \x01(\tR\raudienceClaim\"\xce\x01\n" +
+	"\x0eaudience_claim\x18\x06 \x01(\tR\raudienceClaim\x121\n" +
+	"\x14additional_audiences\x18\a \x03(\tR\x13additionalAudiences\"\xce\x01\n" +
 	"\x05Token\x12\x19\n" +
 	"\btoken_id\x18\x01 \x01(\tR\atokenId\x12\x1c\n" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12;\n" +

@@ -117,6 +117,15 @@ const (
 	AlarmKind_ALARM_KIND_TLS_MISCONFIGURED AlarmKind = 9
 	// This member's files still hold erased data after `erasure_deadline_ms`.
 	AlarmKind_ALARM_KIND_ERASURE_OVERDUE AlarmKind = 10
+	// Auth is disabled although a JWT issuer is registered or `require_auth` is set. Advisory.
+	AlarmKind_ALARM_KIND_AUTH_DISABLED AlarmKind = 11
+	// A principal's token is in the last 20% of its lifetime and expires within 14 days. Advisory.
+	AlarmKind_ALARM_KIND_TOKEN_EXPIRING AlarmKind = 12
+	// This member's last attempt to refresh an issuer's keys from its JWKS URL failed. Advisory.
+	AlarmKind_ALARM_KIND_JWKS_REFRESH_FAILED AlarmKind = 13
+	// This member cannot use its `media_store`, or has none although the cluster holds media files.
+	// Advisory.
+	AlarmKind_ALARM_KIND_MEDIA_STORE_UNUSABLE AlarmKind = 14
 )
 
 // Enum value maps for AlarmKind.
@@ -133,6 +142,10 @@ var (
 		8:  "ALARM_KIND_CERTIFICATE_EXPIRING",
 		9:  "ALARM_KIND_TLS_MISCONFIGURED",
 		10: "ALARM_KIND_ERASURE_OVERDUE",
+		11: "ALARM_KIND_AUTH_DISABLED",
+		12: "ALARM_KIND_TOKEN_EXPIRING",
+		13: "ALARM_KIND_JWKS_REFRESH_FAILED",
+		14: "ALARM_KIND_MEDIA_STORE_UNUSABLE",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":          0,
@@ -146,6 +159,10 @@ var (
 		"ALARM_KIND_CERTIFICATE_EXPIRING": 8,
 		"ALARM_KIND_TLS_MISCONFIGURED":    9,
 		"ALARM_KIND_ERASURE_OVERDUE":      10,
+		"ALARM_KIND_AUTH_DISABLED":        11,
+		"ALARM_KIND_TOKEN_EXPIRING":       12,
+		"ALARM_KIND_JWKS_REFRESH_FAILED":  13,
+		"ALARM_KIND_MEDIA_STORE_UNUSABLE": 14,
 	}
 )
 
@@ -1551,9 +1568,14 @@ type StatusResponse struct {
 	Compiled bool `protobuf:"varint,25,opt,name=compiled,proto3" json:"compiled,omitempty"`
 	// Bytes of flushed keys and values by kind of data, such as `history` or `queues`. The rest of
 	// `state_bytes` is page overhead. Empty while the node counts the data of an earlier release.
-	BytesByKind   map[string]uint64 `protobuf:"bytes,26,rep,name=bytes_by_kind,json=bytesByKind,proto3" json:"bytes_by_kind,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	BytesByKind map[string]uint64 `protobuf:"bytes,26,rep,name=bytes_by_kind,json=bytesByKind,proto3" json:"bytes_by_kind,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Whether auth is enabled. Not set by versions before 0.4.0.
+	AuthEnabled *bool `protobuf:"varint,27,opt,name=auth_enabled,json=authEnabled,proto3,oneof" json:"auth_enabled,omitempty"`
+	// Active alarms that need attention, but do not make a restart or a shard move unsafe. They are
+	// not in `alarms`.
+	AdvisoryAlarms []*Alarm `protobuf:"bytes,28,rep,name=advisory_alarms,json=advisoryAlarms,proto3" json:"advisory_alarms,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -1768,6 +1790,20 @@ func (x *StatusResponse) GetBytesByKind() map[string]uint64 {
 	return nil
 }
 
+func (x *StatusResponse) GetAuthEnabled() bool {
+	if x != nil && x.AuthEnabled != nil {
+		return *x.AuthEnabled
+	}
+	return false
+}
+
+func (x *StatusResponse) GetAdvisoryAlarms() []*Alarm {
+	if x != nil {
+		return x.AdvisoryAlarms
+	}
+	return nil
+}
+
 // A member of the cluster.
 type Member struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1918,7 +1954,7 @@ type Alarm struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Type of alarm.
 	Kind AlarmKind `protobuf:"varint,1,opt,name=kind,proto3,enum=kvraft.v1.AlarmKind" json:"kind,omitempty"`
-	// ID of the affected member.
+	// ID of the affected member, or 0 if the alarm concerns the whole cluster.
 	MemberId uint64 `protobuf:"varint,2,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	// Human-readable cause and remedy.
 	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
@@ -2086,7 +2122,7 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x0ecommand_counts\x18\x03 \x03(\x04R\rcommandCounts\x12.\n" +
 	"\x13command_seconds_max\x18\x04 \x03(\x01R\x11commandSecondsMax\x12\x1c\n" +
 	"\treceivers\x18\x05 \x01(\rR\treceivers\x12\x18\n" +
-	"\awatches\x18\x06 \x01(\rR\awatches\"\xe0\b\n" +
+	"\awatches\x18\x06 \x01(\rR\awatches\"\xd4\t\n" +
 	"\x0eStatusResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12!\n" +
@@ -2115,11 +2151,14 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x04load\x18\x17 \x01(\v2\x0f.kvraft.v1.LoadR\x04load\x12\x1c\n" +
 	"\ttransport\x18\x18 \x01(\tR\ttransport\x12\x1a\n" +
 	"\bcompiled\x18\x19 \x01(\bR\bcompiled\x12N\n" +
-	"\rbytes_by_kind\x18\x1a \x03(\v2*.kvraft.v1.StatusResponse.BytesByKindEntryR\vbytesByKind\x1a>\n" +
+	"\rbytes_by_kind\x18\x1a \x03(\v2*.kvraft.v1.StatusResponse.BytesByKindEntryR\vbytesByKind\x12&\n" +
+	"\fauth_enabled\x18\x1b \x01(\bH\x01R\vauthEnabled\x88\x01\x01\x129\n" +
+	"\x0fadvisory_alarms\x18\x1c \x03(\v2\x10.kvraft.v1.AlarmR\x0eadvisoryAlarms\x1a>\n" +
 	"\x10BytesByKindEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B\x12\n" +
-	"\x10_compacted_bytes\"\xd5\x03\n" +
+	"\x10_compacted_bytesB\x0f\n" +
+	"\r_auth_enabled\"\xd5\x03\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12!\n" +
@@ -2148,7 +2187,7 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\rROLE_FOLLOWER\x10\x01\x12\x16\n" +
 	"\x12ROLE_PRE_CANDIDATE\x10\x02\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x03\x12\x0f\n" +
-	"\vROLE_LEADER\x10\x04*\xc8\x02\n" +
+	"\vROLE_LEADER\x10\x04*\xce\x03\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13ALARM_KIND_NO_SPACE\x10\x01\x12\x17\n" +
@@ -2161,7 +2200,11 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x1fALARM_KIND_CERTIFICATE_EXPIRING\x10\b\x12 \n" +
 	"\x1cALARM_KIND_TLS_MISCONFIGURED\x10\t\x12\x1e\n" +
 	"\x1aALARM_KIND_ERASURE_OVERDUE\x10\n" +
-	"2\xfd\b\n" +
+	"\x12\x1c\n" +
+	"\x18ALARM_KIND_AUTH_DISABLED\x10\v\x12\x1d\n" +
+	"\x19ALARM_KIND_TOKEN_EXPIRING\x10\f\x12\"\n" +
+	"\x1eALARM_KIND_JWKS_REFRESH_FAILED\x10\r\x12#\n" +
+	"\x1fALARM_KIND_MEDIA_STORE_UNUSABLE\x10\x0e2\xfd\b\n" +
 	"\x0eClusterService\x12J\n" +
 	"\x06Status\x12\x18.kvraft.v1.StatusRequest\x1a\x19.kvraft.v1.StatusResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12M\n" +
 	"\aHashLog\x12\x19.kvraft.v1.HashLogRequest\x1a\x1a.kvraft.v1.HashLogResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12L\n" +
@@ -2254,38 +2297,39 @@ var file_kvraft_v1_cluster_proto_depIdxs = []int32{
 	27, // 20: kvraft.v1.StatusResponse.alarms:type_name -> kvraft.v1.Alarm
 	24, // 21: kvraft.v1.StatusResponse.load:type_name -> kvraft.v1.Load
 	31, // 22: kvraft.v1.StatusResponse.bytes_by_kind:type_name -> kvraft.v1.StatusResponse.BytesByKindEntry
-	32, // 23: kvraft.v1.Member.labels:type_name -> kvraft.v1.Member.LabelsEntry
-	1,  // 24: kvraft.v1.Alarm.kind:type_name -> kvraft.v1.AlarmKind
-	34, // 25: kvraft.v1.Alarm.since:type_name -> google.protobuf.Timestamp
-	23, // 26: kvraft.v1.ClusterService.Status:input_type -> kvraft.v1.StatusRequest
-	2,  // 27: kvraft.v1.ClusterService.HashLog:input_type -> kvraft.v1.HashLogRequest
-	35, // 28: kvraft.v1.ClusterService.Backup:input_type -> kvraft.v1.BackupRequest
-	4,  // 29: kvraft.v1.ClusterService.ListLargestOwners:input_type -> kvraft.v1.ListLargestOwnersRequest
-	7,  // 30: kvraft.v1.ClusterService.CompactState:input_type -> kvraft.v1.CompactStateRequest
-	9,  // 31: kvraft.v1.ClusterService.AddMember:input_type -> kvraft.v1.AddMemberRequest
-	11, // 32: kvraft.v1.ClusterService.UpdateMember:input_type -> kvraft.v1.UpdateMemberRequest
-	13, // 33: kvraft.v1.ClusterService.PromoteMember:input_type -> kvraft.v1.PromoteMemberRequest
-	15, // 34: kvraft.v1.ClusterService.ReseedMember:input_type -> kvraft.v1.ReseedMemberRequest
-	17, // 35: kvraft.v1.ClusterService.RemoveMember:input_type -> kvraft.v1.RemoveMemberRequest
-	19, // 36: kvraft.v1.ClusterService.TransferLeadership:input_type -> kvraft.v1.TransferLeadershipRequest
-	21, // 37: kvraft.v1.ClusterService.FinalizeUpgrade:input_type -> kvraft.v1.FinalizeUpgradeRequest
-	25, // 38: kvraft.v1.ClusterService.Status:output_type -> kvraft.v1.StatusResponse
-	3,  // 39: kvraft.v1.ClusterService.HashLog:output_type -> kvraft.v1.HashLogResponse
-	36, // 40: kvraft.v1.ClusterService.Backup:output_type -> kvraft.v1.BackupResponse
-	5,  // 41: kvraft.v1.ClusterService.ListLargestOwners:output_type -> kvraft.v1.ListLargestOwnersResponse
-	8,  // 42: kvraft.v1.ClusterService.CompactState:output_type -> kvraft.v1.CompactStateResponse
-	10, // 43: kvraft.v1.ClusterService.AddMember:output_type -> kvraft.v1.AddMemberResponse
-	12, // 44: kvraft.v1.ClusterService.UpdateMember:output_type -> kvraft.v1.UpdateMemberResponse
-	14, // 45: kvraft.v1.ClusterService.PromoteMember:output_type -> kvraft.v1.PromoteMemberResponse
-	16, // 46: kvraft.v1.ClusterService.ReseedMember:output_type -> kvraft.v1.ReseedMemberResponse
-	18, // 47: kvraft.v1.ClusterService.RemoveMember:output_type -> kvraft.v1.RemoveMemberResponse
-	20, // 48: kvraft.v1.ClusterService.TransferLeadership:output_type -> kvraft.v1.TransferLeadershipResponse
-	22, // 49: kvraft.v1.ClusterService.FinalizeUpgrade:output_type -> kvraft.v1.FinalizeUpgradeResponse
-	38, // [38:50] is the sub-list for method output_type
-	26, // [26:38] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	27, // 23: kvraft.v1.StatusResponse.advisory_alarms:type_name -> kvraft.v1.Alarm
+	32, // 24: kvraft.v1.Member.labels:type_name -> kvraft.v1.Member.LabelsEntry
+	1,  // 25: kvraft.v1.Alarm.kind:type_name -> kvraft.v1.AlarmKind
+	34, // 26: kvraft.v1.Alarm.since:type_name -> google.protobuf.Timestamp
+	23, // 27: kvraft.v1.ClusterService.Status:input_type -> kvraft.v1.StatusRequest
+	2,  // 28: kvraft.v1.ClusterService.HashLog:input_type -> kvraft.v1.HashLogRequest
+	35, // 29: kvraft.v1.ClusterService.Backup:input_type -> kvraft.v1.BackupRequest
+	4,  // 30: kvraft.v1.ClusterService.ListLargestOwners:input_type -> kvraft.v1.ListLargestOwnersRequest
+	7,  // 31: kvraft.v1.ClusterService.CompactState:input_type -> kvraft.v1.CompactStateRequest
+	9,  // 32: kvraft.v1.ClusterService.AddMember:input_type -> kvraft.v1.AddMemberRequest
+	11, // 33: kvraft.v1.ClusterService.UpdateMember:input_type -> kvraft.v1.UpdateMemberRequest
+	13, // 34: kvraft.v1.ClusterService.PromoteMember:input_type -> kvraft.v1.PromoteMemberRequest
+	15, // 35: kvraft.v1.ClusterService.ReseedMember:input_type -> kvraft.v1.ReseedMemberRequest
+	17, // 36: kvraft.v1.ClusterService.RemoveMember:input_type -> kvraft.v1.RemoveMemberRequest
+	19, // 37: kvraft.v1.ClusterService.TransferLeadership:input_type -> kvraft.v1.TransferLeadershipRequest
+	21, // 38: kvraft.v1.ClusterService.FinalizeUpgrade:input_type -> kvraft.v1.FinalizeUpgradeRequest
+	25, // 39: kvraft.v1.ClusterService.Status:output_type -> kvraft.v1.StatusResponse
+	3,  // 40: kvraft.v1.ClusterService.HashLog:output_type -> kvraft.v1.HashLogResponse
+	36, // 41: kvraft.v1.ClusterService.Backup:output_type -> kvraft.v1.BackupResponse
+	5,  // 42: kvraft.v1.ClusterService.ListLargestOwners:output_type -> kvraft.v1.ListLargestOwnersResponse
+	8,  // 43: kvraft.v1.ClusterService.CompactState:output_type -> kvraft.v1.CompactStateResponse
+	10, // 44: kvraft.v1.ClusterService.AddMember:output_type -> kvraft.v1.AddMemberResponse
+	12, // 45: kvraft.v1.ClusterService.UpdateMember:output_type -> kvraft.v1.UpdateMemberResponse
+	14, // 46: kvraft.v1.ClusterService.PromoteMember:output_type -> kvraft.v1.PromoteMemberResponse
+	16, // 47: kvraft.v1.ClusterService.ReseedMember:output_type -> kvraft.v1.ReseedMemberResponse
+	18, // 48: kvraft.v1.ClusterService.RemoveMember:output_type -> kvraft.v1.RemoveMemberResponse
+	20, // 49: kvraft.v1.ClusterService.TransferLeadership:output_type -> kvraft.v1.TransferLeadershipResponse
+	22, // 50: kvraft.v1.ClusterService.FinalizeUpgrade:output_type -> kvraft.v1.FinalizeUpgradeResponse
+	39, // [39:51] is the sub-list for method output_type
+	27, // [27:39] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_cluster_proto_init() }

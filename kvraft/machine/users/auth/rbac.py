@@ -15,7 +15,15 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
-from kvraft.api.limits import DAY_MS, ISSUERS_MAX, PRINCIPALS_MAX, ROLES_MAX, TOKEN_DAYS_MAX, TOKENS_MAX
+from kvraft.api.limits import (
+    DAY_MS,
+    ISSUERS_BYTES_MAX,
+    ISSUERS_MAX,
+    PRINCIPALS_MAX,
+    ROLES_MAX,
+    TOKEN_DAYS_MAX,
+    TOKENS_MAX,
+)
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import features
@@ -69,6 +77,11 @@ BUILT_IN: Mapping[str, auth_pb2.AuthRole] = {
 
 
 # --- reads ----------------------------------------------------------------------------------------
+
+
+def is_enabled(state: StateReader) -> bool:
+    """Returns whether auth is enabled."""
+    return row_pb2.AuthRow.FromString(state.get(keys.AUTH) or b"").enabled
 
 
 def find_principal(state: StateReader, name: str) -> auth_pb2.Principal | None:
@@ -251,6 +264,10 @@ def update_issuer(
     if issuer.jwks_url and not issuer.jwks and issuer.jwks_url == stored.jwks_url:
         issuer = auth_pb2.Issuer(jwks=stored.jwks)
         issuer.MergeFrom(request.issuer)
+    if space.level >= features.LARGE_KEY_SETS:  # other cells receive all auth rows in one command
+        others_bytes = sum(len(row) for key, row in space.state.scan(*keys.ISSUERS) if key != row_key)
+        if others_bytes + issuer.ByteSize() > ISSUERS_BYTES_MAX:
+            return Failed(Reason.TOO_MANY_RIGHTS, ISSUERS_BYTES_MAX)
     if not _put(space, row_key, issuer, keys.ISSUERS, ISSUERS_MAX):
         return Failed(Reason.TOO_MANY_RIGHTS, ISSUERS_MAX)
     record_change(space, _Action.ACTION_UPDATE_ISSUER, request.issuer.name)
