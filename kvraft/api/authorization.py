@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import secrets
+
 _SCHEME = "Bearer "
+_MARK = "kvr1_"
+"""The prefix of tokens, by which scanners find those that were published by mistake."""
 
 ANONYMOUS = "anonymous"
 """Token that a gateway or console sends for a caller without credentials. It prevents the request from being
@@ -20,6 +24,11 @@ AUTH_DISABLED_WARNING = (
     "TLS is on but auth is disabled, so every client that can connect has full access; run `kvctl auth "
     "enable`, and set `require_auth` to refuse requests in this state"
 )
+
+
+def new_token() -> str:
+    """Returns a random token for a principal."""
+    return _MARK + secrets.token_urlsafe(32)
 
 
 def header_of(token: str) -> str:

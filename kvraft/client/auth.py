@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import secrets
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -11,6 +10,7 @@ from enum import StrEnum
 
 from google.protobuf.message import Message
 
+from kvraft.api.authorization import new_token
 from kvraft.client.arguments import checked
 from kvraft.client.kv.keys import KeyRange
 from kvraft.client.results import Header
@@ -24,8 +24,6 @@ _WHO_AM_I = Method("/kvraft.v1.AuthService/WhoAmI", auth_pb2.WhoAmIResponse.From
 _GET = Method("/kvraft.v1.AuthService/GetAuth", auth_pb2.GetAuthResponse.FromString)
 FORM = "ACCESS:keys:PREFIX, ACCESS:users:PREFIX or ACCESS:RESOURCE"
 """Of a grant."""
-_MARK = "kvr1_"
-"""What tokens begin with, so that scanners find those that were published by mistake."""
 
 
 class Access(StrEnum):
@@ -324,7 +322,7 @@ class Auth:
     async def create_token(self, principal: str, *, days: float = 90.0, note: str = "") -> CreateTokenResult:
         """Creates a token for a principal, valid for at most 366 days. Existing tokens stay valid until they
         expire or are deleted, which allows rotation without downtime. Raises NotFound."""
-        token = _MARK + secrets.token_urlsafe(32)
+        token = new_token()
         request = auth_pb2.CreateTokenRequest(
             principal=principal, sha256=hashlib.sha256(token.encode()).digest(), note=note
         )

@@ -5,4 +5,5 @@ Modules:
     main   the command group, with `serve`, `config`, `dev` and `demo`
     dev    runs a development cluster
     certs  `kvraft certs`
+    init   `kvraft init`
 """

@@ -80,8 +80,14 @@ def node(directory: Path, node_id: int, hosts: tuple[str, ...], days: int) -> No
 @certs.command()
 @_directory
 @click.argument("name")
+@click.option(
+    "--host",
+    "hosts",
+    multiple=True,
+    help="Also issue a server certificate for this DNS name or IP address, as a gateway needs. Repeatable.",
+)
 @_days
-def client(directory: Path, name: str, days: int) -> None:
+def client(directory: Path, name: str, hosts: tuple[str, ...], days: int) -> None:
     """Issue or renew a client certificate.
 
     NAME identifies the service or operator. Prints the environment variables that kvctl needs to use it.
@@ -89,7 +95,7 @@ def client(directory: Path, name: str, days: int) -> None:
     from kvraft.tls.authority import Authorities
 
     with _refusing():
-        made = Authorities(directory.absolute()).certify_caller(name, timedelta(days=days))
+        made = Authorities(directory.absolute()).certify_caller(name, timedelta(days=days), hosts)
     click.echo(made.exports)
 
 

@@ -12,9 +12,10 @@ from typing import Any, TypeVar
 import click
 
 from kvraft.commands.certs import certs
+from kvraft.commands.init.command import init
 from kvraft.config.flags import ConfigCommand, config_flags, or_refuse, read_flags
 from kvraft.config.settings import ServerConfig, as_toml
-from kvraft.config.values import read_directory
+from kvraft.config.values import ConfigError, read_directory
 from kvraft.console.commands import console
 from kvraft.etcd.commands import etcd
 from kvraft.gateway.commands import gateway
@@ -32,7 +33,7 @@ SERVE_HELP = """Run a node until SIGTERM or Ctrl-C.
 
 A node needs an ID, a cluster name and its own data directory. To bootstrap a cluster, give every node the
 same list of initial members. To join an existing cluster, pass the invitation from `kvctl member add` to
---join. Use `kvctl member` for all later membership changes.
+--join. Use `kvctl member` for all later membership changes. `kvraft init` writes a secured configuration.
 
 \b
 Three nodes on this machine, each in its own terminal:
@@ -122,7 +123,7 @@ def serve(
 
     try:
         code = uvloop.run(server.run(config, load))
-    except (TooFewDescriptorsError, TlsError) as error:
+    except (ConfigError, TooFewDescriptorsError, TlsError) as error:
         refuse(str(error))
     sys.exit(code)
 
@@ -143,13 +144,16 @@ def check(file: Path | None, initial_members: tuple[str, ...], insecure: bool, *
     kvraft config check --config /etc/kvraft/kvraft.toml --node-id 1
     """
     config, _ = or_refuse(lambda: read_flags(file, initial_members, insecure=insecure, flags=flags))
+    from kvraft.server import initial_auth
     from kvraft.server.tls import NodeTls
     from kvraft.tls.files import TlsError
 
     try:
         for warning in NodeTls(config).check():
             click.echo(f"warning: {warning}", err=True)
-    except TlsError as error:
+        if config.initial_auth_file is not None:
+            initial_auth.read(config.initial_auth_file)
+    except (ConfigError, TlsError) as error:
         refuse(str(error))
     click.echo(f"good: node {config.node_id} of cluster {config.cluster_name!r}, data in {config.data_dir}")
 
@@ -325,7 +329,7 @@ def demo(data_dir: Path | None, *, cells: bool) -> None:
     sys.exit(demonstration.main(data_dir, cells=cells))
 
 
-for command in (certs, console, etcd, gateway, inspect, recover, restore):
+for command in (certs, console, etcd, gateway, init, inspect, recover, restore):
     main.add_command(command)
 
 

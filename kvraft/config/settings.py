@@ -121,6 +121,8 @@ class ServerConfig:
     """Plaintext also beyond this machine."""
     require_auth: bool = False
     """Whether clients are refused while auth is disabled."""
+    initial_auth_file: Path | None = None
+    """The principals, tokens and issuers of a new cluster (`kvraft.server.initial_auth`)."""
 
     @property
     def backups_kept(self) -> timedelta | None:
@@ -309,6 +311,11 @@ class _Found:
         for key in ("media_s3_endpoint", "media_s3_region"):
             if key in values and not config.media_store.startswith(S3_SCHEME):
                 self._refuse(key, "is set, but media_store is not an s3:// URL")
+        if config.initial_auth_file is not None and not config.require_auth:
+            self._refuse(
+                "initial_auth_file",
+                "needs require_auth = true, or anonymous clients would be served until it is applied",
+            )
         if config.tracing_endpoint is not None and (package := _missing_tracing_package()) is not None:
             self._refuse("tracing_endpoint", f"needs {package}: run pip install '.[tracing]' in the checkout")
         if config.transport == "nghttp2" and why_unavailable():

@@ -38,5 +38,6 @@ It is stateless and has no permissions of its own: each client's credentials are
     workers          several processes on one port
     worker_metrics   their combined metrics and health probes
     settings         parsed command-line flags
+    config_file      reads them from a TOML file
     commands         `kvraft gateway`
 """

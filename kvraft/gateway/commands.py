@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from kvraft.api.addresses import AddressError, listen
+from kvraft.gateway.config_file import config_option
 from kvraft.process import exit_codes, signals
 from kvraft.process.usage import refuse
 from kvraft.proxy.web import begin, web_flags
@@ -17,6 +18,7 @@ from kvraft.tls.files import TlsError, WatchedFiles
 
 
 @click.command()
+@config_option
 @web_flags(listen="127.0.0.1:8080")
 @click.option(
     "--allow-origin",

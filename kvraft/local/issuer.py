@@ -21,6 +21,24 @@ _KEY_ID = "dev"
 _KEY_FILE = Path("auth", "issuer-key.pem")
 
 
+def new_key() -> ec.EllipticCurvePrivateKey:
+    """Returns a signing key for ES256."""
+    return ec.generate_private_key(ec.SECP256R1())
+
+
+def pem_of(key: ec.EllipticCurvePrivateKey) -> bytes:
+    """Returns a private key as unencrypted PEM."""
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+
+
+def jwks_of(key: ec.EllipticCurvePrivateKey, key_id: str) -> str:
+    """Returns the public key as a JSON Web Key Set."""
+    public = ECAlgorithm.to_jwk(key.public_key(), as_dict=True)
+    return json.dumps({"keys": [{**public, "kid": key_id, "alg": _ALGORITHM, "use": "sig"}]})
+
+
 class LocalIssuer:
     """Signs end-user tokens with a key that is stored in a local cluster's directory."""
 
@@ -46,17 +64,13 @@ class LocalIssuer:
     def load_or_create(cls, directory: Path) -> LocalIssuer:
         """Generates the key unless it exists. Raises OSError, ValueError."""
         if not cls.exists(directory):
-            pem = ec.generate_private_key(ec.SECP256R1()).private_bytes(
-                serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-            )
-            write_private(directory / _KEY_FILE, pem)
+            write_private(directory / _KEY_FILE, pem_of(new_key()))
         return cls(directory)
 
     @property
     def jwks(self) -> str:
         """The public key as a JSON Web Key Set."""
-        key = ECAlgorithm.to_jwk(self._key.public_key(), as_dict=True)
-        return json.dumps({"keys": [{**key, "kid": _KEY_ID, "alg": _ALGORITHM, "use": "sig"}]})
+        return jwks_of(self._key, _KEY_ID)
 
     def mint(
         self, user_id: str, *, device_id: str = "", lifetime_s: float = 3_600, issued_s: float | None = None

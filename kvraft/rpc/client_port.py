@@ -58,13 +58,14 @@ class ClientPort:
         backups_kept: timedelta | None = None,
         media: MediaSettings | None = None,
         require_auth: bool = False,
+        expects_auth: bool = False,
         reader_timeout_s: float = READER_TIMEOUT_S,
     ) -> None:
         """Adds them; the server is not started yet. `backups_kept`: how long backups are kept that the
         cluster makes by itself, if it does. `reader_timeout_s`: how long an answer waits for a caller that
         does not read. Raises MissingRowError or NotServedError if the contract has what this node does not
         know."""
-        self.authority = Authority(node, is_required=require_auth)
+        self.authority = Authority(node, is_required=require_auth, expects_auth=expects_auth)
         self.gate = Gate(
             server,
             judge=self.authority.judge,

@@ -5,6 +5,7 @@ Modules:
     main               start-up and shutdown; start here
     preflight          checks addresses and the limit on open files
     identity           determines which member a data directory belongs to
+    initial_auth       enables auth in a new cluster
     tls                certificates of the client port and the peer port
     sharding           connects the node to other cells
     scheduled_backups  periodic backups

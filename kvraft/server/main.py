@@ -47,7 +47,7 @@ from kvraft.rpc.client_port import ClientPort
 from kvraft.rpc.cluster_service import ClusterServicer
 from kvraft.rpc.forwarded_commands import check_commands
 from kvraft.rpc.header import ResponseHeaders
-from kvraft.server import sharding
+from kvraft.server import initial_auth, sharding
 from kvraft.server.identity import create_log, new_identity, open_log
 from kvraft.server.ops.readiness import ServingStatus
 from kvraft.server.preflight import check_addresses, client_limits, is_new, log_build, within_limits
@@ -88,6 +88,8 @@ async def run(config: ServerConfig, load: Callable[[], ServerConfig]) -> int:
     signals.on_stop(lambda: loop.call_soon_threadsafe(stop_requested.set))
     leave_no_core()
     config = within_limits(config)
+    if config.initial_auth_file is not None:
+        initial_auth.read(config.initial_auth_file)  # fails before the data directory is created
     log_build(config)
     try:
         with contextlib.ExitStack() as stack:
@@ -314,6 +316,7 @@ class _Server:
             backups_kept=self._config.backups_kept,
             media=self._config.media,
             require_auth=self._config.require_auth,
+            expects_auth=bool(self._config.initial_auth_file or self._config.join),
         )
 
     def reload(self, load: Callable[[], ServerConfig]) -> None:
@@ -346,6 +349,7 @@ class _Server:
         cells = asyncio.create_task(cell_tasks.run(self._node))
         backups = asyncio.create_task(self._back_up())
         media = asyncio.create_task(self._client_port.media.run())
+        auth = asyncio.create_task(self._initialize_auth())
         stop_requested = asyncio.create_task(self._stop_requested.wait())
         try:
             await self._peer_port.serve(self._peer_service())
@@ -366,8 +370,13 @@ class _Server:
             if stop_requested.done():
                 await self._drain(owner)
         finally:
-            await self._close(owner, watcher, renewer, cells, backups, media, stop_requested)
+            await self._close(owner, watcher, renewer, cells, backups, media, auth, stop_requested)
         return exit_codes.REMOVED if self._node.replica.members.is_removed else exit_codes.OK
+
+    async def _initialize_auth(self) -> None:
+        """Other cells copy the auth state of cell 0."""
+        if self._config.initial_auth_file is not None and not self._config.cell:
+            await initial_auth.apply(self._node, initial_auth.read(self._config.initial_auth_file))
 
     async def _back_up(self) -> None:
         """Looks after the backups that the cluster makes by itself, if it is to."""

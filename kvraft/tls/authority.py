@@ -114,16 +114,20 @@ class Authorities:
         self._peers.write_certificate(directory / "peer-ca.pem")
         return directory
 
-    def certify_caller(self, name: str, life: timedelta = LEAF_LIFE) -> TlsFiles:
-        """Makes what a caller needs, in a directory of its own. Raises TlsError."""
+    def certify_caller(self, name: str, life: timedelta = LEAF_LIFE, hosts: Sequence[str] = ()) -> TlsFiles:
+        """Makes what a caller needs, in a directory of its own. With `hosts`, as for a gateway, it also gets
+        a server certificate. Raises TlsError."""
         if name.startswith(".") or "/" in name:
             raise TlsError(
                 f"{name!r} is used as a directory name, so it must not contain a slash or start with a dot"
             )
         directory = self._directory / name
         client = _sign(name, self._callers, life, (), (_CLIENT,))
+        server = _sign(name, self._callers, life, hosts, (_SERVER,)) if hosts else None
         _make_directory(directory)
         client.write(directory, "client")
+        if server is not None:
+            server.write(directory, "server")
         self._callers.write_certificate(directory / "ca.pem")
         return TlsFiles(
             ca_file=directory / "ca.pem",

@@ -43,6 +43,7 @@ _GUIDES = {
     "Monitoring": "operating/monitoring.md",
 }
 _COMMANDS = {
+    "init": "operating/deploying.md",
     "gateway": "clients/rest.md",
     "etcd": "clients/etcd.md",
     "console": "operating/console.md",
@@ -73,7 +74,7 @@ def _command(name: str) -> Iterator[str]:
     yield f"{command.get_short_help_str(limit=200)} {_see(_COMMANDS[name])}\n"
     yield "| Flag | Environment variable | Description |\n|---|---|---|"
     for option in command.params:
-        if record := option.get_help_record(context):
+        if isinstance(option, click.Option) and (record := option.get_help_record(context)):
             yield _row(f"`{record[0]}`", _value(option.envvar), record[1])
 
 

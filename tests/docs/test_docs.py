@@ -54,6 +54,7 @@ NOT_RUN = {
     "kubernetes.md: needs Docker and a cluster",
     "kubernetes.md: needs a cluster",
     "deploying.md: needs systemd",
+    "deploying.md: tests/docs/test_deploying.py does",
     "languages.md: needs grpcurl",
     "media.md: needs a browser",
     "media-store.md: tests/cluster/test_media_faults.py does",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import click
 import pytest
 from click.testing import CliRunner
 
@@ -23,3 +24,32 @@ from kvraft.process import exit_codes
 def test_what_is_not_safe_is_refused(command: str, flags: list[str], problem: str) -> None:
     result = CliRunner().invoke(main, [command, "--endpoints=127.0.0.1:1", *flags])
     assert (result.exit_code, problem in result.output) == (exit_codes.USAGE, True), result.output
+
+
+def gateway_flags(path: Path, text: str, *words: str) -> dict[str, object]:
+    path.write_text(f'endpoints = "127.0.0.1:1"\n{text}')
+    return main.commands["gateway"].make_context("gateway", [f"--config={path}", *words]).params
+
+
+def test_flags_override_the_gateways_file(tmp_path: Path) -> None:
+    text = 'timeout = "1m30s"\nworkers = 2\nallow_origin = ["https://a"]\ncache = "k/"\nsse_online = true'
+    flags = gateway_flags(tmp_path / "gateway.toml", text, "--workers=3")
+    names = ("timeout_s", "workers", "origins", "cached", "sse_online", "insecure")
+    assert [flags[each] for each in names] == [90, 3, ("https://a",), ("k/",), True, False]
+    assert gateway_flags(tmp_path / "gateway.toml", "insecure = false", "--timeout=0.5")["insecure"] is False
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("worker = 2", "unknown key 'worker'"),
+        ("workers = [2]", "workers cannot be"),
+        ("workers = 2.5", "not a valid integer"),
+        ('timeout = "1h"', "not in the range"),
+        ('timeout = "5GiB"', "not a duration"),
+        ("workers", "Expected '='"),
+    ],
+)
+def test_a_mistake_in_the_gateways_file_is_named(tmp_path: Path, text: str, problem: str) -> None:
+    with pytest.raises(click.BadParameter, match=problem):
+        gateway_flags(tmp_path / "gateway.toml", text)

@@ -1,0 +1,204 @@
+"""`kvraft init`"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from datetime import timedelta
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kvraft.api import text_files
+from kvraft.api.limits import TOKEN_DAYS_MAX
+from kvraft.commands.init.deployment import Address, Deployment, assign_ports, is_one_machine
+from kvraft.config.values import KEYS, read_directory
+from kvraft.process.usage import refuse
+from kvraft.tls.files import TlsError
+
+if TYPE_CHECKING:
+    from kvraft.commands.init.secrets import Secrets
+
+_ORIGIN = re.compile(r"\*|[a-z][a-z0-9+.-]*://[^\s/?#@]+")
+
+
+@click.command()
+@click.argument("directory", metavar="DIR")
+@click.argument("hosts", metavar="HOST...", nargs=-1, required=True)
+@click.option("--cluster-name", metavar="NAME", help="Cluster name (default: the name of DIR).")
+@click.option(
+    "--gateway",
+    metavar="HOST[:PORT]",
+    help="Address of the gateway (default: the first HOST). The port defaults to 443 with systemd, and "
+    "otherwise follows those of the nodes.",
+)
+@click.option(
+    "--allow-origin",
+    "origins",
+    multiple=True,
+    metavar="ORIGIN",
+    help="Allow pages from this origin, such as https://app.example.org, to call the gateway. Repeatable.",
+)
+@click.option(
+    "--issuer",
+    metavar="NAME",
+    help="Trust end users' JWTs with this 'iss' claim. Without --jwks-url or --jwks-file, a signing key is "
+    "generated for your login service.",
+)
+@click.option(
+    "--audience",
+    "audiences",
+    multiple=True,
+    metavar="NAME",
+    help="Accepted 'aud' claim of these JWTs (default: the cluster name). Repeatable.",
+)
+@click.option("--jwks-url", metavar="URL", help="HTTPS URL from which the nodes download the issuer's keys.")
+@click.option(
+    "--jwks-file",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="File with the issuer's public keys.",
+)
+@click.option(
+    "--media-store",
+    metavar="LOCATION",
+    help="Store for media files: a directory shared by all nodes, or s3://BUCKET[/PREFIX] (default: "
+    "DIR/media on one machine, otherwise none).",
+)
+@click.option(
+    "--token-days",
+    type=click.IntRange(1, TOKEN_DAYS_MAX - 1),
+    default=90,
+    show_default=True,
+    help="Lifetime of the admin and service tokens in days.",
+)
+@click.option(
+    "--systemd/--no-systemd",
+    default=None,
+    help="Write files to install as systemd services, or files to run from DIR (default: systemd, unless "
+    "the hosts are loopback addresses or all the same).",
+)
+def init(*, directory: str, token_days: int, **flags: Any) -> None:
+    """Create a secured deployment in a new directory.
+
+    Writes certificates for mTLS, the configuration of each node and a gateway, and admin and service tokens.
+    The cluster requires authentication from its first request. Prints the commands that start it.
+
+    Each HOST is the DNS name or IP address of one node, with an optional client port (default: 7001). The
+    peer port is the next one.
+
+    \b
+    kvraft init chat 10.0.0.1 10.0.0.2 10.0.0.3 --gateway chat.example.org
+    kvraft init chat localhost localhost localhost
+    """
+    from kvraft.commands.init import files, secrets  # they import the cryptography libraries
+
+    try:
+        deployment = _deployment(_new_directory(directory), flags)
+        generated = secrets.generate(timedelta(days=token_days), _issuer(deployment.cluster_name, flags))
+        files.write(deployment, generated)
+    except (ValueError, OSError, TlsError) as error:
+        refuse(f"{error}; nothing was written")
+    shown = Path(directory).expanduser()
+    for line in (*_summary(deployment, generated, shown), "", *_next_steps(deployment, shown)):
+        click.echo(line)
+
+
+def _new_directory(text: str) -> Path:
+    if not text or not text.isprintable():
+        raise ValueError(f"{text!r} is not a usable directory name")
+    path = read_directory(text).resolve()
+    if path.exists() and (not path.is_dir() or any(path.iterdir())):
+        raise ValueError(f"{text} already exists and is not an empty directory")
+    return path
+
+
+def _setting(key: str, text: str, source: str) -> str:
+    try:
+        return str(KEYS[key].from_text(text))
+    except ValueError:
+        raise ValueError(f"{source} is {text!r}; it must be {KEYS[key].allowed}") from None
+
+
+def _deployment(directory: Path, flags: dict[str, Any]) -> Deployment:
+    """Raises ValueError."""
+    hosts = [Address.parse(each) for text in flags["hosts"] for each in text_files.split_list(text) or [text]]
+    gateway = Address(hosts[0].host, 0) if flags["gateway"] is None else Address.parse(flags["gateway"])
+    uses_systemd = not is_one_machine(hosts) if flags["systemd"] is None else flags["systemd"]
+    nodes, gateway = assign_ports(hosts, gateway, uses_systemd=uses_systemd)
+    for origin in flags["origins"]:
+        if _ORIGIN.fullmatch(origin) is None:
+            raise ValueError(f"--allow-origin is {origin!r}; it must be SCHEME://HOST[:PORT], without a path")
+    media_store = str(directory / "media") if is_one_machine(hosts) and not uses_systemd else ""
+    if (given := flags["media_store"]) is not None:
+        media_store = _setting("media_store", given, "--media-store")
+        if uses_systemd and not given.startswith(("/", "s3://")):
+            raise ValueError(f"--media-store is {given!r}; a directory on the nodes needs an absolute path")
+    name = directory.name if flags["cluster_name"] is None else flags["cluster_name"]
+    return Deployment(
+        directory=directory,
+        cluster_name=_setting("cluster_name", name, "the cluster name (--cluster-name)"),
+        nodes=nodes,
+        gateway=gateway,
+        uses_systemd=uses_systemd,
+        origins=flags["origins"],
+        media_store=media_store,
+    )
+
+
+def _issuer(cluster_name: str, flags: dict[str, Any]) -> dict[str, Any] | None:
+    """Returns the fields of `kvraft.v1.Issuer`. Raises ValueError, OSError."""
+    if flags["issuer"] is None:
+        if flags["audiences"] or flags["jwks_url"] is not None or flags["jwks_file"] is not None:
+            raise ValueError("--audience, --jwks-url and --jwks-file need --issuer")
+        return None
+    audience, *others = flags["audiences"] or [cluster_name]
+    issuer = {"name": flags["issuer"], "audience": audience, "additional_audiences": others}
+    if flags["jwks_url"] is not None:
+        issuer["jwks_url"] = flags["jwks_url"]
+    if flags["jwks_file"] is not None:
+        issuer["jwks"] = text_files.read_text(flags["jwks_file"])
+    return issuer
+
+
+def _summary(deployment: Deployment, secrets: Secrets, shown: Path) -> Iterator[str]:
+    from kvraft.commands.init.secrets import KEY_ID
+
+    count = len(deployment.nodes)
+    yield f"Created {shown} for the cluster {deployment.cluster_name!r}. Keep it private: it has the CA keys."
+    yield f"  Nodes:     {deployment.endpoints}"
+    yield f"  Gateway:   {deployment.gateway_url}"
+    yield f"  Back end:  certificate and token in {shown / 'service'}"
+    yield f"  Tokens:    expire on {secrets.expire_time:%Y-%m-%d}"
+    if secrets.signing_key is not None:
+        (issuer,) = secrets.initial_auth["issuers"]
+        claims = f"iss {issuer['name']!r}, aud {issuer['audience']!r}, kid {KEY_ID!r}"
+        yield f"  End users: sign JWTs with {shown / 'service' / 'issuer-key.pem'} (ES256, {claims})"
+    elif not secrets.initial_auth["issuers"]:
+        yield "  End users: cannot connect until you register a JWT issuer with `kvctl issuer set`"
+    if deployment.uses_https:
+        yield f"Browsers need a publicly trusted certificate: replace {shown / 'gateway'}/server*.pem."
+    if count > 1 and not deployment.media_store:
+        yield "Media uploads need a shared store: set media_store in each kvraft.toml."
+    if count % 2 == 0:
+        yield f"{count} nodes tolerate no more failures than {count - 1}; an odd number is recommended."
+
+
+def _next_steps(deployment: Deployment, shown: Path) -> Iterator[str]:
+    def path(name: str) -> str:
+        return shlex.quote(str(shown / name))
+
+    nodes = {f"node{number}": each for number, each in enumerate(deployment.nodes, 1)}
+    if deployment.uses_systemd:
+        yield "Install kvraft in /opt/kvraft on each machine, then run:"
+        for name, address in {**nodes, "gateway": deployment.gateway}.items():
+            yield f"  {path(f'{name}/install.sh')} root@{address.host}"
+    else:
+        where = "" if is_one_machine(deployment.nodes) else " on its host, from the same path"
+        yield f"Start each process{where}, then check the cluster:"
+        for name in nodes:
+            yield f"  kvraft serve --config {path(f'{name}/kvraft.toml')} &"
+        yield f"  kvraft gateway --config {path('gateway/gateway.toml')} &"
+    yield f"  . {path('admin/env')}"
+    yield "  kvctl health --timeout 60"

@@ -1,0 +1,130 @@
+"""Writes the directory of a new deployment. `kvraft certs` can renew its certificates in place."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import shutil
+from collections.abc import Mapping
+from importlib import resources
+from pathlib import Path
+
+from kvraft.commands.init.deployment import Address, Deployment
+from kvraft.commands.init.secrets import Secrets
+from kvraft.config.settings import environment_variable
+from kvraft.config.values import SOCKET_PATH_BYTES_MAX
+from kvraft.tls.authority import NODE_FILES, Authorities
+
+_ETC = Path("/etc/kvraft")
+_CREDENTIALS = Path("/run/credentials/kvraft-gateway.service")
+"""Where the gateway's unit copies its PEM files."""
+_SEE = "# Written by `kvraft init`. `kvraft {} --help` lists all settings.\n"
+
+
+def write(deployment: Deployment, secrets: Secrets) -> None:
+    """Fills a missing or empty directory, and leaves it empty on failure. Raises OSError, TlsError."""
+    directory = deployment.directory
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    (directory / "admin").mkdir(mode=0o700)  # fails if another run has begun here
+    try:
+        authorities = Authorities.create(directory, deployment.cluster_name)
+        for node_id, address in enumerate(deployment.nodes, 1):
+            _write_node(deployment, authorities.certify_node(node_id, address.names), node_id, address)
+            _write(
+                directory / f"node{node_id}/initial-auth.json",
+                json.dumps(secrets.initial_auth, indent=2) + "\n",
+            )
+        authorities.certify_caller("gateway", hosts=deployment.gateway.names if deployment.uses_https else ())
+        _write_gateway(deployment, directory / "gateway")
+        for role, token in secrets.tokens.items():
+            tls, token_file = authorities.certify_caller(role), directory / role / "token"
+            _write(token_file, token)
+            variables = {
+                "endpoints": deployment.endpoints,
+                "ca_file": tls.ca_file,
+                "cert_file": tls.cert_file,
+                "key_file": tls.key_file,
+                "token_file": token_file,
+            }
+            _write(directory / role / "env", _environment(variables, "export "))
+        if secrets.signing_key is not None:
+            _write(directory / "service" / "issuer-key.pem", secrets.signing_key.decode())
+    except BaseException:
+        for each in directory.iterdir():
+            shutil.rmtree(each) if each.is_dir() else each.unlink()
+        raise
+
+
+def _write_node(deployment: Deployment, directory: Path, node_id: int, address: Address) -> None:
+    """With systemd, all nodes have the same kvraft.toml, so that a node that joins later can copy it."""
+    installed = deployment.uses_systemd
+    own: dict[str, object] = {
+        "node_id": node_id,
+        "initial_auth_file": (_ETC if installed else directory) / "initial-auth.json",
+    }
+    if address.listen != str(address):
+        own |= {"client_address": address.listen, "peer_address": address.peer.listen}
+    socket = Path("/run/kvraft" if installed else directory, "admin.sock")
+    settings = {
+        "cluster_name": deployment.cluster_name,
+        **({} if installed else own),
+        "data_dir": "/var/lib/kvraft" if installed else directory / "data",
+        "require_auth": True,
+        "local_socket": socket if len(bytes(socket)) <= SOCKET_PATH_BYTES_MAX else None,
+        **{key: (_ETC / "tls" if installed else directory) / name for key, name in NODE_FILES.items()},
+        "media_store": deployment.media_store or None,
+        "log_format": "json" if installed else None,
+    }
+    members = "".join(
+        f'  {{ id = {number}, client_address = "{each}", peer_address = "{each.peer}" }},\n'
+        for number, each in enumerate(deployment.nodes, 1)
+    )
+    text = f"{_SEE.format('serve')}{_toml(settings)}initial_members = [\n{members}]\n"
+    _write(directory / "kvraft.toml", text)
+    if installed:
+        _write(directory / "node.env", _environment(own))
+        _copy_installer(directory, "kvraft.service")
+
+
+def _write_gateway(deployment: Deployment, directory: Path) -> None:
+    tls = _CREDENTIALS if deployment.uses_systemd else directory
+    settings = {
+        "listen": deployment.gateway.listen,
+        "endpoints": deployment.endpoints,
+        "require_auth": True,
+        "allow_origin": list(deployment.origins),
+        "tls_cert_file": tls / "server.pem" if deployment.uses_https else None,
+        "tls_key_file": tls / "server-key.pem" if deployment.uses_https else None,
+        "ca_file": tls / "ca.pem",
+        "cert_file": tls / "client.pem",
+        "key_file": tls / "client-key.pem",
+        "log_format": "json" if deployment.uses_systemd else None,
+    }
+    _write(directory / "gateway.toml", _SEE.format("gateway") + _toml(settings))
+    if deployment.uses_systemd:
+        _write(directory / "gateway.env", f"FLAGS=--config {_ETC}/gateway.toml\n")
+        _copy_installer(directory, "kvraft-gateway.service")
+
+
+def _copy_installer(directory: Path, unit: str) -> None:
+    for name, mode in ((unit, 0o600), ("install.sh", 0o700)):
+        _write(directory / name, (resources.files(__package__) / name).read_text("utf-8"), mode)
+
+
+def _toml(settings: Mapping[str, object]) -> str:
+    return "".join(
+        f"{key} = {json.dumps(value, ensure_ascii=False, default=str)}\n"
+        for key, value in settings.items()
+        if value is not None
+    )
+
+
+def _environment(settings: Mapping[str, object], prefix: str = "") -> str:
+    return "".join(
+        f"{prefix}{environment_variable(key)}={shlex.quote(str(value))}\n" for key, value in settings.items()
+    )
+
+
+def _write(path: Path, text: str, mode: int = 0o600) -> None:
+    path.touch(mode, exist_ok=False)
+    path.write_text(text, "utf-8")

@@ -1,0 +1,45 @@
+#!/bin/sh
+# Installs this directory, written by `kvraft init`, and starts its systemd unit. It overwrites no file.
+# Usage: install.sh [SSH_DESTINATION]    Without a destination, it installs on this machine.
+set -eu
+cd "$(dirname "$0")"
+
+if [ $# -gt 0 ]; then
+  # shellcheck disable=SC2016 # expanded at the destination
+  tar -cf - . | ssh "$@" 'd=$(mktemp -d) && trap "rm -r $d" EXIT && mkdir "$d/in" && tar -xf - -C "$d/in" && sh "$d/in/install.sh"'
+  exit
+fi
+[ "$(id -u)" = 0 ] || exec sudo sh ./install.sh
+
+fail() {
+  echo "install.sh: $1; nothing was installed" >&2
+  exit 1
+}
+
+if [ -e kvraft.toml ]; then
+  unit=kvraft.service tls=/etc/kvraft/tls owner=kvraft files="kvraft.toml node.env initial-auth.json"
+  [ -z "$(ls -A /var/lib/kvraft 2> /dev/null)" ] || fail "/var/lib/kvraft already contains data"
+else
+  unit=kvraft-gateway.service tls=/etc/kvraft/gateway-tls owner=root files="gateway.toml gateway.env"
+fi
+[ -x /opt/kvraft/bin/kvraft ] || fail "/opt/kvraft/bin/kvraft is missing: install kvraft on this machine first"
+for path in $tls /etc/systemd/system/$unit; do
+  [ ! -e "$path" ] || fail "$path already exists"
+done
+for file in $files; do
+  [ ! -e "/etc/kvraft/$file" ] || fail "/etc/kvraft/$file already exists"
+done
+
+id $owner > /dev/null 2>&1 || useradd --system --home-dir /var/lib/kvraft $owner
+[ -d /etc/kvraft ] || install -d -m 755 /etc/kvraft
+install -d -m 700 -o $owner $tls
+install -m 600 -o $owner ./*.pem $tls
+for file in $files; do
+  # The gateway runs as a dynamic user, and its configuration contains no secret.
+  if [ "$file" = gateway.toml ]; then mode=644; else mode=600; fi
+  install -m $mode -o $owner "$file" /etc/kvraft
+done
+install -m 644 $unit /etc/systemd/system
+# The first start of a node waits for the other nodes.
+systemctl enable --now --no-block $unit
+echo "installed and started $unit; its log: journalctl -u $unit"

@@ -1,0 +1,45 @@
+"""`kvraft gateway --config`: a TOML file with a key for each flag."""
+
+from __future__ import annotations
+
+import tomllib
+from pathlib import Path
+
+import click
+
+from kvraft.api import text_files
+
+
+def _load(context: click.Context, own: click.Parameter, path: Path | None) -> None:
+    """Makes the file's values the defaults of the flags, so that flags and variables override them."""
+    if path is None:
+        return
+    try:
+        table = tomllib.loads(text_files.read_text(path))
+    except (OSError, ValueError) as error:
+        raise click.BadParameter(f"{path}: {error}") from None
+    options = {
+        each.opts[0].removeprefix("--").replace("-", "_"): each
+        for each in context.command.params
+        if each is not own
+    }
+    context.default_map = {}
+    for key, value in table.items():
+        if (option := options.get(key)) is None:
+            raise click.BadParameter(f"{path}: unknown key {key!r}; valid keys are {', '.join(options)}")
+        values = value if isinstance(value, list) and option.multiple else [value]
+        if not all(isinstance(each, (str, int, float)) for each in values):
+            raise click.BadParameter(f"{path}: {key} cannot be {value!r}")
+        texts = [str(each) for each in values]
+        context.default_map[str(option.name)] = texts if option.multiple else texts[0]
+
+
+config_option = click.option(
+    "--config",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    is_eager=True,
+    expose_value=False,
+    callback=_load,
+    help='TOML file with a key for each flag, such as allow_origin = ["https://app.example.org"]. Flags and '
+    "environment variables override it.",
+)

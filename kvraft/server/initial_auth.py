@@ -1,0 +1,118 @@
+"""`initial_auth_file`: the roles, principals, token digests and issuers with which a new cluster starts.
+
+The leader of cell 0 proposes them in one log entry that also enables auth, unless auth has ever been
+configured. Until then, `require_auth` keeps every node from serving clients.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from typing import Any
+
+import structlog
+from google.protobuf import json_format
+
+from kvraft.api import text_files
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import DAY_MS, TOKEN_DAYS_MAX
+from kvraft.config.values import ConfigError
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import features
+from kvraft.machine.caller import Caller
+from kvraft.machine.results import Failed, ListResult
+from kvraft.machine.users.auth.rbac import BUILT_IN
+from kvraft.machine.users.core import keys
+from kvraft.node.refusals import request_error
+from kvraft.node.serving import Serving
+from kvraft.node.sharing import CALLER
+from kvraft.rpc.users.user_requests import check_command
+from kvraft.v1.user_data_pb2 import UserDataCommand
+
+POLL_S = 0.05
+_SECTIONS = ("roles", "principals", "tokens", "issuers")
+_ANONYMOUS = Caller(rights_revision=1)
+"""Enabling auth rejects this caller's commands, so a delayed copy of the entry cannot undo later changes."""
+
+_log = structlog.get_logger(__name__)
+
+
+def read(path: Path) -> list[UserDataCommand]:
+    """Returns the commands that a file stands for. Raises ConfigError."""
+    try:
+        return commands_of(json.loads(text_files.read_text(path)))
+    except (OSError, ValueError) as error:
+        raise ConfigError(f"initial_auth_file {path}: {error}") from None
+
+
+def commands_of(document: Any) -> list[UserDataCommand]:
+    """Returns the commands that a decoded file stands for. Raises ValueError."""
+    if not isinstance(document, dict) or not document.keys() <= set(_SECTIONS):
+        raise ValueError(f"must be a JSON object with only the keys {', '.join(_SECTIONS)}")
+    commands = []
+    for section in _SECTIONS:
+        if not isinstance(entries := document.get(section, []), list):
+            raise ValueError(f"{section} must be a list")
+        commands += [_command(section, entry) for entry in entries]
+    _check_references(commands)
+    return [*commands, UserDataCommand(enable_auth={})]
+
+
+def _command(section: str, entry: object) -> UserDataCommand:
+    noun = section.removesuffix("s")
+    fields = {"create_token": entry} if noun == "token" else {f"update_{noun}": {noun: entry}}
+    try:
+        command = json_format.ParseDict(fields, UserDataCommand())
+        check_command(command)
+    except (json_format.ParseError, RequestError) as error:
+        raise ValueError(f"invalid {noun}: {error}") from None
+    return command
+
+
+def _check_references(commands: list[UserDataCommand]) -> None:
+    """The file is applied only once, so a failure of one of its commands could not be corrected."""
+    roles = {*BUILT_IN, *(each.update_role.role.name for each in commands)}
+    principals = {each.update_principal.principal.name: each.update_principal.principal for each in commands}
+    holders = [each.create_token.principal for each in commands if each.HasField("create_token")]
+    if unknown := {role for each in principals.values() for role in each.roles} - roles:
+        raise ValueError(f"the role {min(unknown)!r} is not defined")
+    if unknown := set(holders) - principals.keys():
+        raise ValueError(f"the principal {min(unknown)!r} is not defined")
+    if not any("admin" in principals[name].roles for name in holders):
+        raise ValueError("no token belongs to a principal with the role admin")
+
+
+async def apply(node: Serving, commands: list[UserDataCommand]) -> None:
+    """Returns once auth has been configured, by any node or administrator, or the commands have failed."""
+    CALLER.set(_ANONYMOUS)
+    entry = Command(list={"commands": [Command(user_data=each) for each in commands]}).SerializeToString()
+    while node.state.get(keys.AUTH) is None:
+        if node.knows_all_committed and node.members.level >= features.LATEST:
+            if problem := _expiry_problem(commands, node.time_ms()):
+                _log.error("initial_auth_file was not applied", problem=problem)
+                return
+            try:
+                result = (await node.write(entry, grows_state=False)).result
+            except RequestError as error:
+                _log.warning("initial_auth_file is not applied yet", error=str(error))
+                await asyncio.sleep(1)
+                continue
+            assert isinstance(result, ListResult)
+            failures = [each.result for each in result.answers if isinstance(each.result, Failed)]
+            if failures:
+                _log.error("initial_auth_file was applied in part", problem=str(request_error(failures[0])))
+            else:
+                _log.info("initial_auth_file was applied")
+            return
+        await asyncio.sleep(POLL_S)
+
+
+def _expiry_problem(commands: list[UserDataCommand], now_ms: int) -> str:
+    for token in (each.create_token for each in commands if each.HasField("create_token")):
+        if not 0 < token.expire_time.ToMilliseconds() - now_ms <= TOKEN_DAYS_MAX * DAY_MS:
+            return (
+                f"the token of {token.principal} expires at {token.expire_time.ToJsonString()}, which is not "
+                f"within the next {TOKEN_DAYS_MAX} days; check the clock, or correct expire_time and restart"
+            )
+    return ""

@@ -1,0 +1,125 @@
+"""Follows docs/operating/deploying.md on loopback addresses, then runs the tutorial's chat on the result."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import shlex
+import sys
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.harness import PATIENCE_S, eventually
+from tests.docs.blocks import ROOT, blocks_of
+from tests.docs.messenger import NEEDS_CHROMIUM, Browser, expect
+from tests.docs.systemd_hosts import Hosts
+from tests.docs.test_tutorial import Reader, have_status, say
+
+PAGE = ROOT / "docs" / "operating" / "deploying.md"
+COMMANDS_MAX = 10
+THREE_MACHINES, ONE_MACHINE = (each.code for each in blocks_of(PAGE) if each.code.startswith("kvraft init"))
+REPLACEMENTS = re.findall(r"(?m)^\| `\w+\.(?:py|js)` \| `(.+?)` \| `(.+?)` \|$", PAGE.read_text())
+pytestmark = [*NEEDS_CHROMIUM, pytest.mark.nightly]
+
+
+class Workstation:
+    """An operator's shell."""
+
+    def __init__(self, directory: Path, reader: Reader) -> None:
+        self._directory, self._reader = directory, reader
+        self._hosts = Hosts(directory / "hosts")
+        self._sourced = ""
+
+    async def run(self, line: str) -> tuple[int | None, str]:
+        """Returns the exit code and the output of a command, and starts the units that it enables."""
+        if line.startswith(". "):
+            self._sourced += f"{line}\n"
+        if line.endswith("&"):
+            await self._reader.run(line.removesuffix("&"))
+            return 0, ""
+        path = f"{self._hosts.programs}:{Path(sys.executable).parent}:{os.environ['PATH']}"
+        process = await asyncio.create_subprocess_exec(
+            *("sh", "-ec", self._sourced + line),
+            cwd=self._directory,
+            env=os.environ | {"PATH": path},
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+        )
+        printed, _ = await asyncio.wait_for(process.communicate(), 3 * PATIENCE_S)
+        for command in self._hosts.started():
+            await self._reader.run(shlex.join(command))
+        return process.returncode, printed.decode()
+
+
+def localized(text: str, ports: dict[str, int]) -> str:
+    """Replaces the page's addresses with loopback addresses and free ports."""
+    text = re.sub(r"root@10\.0\.0\.(\d)", r"root@127.0.0.1\1", text)
+    text = text.replace("root@chat.example.org", "root@localhost")
+    text = re.sub(r"10\.0\.0\.(\d)(:7001)?", rf"127.0.0.1\1:{ports['7001']}", text)
+    text = text.replace("--gateway chat.example.org", "--systemd --gateway chat.example.org")
+    text = text.replace("chat.example.org", "localhost:7007").replace("chat localhost", "chat localhost:7001")
+    return re.sub(r"\b(7001|7007|8000)\b", lambda port: str(ports[port[0]]), text)
+
+
+async def deploy(workstation: Workstation, block: str) -> None:
+    init, *others = block.splitlines()
+    assert len(others) + len(["kvraft init", "python server.py"]) <= COMMANDS_MAX
+    code, printed = await workstation.run(init)
+    assert code == 0, printed
+    assert [each.strip() for each in printed.splitlines()[-len(others) :]] == others
+    for line in others:
+        code, printed = await workstation.run(line)
+        assert code == 0, f"{line}\n{printed}"
+    if "install.sh" in others[0]:
+        code, printed = await workstation.run(others[0])
+        assert (code, "nothing was installed" in printed) == (1, True), printed
+
+
+async def chat(reader: Reader, browser: Browser, workstation: Workstation, *, is_local: bool) -> None:
+    def adapted(marker: str) -> str:
+        code = next(block for block in reader.blocks if marker in block)
+        for old, new in REPLACEMENTS:
+            if not (is_local and re.search(r":700\d", old)):
+                code = code.replace(localized(old, reader.ports), localized(new, reader.ports))
+        return code
+
+    async def succeeds(line: str, output: str = "") -> bool:
+        code, printed = await workstation.run(line)
+        return code == 0 and output in printed
+
+    gateway = localized("http://localhost:7007" if is_local else "https://chat.example.org", reader.ports)
+    curl = f"curl -s --noproxy localhost --cacert chat/gateway/ca.pem {gateway}"
+    await eventually(lambda: succeeds(f"{curl}/readyz --fail"), "the gateway is ready")
+    assert await succeeds(f"{curl}/v1/users/ann/devices", "CREDENTIALS_MISSING")
+    reader.save("server.py", adapted("ThreadingHTTPServer"))
+    reader.save("public/index.html", adapted("<!doctype html>"))
+    reader.save("public/app.js", adapted("await connect(") + adapted("setPushToken"))
+    reader.save("worker.py", adapted("push.lease"))
+    await reader.run("python server.py", port="8000")
+    ann, bob = await reader.log_in(browser, "ann", "apple"), await reader.log_in(browser, "bob", "banana")
+    await have_status("online", ann, bob)
+    await say(ann, "Hello")
+    await expect(bob.locator("li")).to_have_text(["ann: Hello (sent)"])
+    tokens = f'{curl}/v1/users/bob/pushTokens -H "Authorization: Bearer $(cat chat/service/token)"'
+    await eventually(lambda: succeeds(tokens, "token-of-bob"), "the page sets its push token")
+    worker = await reader.run("python worker.py")
+    await bob.close()
+    await say(ann, "Are you there?")
+    assert b"message from ann" in await asyncio.wait_for(worker.stdout.readline(), PATIENCE_S)
+    assert browser.faults == []
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8")
+@pytest.mark.parametrize("block", [THREE_MACHINES, ONE_MACHINE], ids=["three machines", "one machine"])
+def test_the_page_leads_to_the_tutorials_chat(tmp_path: Path, block: str) -> None:
+    async def story() -> None:
+        async with AsyncExitStack() as stack:
+            reader = Reader(tmp_path, stack)
+            workstation = Workstation(tmp_path, reader)
+            await deploy(workstation, localized(block, reader.ports))
+            await chat(reader, await Browser.launch(stack), workstation, is_local=block == ONE_MACHINE)
+
+    asyncio.run(story())

@@ -1,0 +1,144 @@
+"""`kvraft init`: its files, and what it refuses."""
+
+from __future__ import annotations
+
+import json
+import stat
+import tomllib
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from kvraft.commands.init import files
+from kvraft.commands.main import main
+from kvraft.config.settings import load_config
+from kvraft.local import issuer
+from kvraft.process import exit_codes
+from kvraft.server import initial_auth
+
+LOCAL = ("localhost",) * 3
+
+
+def init(directory: Path, *words: str) -> Result:
+    return CliRunner().invoke(main, ["init", str(directory), *words])
+
+
+def contents(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def test_nodes_on_one_machine_have_a_valid_secured_configuration(tmp_path: Path) -> None:
+    directory = tmp_path / 'my "chät"'
+    assert init(directory, *LOCAL, "--cluster-name=chat").exit_code == 0
+    file = directory / "node2" / "kvraft.toml"
+    checked = CliRunner().invoke(main, ["config", "check", f"--config={file}"])
+    assert (checked.exit_code, "warning" in checked.output) == (0, False), checked.output
+    config, _ = load_config(file=file, environment={}, flags={})
+    assert (config.node_id, config.client_address, config.require_auth) == (2, "localhost:7003", True)
+    assert config.tls_client_ca_file is not None
+    gateway = tomllib.loads((directory / "gateway" / "gateway.toml").read_text("utf-8"))
+    assert (gateway["listen"], gateway["require_auth"]) == ("localhost:7007", True)
+
+
+def test_files_are_private_and_machines_get_no_foreign_secret(tmp_path: Path) -> None:
+    result = init(tmp_path, "a.example.org", "10.0.0.2", "fd00::3", "--cluster-name=chat", "--issuer=login")
+    assert "a.example.org:7001,10.0.0.2:7001,[fd00::3]:7001" in result.output
+    assert [path for path in tmp_path.rglob("*") if stat.S_IMODE(path.stat().st_mode) & 0o077] == []
+    written = contents(tmp_path)
+    for name in ("admin/token", "service/token", "service/issuer-key.pem", "peer-ca-key.pem"):
+        secret = written[tmp_path / name]
+        assert [path for path, data in written.items() if secret in data] == [tmp_path / name]
+        assert secret.decode() not in result.output
+    assert len({written[tmp_path / f"node{each}" / "kvraft.toml"] for each in (1, 2, 3)}) == 1
+    assert b"KVRAFT_CLIENT_ADDRESS=0.0.0.0:7001" in written[tmp_path / "node1" / "node.env"]
+
+
+def test_an_existing_issuer_is_registered(tmp_path: Path) -> None:
+    jwks = tmp_path / "jwks.json"
+    jwks.write_text(issuer.jwks_of(issuer.new_key(), "k7"))
+    flags = ["--issuer=https://login", "--audience=web", f"--jwks-file={jwks}", "--jwks-url=https://login/k"]
+    assert init(tmp_path / "chat", "localhost", *flags, "--audience=ios").exit_code == 0
+    *_, update, enable = initial_auth.read(tmp_path / "chat/node1/initial-auth.json")
+    found = update.update_issuer.issuer
+    assert (found.name, found.audience, found.jwks_url) == ("https://login", "web", "https://login/k")
+    assert found.additional_audiences == ["ios"]
+    assert ("k7" in found.jwks, enable.HasField("enable_auth")) == (True, True)
+    assert not (tmp_path / "chat/service/issuer-key.pem").exists()
+
+
+def test_nothing_is_overwritten(tmp_path: Path) -> None:
+    init(tmp_path / "chat", "localhost")
+    before = contents(tmp_path)
+    for target in ("chat", "chat/admin/token"):
+        result = init(tmp_path / target, "localhost")
+        assert (result.exit_code, "already exists" in result.output) == (exit_codes.USAGE, True)
+    assert contents(tmp_path) == before
+
+
+@pytest.mark.parametrize(
+    ("words", "problem"),
+    [
+        ("a..b", "not a DNS name"),
+        ("https://a", "not a DNS name"),
+        ("a:99999", "not a DNS name"),
+        ("a:65535", "port 65536 of a is out of range"),
+        ("0.0.0.0", "is a wildcard"),
+        ("localhost:7001 127.0.0.1:7002", "port 7002 of 127.0.0.1 is used twice"),
+        ("a b c --gateway=a:7002", "port 7002 of a is used twice"),
+        ("localhost b c", "cannot reach a loopback address"),
+        ("a b b", "one node per machine"),
+        ("a --cluster-name=a/b", "cluster name"),
+        ("a --allow-origin=https://app/", "without a path"),
+        ("a --media-store=media", "absolute path"),
+        ("a --media-store=ftp://media", "--media-store is"),
+        ("a --audience=web", "need --issuer"),
+        ("a --issuer=", "invalid issuer"),
+        ("a --issuer=i --jwks-url=http://login/keys", "must use https"),
+        (f"a --issuer=i --jwks-file={__file__}", "invalid issuer"),
+    ],
+)
+def test_bad_input_writes_nothing(tmp_path: Path, words: str, problem: str) -> None:
+    result = init(tmp_path / "chat", *words.split())
+    assert (result.exit_code, problem in result.output) == (exit_codes.USAGE, True), result.output
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_failed_write_can_be_retried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> None:
+        raise OSError("No space left on device")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(files, "_write_gateway", fail)
+        assert "No space left" in init(tmp_path / "chat", "localhost").output
+    assert init(tmp_path / "chat", "localhost").exit_code == 0
+
+
+@pytest.mark.parametrize(
+    ("change", "problem"),
+    [
+        ({"users": []}, "only the keys"),
+        ({"tokens": {}}, "tokens must be a list"),
+        ({"tokens": [7]}, "invalid token"),
+        ({"tokens": [{"principal": "root", "sha256": "AAAA"}]}, "invalid token"),
+        ({"tokens": []}, "no token belongs to a principal with the role admin"),
+        ({"principals": []}, "the principal 'chat-service' is not defined"),
+        ({"principals": [{"name": "root", "roles": ["boss"]}]}, "the role 'boss' is not defined"),
+    ],
+)
+def test_a_wrong_initial_auth_file_is_refused(
+    tmp_path: Path, change: dict[str, object], problem: str
+) -> None:
+    init(tmp_path / "chat", "localhost")
+    file = tmp_path / "chat/node1/initial-auth.json"
+    file.write_text(json.dumps(json.loads(file.read_text()) | change))
+    result = CliRunner().invoke(main, ["config", "check", f"--config={file.with_name('kvraft.toml')}"])
+    assert (result.exit_code, problem in result.output) == (exit_codes.USAGE, True), result.output
+
+
+def test_initial_auth_needs_require_auth(tmp_path: Path) -> None:
+    init(tmp_path / "chat", "localhost")
+    words = ["config", "check", f"--config={tmp_path}/chat/node1/kvraft.toml"]
+    assert (
+        "needs require_auth" in CliRunner().invoke(main, words, env={"KVRAFT_REQUIRE_AUTH": "false"}).output
+    )
