@@ -11,6 +11,7 @@ static_resources:
                 stat_prefix: grpc
                 codec_type: HTTP2
                 stream_idle_timeout: 0s # streams can be idle indefinitely
+                http2_protocol_options: {max_concurrent_streams: 100000}
                 http_filters: &router
                   - name: envoy.filters.http.router
                     typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.router.v3.Router}
@@ -34,6 +35,7 @@ static_resources:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
                 stat_prefix: http
                 stream_idle_timeout: 0s
+                upgrade_configs: [{upgrade_type: websocket}]
                 http_filters: *router
                 route_config:
                   virtual_hosts:
@@ -61,12 +63,15 @@ static_resources:
     - name: nodes
       connect_timeout: 1s
       lb_policy: LEAST_REQUEST
+      # Each stream counts as a request for as long as it is open. The defaults are 1,024, and 3 retries.
+      circuit_breakers: &limits
+        thresholds: [{max_connections: 1000000, max_pending_requests: 1000000, max_requests: 1000000, max_retries: 1000000}]
       typed_extension_protocol_options:
         envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
           "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
-          explicit_http_config: {http2_protocol_options: {}}
+          explicit_http_config: {http2_protocol_options: {max_concurrent_streams: 1000}} # a node accepts 1,024 per connection
       health_checks:
-        - {timeout: 1s, interval: 1s, no_traffic_interval: 1s, unhealthy_threshold: 1, healthy_threshold: 1, grpc_health_check: {}}
+        - {timeout: 5s, interval: 1s, no_traffic_interval: 1s, unhealthy_threshold: 1, healthy_threshold: 1, grpc_health_check: {}}
       load_assignment:
         cluster_name: nodes
         endpoints:
@@ -77,9 +82,14 @@ static_resources:
     - name: gateways
       connect_timeout: 1s
       lb_policy: ROUND_ROBIN # least-request would favor a gateway that has just failed
-      circuit_breakers: {thresholds: [{max_retries: 1000}]} # the default of 3 concurrent retries is too low when a gateway fails
+      circuit_breakers: *limits
+      typed_extension_protocol_options:
+        envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+          "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
+          # gRPC needs HTTP/2, and WebSockets HTTP/1.1.
+          use_downstream_protocol_config: {http_protocol_options: {}, http2_protocol_options: {max_concurrent_streams: 1000}}
       health_checks:
-        - timeout: 1s
+        - timeout: 5s # a busy gateway is not a failed one
           interval: 1s
           no_traffic_interval: 1s
           unhealthy_threshold: 1
