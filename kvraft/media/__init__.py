@@ -2,4 +2,5 @@
 
 settings  a node's media settings
 store     reads, writes and deletes objects in a directory or an S3-compatible bucket
+threads   runs its blocking calls
 """

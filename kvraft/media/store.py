@@ -2,6 +2,7 @@
 
     <store id>/OWNER                        the ownership marker
     <store id>/<2 digits>/<object>/<part>   the content of a file, in parts of 4 MiB
+    PROBE/0                                 exists for a moment while a node checks its access to a bucket
 
 Each part is one atomic PUT. There are no multipart uploads, which a crash would leave behind unseen, and a
 file is deleted by its name alone, whether or not it was complete. All I/O runs in the store's own threads.
@@ -10,19 +11,20 @@ obstore is imported at the first use, so a node without media does not pay for i
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 import re
 import shutil
+import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from kvraft.api.copyable import Copyable
 from kvraft.media.settings import S3_SCHEME, MediaSettings
+from kvraft.media.threads import DaemonThreads
 from kvraft.storage.data_directory import create_directory, fsync_directory
 
 if TYPE_CHECKING:
@@ -31,6 +33,8 @@ if TYPE_CHECKING:
 PART_BYTES = 4 << 20
 """Part of the storage format."""
 SHARDS = 256
+RETRY_S = 5.0
+"""How long a request to a bucket is retried after connection errors, throttling and server errors."""
 _THREADS = 16
 _OBJECT = re.compile(r"[0-9a-f]{32}")
 _CREDENTIALS = ("AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI")
@@ -49,11 +53,22 @@ class MediaStore:
         self._settings = settings
         self._directory = None if settings.location.startswith(S3_SCHEME) else Path(settings.location)
         self._client: LocalStore | S3Store | None = None
-        self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="media")
+        self._threads = DaemonThreads(_THREADS, "media")
+        self._is_probed = False
 
     def close(self) -> None:
-        """Drops the requests that have not started."""
-        self._threads.shutdown(wait=False, cancel_futures=True)
+        """Drops the requests that have not started. The process can exit during the others."""
+        self._threads.close()
+
+    async def probe(self) -> None:
+        """Checks that files could be stored. A bucket is written to until that succeeds, and then listed."""
+        if self._directory is not None:
+            await self._run(_check_writable, self._directory)
+            return
+        if not self._is_probed:
+            await self._run(self._put, "PROBE/0", b"")
+        await self._run(self._delete, "PROBE")
+        self._is_probed = True
 
     async def marker(self, store_id: bytes) -> bytes | None:
         """Returns the ownership marker, or None if this is not the store with that ID."""
@@ -96,7 +111,7 @@ class MediaStore:
         return usage.free - size_bytes >= self._settings.disk_reserve_bytes
 
     async def _run(self, function: Callable[..., T], *arguments: Any) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._threads, _guarded, function, *arguments)
+        return await self._threads.run(partial(_guarded, function, *arguments))
 
     # --- in the store's threads -----------------------------------------------------------------
 
@@ -120,14 +135,15 @@ class MediaStore:
     def _get(self, path: str, span: tuple[int, int] | None) -> bytes | None:
         if self._directory is not None and not self._directory.exists():
             return None
-        client = self._opened()
+        client, began_s = self._opened(), time.monotonic()
         try:
             if span is None:
                 return bytes(client.get(path).bytes())
             try:
                 return bytes(client.get_range(path, start=span[0], end=span[1]))
             except _library_error():
-                if client.head(path)["size"] < span[1]:
+                # A failure that outlasted the retries is not about the range.
+                if time.monotonic() - began_s < RETRY_S and client.head(path)["size"] < span[1]:
                     return None
                 raise
         except FileNotFoundError:
@@ -167,6 +183,13 @@ def _path(store_id: bytes, name: bytes) -> str:
     return f"{store_id.hex()}/{name[:1].hex()}/{name.hex()}"
 
 
+def _check_writable(directory: Path) -> None:
+    """The first upload creates a missing directory, so its nearest existing parent decides."""
+    existing = next(each for each in (directory, *directory.parents) if os.path.lexists(each))
+    if not existing.is_dir() or not os.access(existing, os.W_OK | os.X_OK):
+        raise StoreError(f"cannot store files in {directory}: {existing} is not a writable directory")
+
+
 def _library_error() -> type[Exception]:
     from obstore.exceptions import BaseError
 
@@ -200,5 +223,13 @@ def _bucket(settings: MediaSettings) -> S3Store:
             "allow_http": (settings.s3_endpoint or "").startswith("http:"),
             "timeout": timedelta(seconds=20),
         },
-        retry_config={"max_retries": 3, "retry_timeout": timedelta(seconds=5)},
+        retry_config={
+            "max_retries": 1_000,  # only the time limits them
+            "retry_timeout": timedelta(seconds=RETRY_S),
+            "backoff": {
+                "init_backoff": timedelta(seconds=0.1),
+                "max_backoff": timedelta(seconds=1),
+                "base": 2,
+            },
+        },
     )

@@ -27,6 +27,9 @@ TOKEN_CHARACTERS_MAX = 15_000
 """Keeps a call's metadata below the nodes' limit of 16 KiB."""
 FIXED_WINDOW = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 256 << 10))
 """By default, fast transfers grow the window to tens of MiB, which every stalled stream then fills."""
+WIDE_WINDOW = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 4 << 20))
+WIDE_CALLS_MAX = 8
+"""A few transfers per node get a window that suits a distant node. More would cost too much memory."""
 _RNG = random.Random()
 
 Options = tuple[tuple[str, int], ...]
@@ -49,11 +52,11 @@ def headers_for(token: str, client_id: str = "") -> Headers:
 class _Connection(Endpoint):
     """One connection to a node, and the number of calls in flight on it."""
 
-    __slots__ = ("calls",)
+    __slots__ = ("calls", "calls_max")
 
-    def __init__(self, address: str, links: Links) -> None:
+    def __init__(self, address: str, links: Links, calls_max: int) -> None:
         super().__init__(address, links)
-        self.calls = 0
+        self.calls, self.calls_max = 0, calls_max
 
     @property
     def channel(self) -> grpc.aio.Channel:
@@ -73,16 +76,16 @@ class _Connection(Endpoint):
 class NodeChannel:
     """The part of `grpc.aio.Channel` that `Endpoint` uses, over all connections to one node."""
 
-    def __init__(self, address: str, links: Links) -> None:
+    def __init__(self, address: str, links: Links, wide: Links | None) -> None:
         self._address = address
         self._links = links
-        self.connections: list[_Connection] = []
+        self.connections = [] if wide is None else [_Connection(address, wide, WIDE_CALLS_MAX)]
 
     def _available(self) -> _Connection:
         for connection in self.connections:
-            if connection.calls < CALLS_PER_CONNECTION:
+            if connection.calls < connection.calls_max:
                 return connection
-        self.connections.append(_Connection(self._address, self._links))
+        self.connections.append(_Connection(self._address, self._links, CALLS_PER_CONNECTION))
         return self.connections[-1]
 
     def unary_unary(self, *method: Any) -> Callable[..., Any]:
@@ -139,17 +142,20 @@ class _SeparateLinks(Links):
 class Pool:
     """Connections to all nodes."""
 
-    def __init__(self, endpoints: str, tls: TlsFiles | None, timeout_s: float, options: Options = ()) -> None:
+    def __init__(
+        self, endpoints: str, tls: TlsFiles | None, timeout_s: float, *, is_media: bool = False
+    ) -> None:
         """Raises ValueError, TlsError."""
         self.addresses = parse_endpoints(endpoints, encrypted=tls is not None)
         self.timeout_s = timeout_s
-        self._links = _SeparateLinks(tls, options)
+        self._links = _SeparateLinks(tls, FIXED_WINDOW if is_media else ())
+        self._wide = _SeparateLinks(tls, WIDE_WINDOW) if is_media else None
         self._channels: dict[str, NodeChannel] = {}
 
     def channel(self, address: str) -> NodeChannel:
         """Returns the shared channel to a node."""
         if address not in self._channels:
-            self._channels[address] = NodeChannel(address, self._links)
+            self._channels[address] = NodeChannel(address, self._links, self._wide)
         return self._channels[address]
 
     def endpoint(self, address: str, headers: Headers) -> Endpoint:
@@ -158,7 +164,8 @@ class Pool:
 
     async def close(self) -> None:
         """Closes all connections and cancels their calls."""
-        self._links.binding.close()
+        for links in filter(None, (self._links, self._wide)):
+            links.binding.close()
         for channel in list(self._channels.values()):
             for connection in channel.connections:
                 await connection.close()

@@ -20,7 +20,7 @@ from kvraft.client.wire.leader import Leader
 from kvraft.client.wire.pacing import Pacing
 from kvraft.client.wire.routes import KnownLeader, KnownNode, find_serving, health_of
 from kvraft.client.wire.token import Headers
-from kvraft.proxy.pool import FIXED_WINDOW, Pool, PooledFailover, headers_for
+from kvraft.proxy.pool import Pool, PooledFailover, headers_for
 from kvraft.tls.files import TlsFiles
 from kvraft.v1.common_pb2 import ResponseHeader
 
@@ -46,7 +46,7 @@ class Nodes:
         """For responses that the gateway reads at once."""
         self.streams = Pool(endpoints, tls, timeout_s)
         """For responses that are read at a caller's pace: nodes apply backpressure per connection."""
-        self.media = Pool(endpoints, tls, timeout_s, FIXED_WINDOW)
+        self.media = Pool(endpoints, tls, timeout_s, is_media=True)
         """For the content of files, which must neither fill memory nor delay messages."""
         self.current = PooledFailover(self.calls, headers_for(""))
         """Tracks the node that end users' calls go to."""

@@ -250,6 +250,7 @@ class _Server:
         self._client_port = self._make_client_port()
         self._auth_alarms = AuthAlarms(self._node, self._client_port.authority)
         self._node.alarms.sources.append(self._auth_alarms.find)
+        self._node.alarms.sources.append(self._client_port.media.health.alarms)
         self._apply(config)
         if directory.agreement_file.exists():
             from kvraft.migrations.peers import serve_late_members

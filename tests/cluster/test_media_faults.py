@@ -5,13 +5,17 @@ from __future__ import annotations
 import asyncio
 import http.client
 import shutil
+import socket
+import subprocess
 from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
+from bench.links import SLOW_BYTES_PER_S, Link
 from bench.processes import resident_bytes
-from kvraft.client import RefusedError, SyncClient
+from kvraft.client import AlarmKind, Client, RefusedError, SyncClient
+from kvraft.local.child_nodes import environment, loopback_members, serve_command
 from kvraft.local.ports import free_ports
 from kvraft.machine import features
 from kvraft.testing import LocalCluster
@@ -105,8 +109,54 @@ def test_private_directories_are_reported(tmp_path: Path) -> None:
                     assert refusal(other.upload, "ann", b"new") == "MEDIA_STORE_MISCONFIGURED"
                 assert (first.download("ann", "f"), second.listed("ann").used_files) == (DATA, 1)
             await cluster.said(2, "media store misconfigured")
+            await cluster.said(3, "media uploads are disabled")
+            await alarmed(client, {2, 3})
 
     asyncio.run(story())
+
+
+async def alarmed(client: Client, node_ids: set[int]) -> None:
+    async def is_so() -> bool:
+        alarms = await client.cluster.alarms()
+        return {each.member_id for each in alarms if each.kind is AlarmKind.MEDIA_STORE_UNUSABLE} == node_ids
+
+    await eventually(is_so, f"the nodes {node_ids} report their media store")
+
+
+def test_an_unusable_store_raises_an_alarm_before_the_first_upload(tmp_path: Path) -> None:
+    (store := tmp_path / "store").touch()
+
+    async def story() -> None:
+        cluster = Cluster(tmp_path, nodes=1, flags=[f"--media-store={store}"])
+        async with cluster, cluster.client() as client:
+            await alarmed(client, {1})
+            await cluster.said(1, f"{store} is not a writable directory")
+            store.unlink()
+            await alarmed(client, set())
+
+    asyncio.run(story())
+
+
+@pytest.mark.nightly
+def test_a_node_stops_while_its_bucket_hangs(tmp_path: Path) -> None:
+    variables = {name: value for name, value in environment().items() if not name.startswith("AWS_")}
+    variables |= {"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "hidden"}
+    command = serve_command(
+        node_id=1, cluster_name="c", data_directory=tmp_path / "node", members=loopback_members(1)
+    )
+    with socket.create_server(("127.0.0.1", 0)) as bucket:
+        bucket.settimeout(PATIENCE_S)
+        flags = [
+            "--media-store=s3://bucket",
+            f"--media-s3-endpoint=http://127.0.0.1:{bucket.getsockname()[1]}",
+        ]
+        with subprocess.Popen([*command, *flags], env=variables) as node:
+            try:
+                with bucket.accept()[0]:
+                    node.terminate()
+                    assert node.wait(15) == 0  # the request would time out after 20 s
+            finally:
+                node.kill()
 
 
 async def at_latest_level(cluster: Cluster) -> None:
@@ -226,3 +276,18 @@ def test_paused_downloads_hold_little_of_the_gateways_memory() -> None:
             assert gateway.ask("GET", path).body == large
         assert resident_bytes(gateway.process.pid) - before < 30 * 4 * MIB
         assert paused.read() == large
+
+
+@pytest.mark.nightly
+def test_the_library_transfers_at_256_kbit_with_its_default_timeout() -> None:
+    data = content(700_000)
+
+    async def story(port: int) -> None:
+        link = Link(0.1, SLOW_BYTES_PER_S)
+        # With several endpoints, an attempt has only half of the timeout.
+        async with link.to(port) as first, link.to(port) as second, Client([first, second]) as client:
+            assert await client.media.read(await client.media.upload("ann", data)) == data
+
+    with LocalCluster(1) as cluster:
+        register(cluster.endpoints)
+        asyncio.run(story(int(cluster.endpoints.rpartition(":")[2])))

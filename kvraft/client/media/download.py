@@ -6,11 +6,13 @@ import asyncio
 import hashlib
 
 import grpc
+from google.protobuf.message import Message
 
 from kvraft.client.errors import FailedPrecondition, KvraftError, Unavailable
 from kvraft.client.media.local import Progress, Writable
 from kvraft.client.media.results import MediaFile, MediaResult
 from kvraft.client.results import Header
+from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
@@ -18,6 +20,8 @@ from kvraft.client.wire.status import error_of_attempt
 from kvraft.v1 import media_pb2
 
 _DOWNLOAD = Method("/kvraft.v1.MediaService/DownloadMedia", media_pb2.DownloadMediaResponse.FromString)
+_STEP_BYTES = 256 << 10
+"""The next chunk may take as long as this much took so far, in addition to the timeout."""
 
 
 class Download:
@@ -46,12 +50,7 @@ class Download:
                 reason="CONNECTION_LOST",
             )
             try:
-                while isinstance(
-                    response := await answer(call.read(), attempts.time_s), media_pb2.DownloadMediaResponse
-                ):
-                    await self._take(response)
-                    if response.data:
-                        attempts.succeeded()
+                await self._receive(call, attempts)
             except grpc.aio.AioRpcError as status:
                 error = error_of_attempt(status, _DOWNLOAD, endpoint.address)
             finally:
@@ -61,6 +60,25 @@ class Download:
                     self._verify(self._digest.digest(), "the downloaded content")
                 return self._result
             attempts.failed(error)
+
+    async def _receive(
+        self, call: grpc.aio.UnaryStreamCall[Message, media_pb2.DownloadMediaResponse], attempts: Attempts
+    ) -> None:
+        clock, size_bytes, waited_s = asyncio.get_running_loop().time, 0, 0.0
+        while True:
+            began_s, transit_s = clock(), waited_s * _STEP_BYTES / size_bytes if size_bytes else 0
+            try:
+                response = await answer(call.read(), attempts.time_s + transit_s)
+            except grpc.aio.AioRpcError:
+                if size_bytes:
+                    attempts.succeeded()  # the wait may have used up the time to fail over
+                raise
+            if not isinstance(response, media_pb2.DownloadMediaResponse):
+                return
+            size_bytes, waited_s = size_bytes + len(response.data), waited_s + clock() - began_s
+            await self._take(response)
+            if response.data:
+                attempts.succeeded()
 
     async def _take(self, response: media_pb2.DownloadMediaResponse) -> None:
         if response.HasField("media"):

@@ -46,8 +46,8 @@ class MediaFiles:
     raises ValueError. `viewer_id` is the user whose permission is checked. A file that does not exist, or
     that the viewer may not read, raises NotFound (MEDIA_NOT_FOUND).
 
-    For transfers, the timeout limits the time without progress. `progress(done_bytes, total_bytes)` is called
-    in the client's event loop and must not block.
+    For transfers, the timeout limits the time without progress, and is extended for data in transit on a slow
+    link. `progress(done_bytes, total_bytes)` is called in the client's event loop and must not block.
     """
 
     __slots__ = ("_failover", "_pipeline")

@@ -17,7 +17,10 @@ from kvraft.client.wire.status import error_of_attempt
 from kvraft.v1 import media_pb2
 
 _UPLOAD = Method("/kvraft.v1.MediaService/UploadMedia", media_pb2.UploadMediaResponse.FromString)
-_CHUNK_BYTES = 256 << 10
+_CHUNK_BYTES = 64 << 10
+"""Each must be sent within the timeout."""
+_BUFFERED_BYTES_MAX, _SLOW_BYTES_PER_S = 4 << 20, 16_000
+"""After the last write, this much may still be in transit, with no sign of its progress."""
 _RESTARTS_MAX = 3
 """Number of interrupted transfers after which the timeout is no longer renewed."""
 
@@ -39,7 +42,8 @@ async def upload(
                 is_accepted = await answer(_begin(call, first), attempts.time_s)
                 if is_accepted:
                     await _send(call, content, progress, failover.timeout_s)
-            response = await answer(call, failover.timeout_s)
+            transit_s = min(content.size_bytes, _BUFFERED_BYTES_MAX) / _SLOW_BYTES_PER_S if is_accepted else 0
+            response = await answer(call, failover.timeout_s + transit_s)
         except grpc.aio.AioRpcError as status:
             if is_accepted and restarts < _RESTARTS_MAX:
                 restarts += 1

@@ -24,5 +24,6 @@ Reads use the node's local state at the requested consistency level.
     presence_watch                     streams of presence changes
     media_upload, media_slots          one upload; limits on concurrent transfers
     media_keeper                       ownership and garbage collection of the media store
+    media_health                       periodic checks of the media store
     export, export_changes             export of a user's data as JSON Lines
 """

@@ -105,14 +105,37 @@ class MediaKeeper:
     async def owned_id(self) -> bytes:
         """Returns the store ID if this cluster owns this node's store. Raises RequestError, StoreError."""
         store_id = await self.readable_id()
+        if problem := await self._ownership_problem(store_id):
+            raise self._misconfigured(problem)
+        return store_id
+
+    async def _ownership_problem(self, store_id: bytes) -> str:
         found = await self.store.marker(store_id)
         if found is None:
-            raise self._misconfigured(_FOREIGN)
+            return _FOREIGN
         for refresh in (False, True):
             recorded = (await self._identity(refresh=refresh)).marker
             if recorded and found == recorded.hex().encode():
-                return store_id
-        raise self._misconfigured(_NOT_OWNED)
+                return ""
+        return _NOT_OWNED
+
+    @property
+    def is_unset(self) -> bool:
+        """Whether uploads need a `media_store`, because the default is private to this node."""
+        return self.settings.is_private and (len(self._node.members.members) > 1 or self.cells.is_sharded)
+
+    async def check(self) -> str:
+        """Returns what is misconfigured; empty if nothing is. Raises RequestError, StoreError."""
+        if store_id := media_rows.store(self._node.state).store_id or self._copy.store_id:
+            if self.is_unset:
+                return _NOT_SET
+            if await self._ownership_problem(store_id):
+                await self._node.fresh()  # this node may be behind an adoption
+                if problem := await self._ownership_problem(store_id):
+                    return problem
+        if not self.is_unset:
+            await self.store.probe()
+        return ""
 
     async def id_for_upload(self) -> bytes:
         """Like `owned_id`. The cluster's first upload records the store."""
@@ -248,7 +271,7 @@ class MediaKeeper:
         return revision
 
     def _check_shared(self) -> None:
-        if self.settings.is_private and (len(self._node.members.members) > 1 or self.cells.is_sharded):
+        if self.is_unset:
             raise self._misconfigured(_NOT_SET)
 
     def _misconfigured(self, what: str) -> RequestError:

@@ -10,6 +10,7 @@ import contextvars
 import hashlib
 import secrets
 from collections.abc import AsyncGenerator
+from itertools import pairwise
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
@@ -25,6 +26,7 @@ from kvraft.rpc.rules import PAGE_SIZE_DEFAULT, invalid
 from kvraft.rpc.sending import send
 from kvraft.rpc.users import media_requests
 from kvraft.rpc.users.checks import check_user_id
+from kvraft.rpc.users.media_health import MediaHealth
 from kvraft.rpc.users.media_keeper import MediaKeeper
 from kvraft.rpc.users.media_slots import Slots
 from kvraft.rpc.users.media_upload import Upload
@@ -34,6 +36,8 @@ from kvraft.v1 import media_pb2
 
 CHUNK_BYTES = 128 << 10
 """One chunk of each of `DOWNLOADS_MAX` stalled downloads must fit a connection's share (`rpc.calls`)."""
+FIRST_CHUNK_BYTES = 16 << 10
+"""It arrives soon even on a slow link, and shows the client how long the others will take."""
 READ_BYTES = 1 << 20
 """Read from the store at once. It divides the size of a part."""
 DOWNLOADS_MAX, USER_DOWNLOADS_MAX, USER_UPLOADS_MAX = 256, 16, 4
@@ -53,15 +57,16 @@ class MediaServicer(UserService):
     ) -> None:
         super().__init__(node, headers)
         self.keeper = MediaKeeper(node, settings)
+        self.health = MediaHealth(self.keeper, node.node_id)
         self._uploads = Slots("uploads", settings.uploads_max, USER_UPLOADS_MAX)
         self._downloads = Slots("downloads", DOWNLOADS_MAX, USER_DOWNLOADS_MAX)
         self._reader_timeout_s = reader_timeout_s
         self._cleanups: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
-        """Collects garbage until it is cancelled, then releases the store."""
+        """Collects garbage and checks the store until it is cancelled, then releases the store."""
         try:
-            await self.keeper.collect_garbage()
+            await asyncio.gather(self.keeper.collect_garbage(), self.health.run())
         finally:
             for cleanup in self._cleanups:
                 cleanup.cancel()
@@ -113,8 +118,9 @@ class MediaServicer(UserService):
             with self.keeper.reporting():
                 async with contextlib.aclosing(self._content(file, row, request.offset, end)) as content:
                     async for data in content:
-                        for start in range(0, len(data), CHUNK_BYTES):
-                            response.data = data[start : start + CHUNK_BYTES]
+                        first = FIRST_CHUNK_BYTES if response.HasField("media") else CHUNK_BYTES
+                        for start, stop in pairwise((0, *range(first, len(data), CHUNK_BYTES), len(data))):
+                            response.data = data[start:stop]
                             await send(context, response, self._reader_timeout_s)
                             response = media_pb2.DownloadMediaResponse()
                         self.keeper.counts["downloaded_bytes"] += len(data)

@@ -1,4 +1,5 @@
-"""Garbage collection against a small S3 server that has no DeleteObjects and refuses to delete some keys."""
+"""Retries, probes and garbage collection against a small S3 server. It has no DeleteObjects and refuses to
+delete some keys."""
 
 from __future__ import annotations
 
@@ -17,6 +18,7 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.results import Answer, UserDataResult
 from kvraft.machine.users.media import media_rows
 from kvraft.media.settings import MediaSettings
+from kvraft.media.store import MediaStore, StoreError
 from kvraft.rpc.users import media_keeper
 from tests.cluster.harness import eventually
 from tests.unit.machine.plain_state import PlainState
@@ -39,6 +41,12 @@ class Bucket(BaseHTTPRequestHandler):
         )
         self.respond(200, f"<ListBucketResult>{listed}</ListBucketResult>".encode())
 
+    def do_PUT(self) -> None:
+        status = self.server.put_failures.pop() if self.server.put_failures else 200
+        if status == 200:
+            self.server.keys.add(self.path.removeprefix("/bucket/"))
+        self.respond(status)
+
     def do_POST(self) -> None:
         self.respond(405)
 
@@ -50,6 +58,7 @@ class Bucket(BaseHTTPRequestHandler):
     def respond(self, status: int, body: bytes = b"") -> None:
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
+        self.send_header("ETag", "1")
         self.end_headers()
         self.wfile.write(body)
 
@@ -66,9 +75,31 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[ThreadingHTTPServer]:
     with ThreadingHTTPServer(("127.0.0.1", 0), Bucket) as server:
         server.keys = {part_key(name, part) for name in NAMES for part in range(2)}
         server.held = {part_key(NAMES[0], 0)}
+        server.put_failures = []
         Thread(target=server.serve_forever, args=(0.01,)).start()
         yield server
         server.shutdown()
+
+
+def store_of(bucket: ThreadingHTTPServer) -> closing[MediaStore]:
+    endpoint = f"http://127.0.0.1:{bucket.server_port}"
+    return closing(MediaStore(MediaSettings(location="s3://bucket", s3_endpoint=endpoint)))
+
+
+def test_time_limits_the_retries_and_not_their_number(bucket: ThreadingHTTPServer) -> None:
+    bucket.put_failures = [503] * 5
+    with store_of(bucket) as store:
+        asyncio.run(store.put(STORE_ID, NAMES[0], 7, b""))
+    assert part_key(NAMES[0], 7) in bucket.keys
+
+
+def test_the_probe_finds_missing_write_access_and_leaves_nothing(bucket: ThreadingHTTPServer) -> None:
+    before, bucket.put_failures = set(bucket.keys), [403]
+    with store_of(bucket) as store:
+        with pytest.raises(StoreError):
+            asyncio.run(store.probe())
+        asyncio.run(store.probe())
+    assert bucket.keys == before
 
 
 @pytest.mark.parametrize("leads", [True, False])

@@ -48,10 +48,43 @@ def test_an_unreachable_server_is_an_error_and_not_a_missing_object(monkeypatch:
         monkeypatch.delenv(name)
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "hidden")
+    monkeypatch.setattr("kvraft.media.store.RETRY_S", 0.1)
     settings = MediaSettings(location="s3://bucket", s3_endpoint=f"http://127.0.0.1:{free_ports(1)[0]}")
     with closing(MediaStore(settings)) as store, pytest.raises(StoreError, match=r"127\.0\.0\.1") as failed:
         asyncio.run(store.marker(STORE_ID))
     assert "hidden" not in str(failed.value)
+
+
+def test_a_hung_store_does_not_delay_the_exit(tmp_path: Path) -> None:
+    (tmp_path / STORE_ID.hex()).mkdir()
+    os.mkfifo(tmp_path / STORE_ID.hex() / "OWNER")  # opening it blocks
+    code = f"""if True:
+        import asyncio, obstore
+        from kvraft.media.store import MediaSettings, MediaStore
+        store = MediaStore(MediaSettings(location={str(tmp_path)!r}))
+        try:
+            asyncio.run(asyncio.wait_for(store.marker({STORE_ID!r}), 0.2))
+        except TimeoutError:
+            store.close()
+            print("hung")
+    """
+    ran = subprocess.run([sys.executable, "-c", code], capture_output=True, check=True, timeout=60)
+    assert ran.stdout == b"hung\n"
+
+
+def test_the_probe_accepts_only_a_directory_that_exists_or_can_be_created(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    (tmp_path / "link").symlink_to("unmounted")
+    for name in (".", "new/media"):
+        with closing(MediaStore(MediaSettings(location=str(tmp_path / name)))) as store:
+            asyncio.run(store.probe())
+    for name in ("file", "file/media", "link"):
+        with (
+            closing(MediaStore(MediaSettings(location=str(tmp_path / name)))) as store,
+            pytest.raises(StoreError, match="not a writable directory"),
+        ):
+            asyncio.run(store.probe())
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["file", "link"]
 
 
 def test_a_node_does_not_import_obstore_at_its_start() -> None:

@@ -1,0 +1,37 @@
+"""The flow-control windows of the gateway's connections for media."""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from contextlib import closing
+
+from kvraft.proxy.pool import WIDE_CALLS_MAX, Pool
+from tests.hostile.http2 import PREFACE
+
+INITIAL_WINDOW = 4
+
+
+def test_only_the_first_transfers_get_a_window_for_a_distant_node() -> None:
+    async def story() -> list[int]:
+        windows = asyncio.Queue[int]()
+
+        async def read_settings(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            writers.append(writer)
+            start = await reader.readexactly(len(PREFACE) + 9)
+            payload = await reader.readexactly(int.from_bytes(start[-9:-6]))
+            windows.put_nowait(dict(struct.iter_unpack(">HI", payload))[INITIAL_WINDOW])
+
+        writers: list[asyncio.StreamWriter] = []
+        with closing(await asyncio.start_server(read_settings, "127.0.0.1", 0)) as server:
+            address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            pool, calls, found = Pool(address, None, 60, is_media=True), [], []
+            for count in (WIDE_CALLS_MAX, 1):
+                calls += [pool.channel(address).unary_stream("/a/b")(b"") for _ in range(count)]
+                found.append(await asyncio.wait_for(windows.get(), 60))
+            await pool.close()
+            for writer in writers:
+                writer.close()
+        return found
+
+    assert asyncio.run(story()) == [4 << 20, 256 << 10]
