@@ -249,13 +249,15 @@ class _Server:
         self._client_server = servers.server(client_limits(config), config.transport)
         self._client_port = self._make_client_port()
         self._auth_alarms = AuthAlarms(self._node, self._client_port.authority)
-        self._node.alarms.sources.append(self._auth_alarms.find)
-        self._node.alarms.sources.append(self._client_port.media.health.alarms)
+        self._node.alarms.sources += [self._auth_alarms.find, self._client_port.media.health.alarms]
         self._apply(config)
-        if directory.agreement_file.exists():
+        self._serve_late_members()
+
+    def _serve_late_members(self) -> None:
+        if (agreement_file := self._directory.agreement_file).exists():
             from kvraft.migrations.peers import serve_late_members
 
-            serve_late_members(peer_port, directory.agreement_file, self._node, self._network)
+            serve_late_members(self._peer_port, agreement_file, self._node, self._network)
 
     def _make_replica(self, state: StateStore, now_ms: int) -> Replica:
         config = self._config
