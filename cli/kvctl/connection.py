@@ -31,6 +31,9 @@ def connect(
     _prepare(settings)
     from kvraft.client import DeadlineExceeded, SyncClient, Unavailable
 
+    if settings.via is None and _may_relay(settings, endpoints):
+        with connect(settings) as local:
+            settings.via = _relaying(local.cluster.status_of_all())
     with _failing():
         with checked():
             client = SyncClient(
@@ -40,6 +43,7 @@ def connect(
                 timeout_s=settings.timeout_s,
                 idempotency_keys=not register,
                 direct_routing=False,
+                via=_via(settings, endpoints),
             )
         with client:
             try:
@@ -56,6 +60,9 @@ async def connect_async(settings: Settings, *, endpoints: str | None = None) -> 
     _prepare(settings)
     from kvraft.client import Client, DeadlineExceeded, Unavailable
 
+    if settings.via is None and _may_relay(settings, endpoints):
+        async with connect_async(settings) as local:
+            settings.via = _relaying(await local.cluster.status_of_all())
     with _failing():
         with checked():
             client = Client(
@@ -63,6 +70,7 @@ async def connect_async(settings: Settings, *, endpoints: str | None = None) -> 
                 tls=settings.tls,
                 token=settings.token_file,
                 timeout_s=settings.timeout_s,
+                via=_via(settings, endpoints),
             )
         async with client:
             try:
@@ -70,6 +78,24 @@ async def connect_async(settings: Settings, *, endpoints: str | None = None) -> 
             except (Unavailable, DeadlineExceeded) as error:
                 _tell(error, await client.with_timeout(LOOK_S).cluster.status_of_all())
                 raise
+
+
+def _may_relay(settings: Settings, endpoints: str | None) -> bool:
+    """Returns whether other nodes are called by a user who has only the admin socket's permissions."""
+    is_remote = endpoints is not None and not endpoints.startswith("unix:")
+    return is_remote and settings.uses_admin_socket and settings.token_file is None
+
+
+def _relaying(answers: Mapping[str, Status | KvraftError]) -> str:
+    """Returns a socket that can relay. During an upgrade there is none, and nodes are called directly."""
+    from kvctl.endpoints import answering
+    from kvraft.api.relay import LEVEL
+
+    return next((socket for socket, each in answering(answers).items() if each.feature_level >= LEVEL), "")
+
+
+def _via(settings: Settings, endpoints: str | None) -> str:
+    return settings.via or "" if _may_relay(settings, endpoints) else ""
 
 
 def _prepare(settings: Settings) -> None:

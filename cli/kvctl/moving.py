@@ -11,10 +11,9 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 import click
 
 from kvctl.cells import connect_cell
-from kvctl.connection import LOOK_S
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
-from kvctl.output import show, warn
+from kvctl.output import show
 from kvctl.progress import bar
 from kvctl.settings import Settings
 from kvctl.shard_plan import MOVE_SHARDS, PlannedMove, moves_to, shards_text
@@ -77,8 +76,6 @@ class Mover:
         self._safety = safety
         self._stack = ExitStack()
         self._clients: dict[Cell, SyncClient] = {}
-        self._unknown: set[int] = set()
-        """Cells whose alarms could not be read."""
         self._checked_s = float("-inf")
         self._has_changed = False
 
@@ -154,12 +151,9 @@ class Mover:
         if cell not in self._clients:
             self._clients[cell] = self._stack.enter_context(connect_cell(self._settings, cell))
         try:
-            alarms = self._clients[cell].with_timeout(LOOK_S).cluster.alarms()
+            alarms = self._clients[cell].cluster.alarms()
         except KvraftError as error:
-            if cell.cell_id not in self._unknown:
-                self._unknown.add(cell.cell_id)
-                warn(f"cannot read the alarms of cell {cell.cell_id} from here ({error.reason})")
-            return ""
+            return f"may have alarms, but they cannot be read from here: {error}"
         alarm = next((each for each in alarms if not each.advisory and each.kind not in ignored), None)
         return f"has the alarm {alarm.kind} on node {alarm.member_id}: {alarm.message}" if alarm else ""
 

@@ -31,6 +31,8 @@ class Settings:
     key_file: Path | None = None
     token_file: Path | None = None
     token_from_environment: bool = False
+    via: str | None = None
+    """The admin socket that relays calls to other nodes; empty: none; None: not determined yet."""
     is_connected: bool = False
     """Whether something may have been asked of the cluster."""
     typed: Sequence[str] = ()
@@ -39,6 +41,10 @@ class Settings:
     @property
     def as_json(self) -> bool:
         return self.output == "json"
+
+    @property
+    def uses_admin_socket(self) -> bool:
+        return all(each.startswith("unix:") for each in text_files.split_list(self.endpoints))
 
     @property
     def tls(self) -> TlsFiles | None:
@@ -171,8 +177,7 @@ class Command(click.Command):
 
     def invoke(self, ctx: click.Context) -> Any:
         settings = ctx.ensure_object(Settings)
-        endpoints = text_files.split_list(settings.endpoints)
-        if settings.token_from_environment and all(each.startswith("unix:") for each in endpoints):
+        if settings.token_from_environment and settings.uses_admin_socket:
             settings.token_file = None  # the admin socket must work when that token is no longer valid
         return super().invoke(ctx)
 

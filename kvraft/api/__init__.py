@@ -10,6 +10,7 @@ Modules:
     shard_ranges   sets of shards as text
     errors         the exception for a failed request
     authorization  request metadata that carries credentials
+    relay          calls from the admin socket to other nodes
     addresses      parsing and checking network addresses
     invitation     the value with which a new node joins a cluster
     media_uris     the URIs of media files

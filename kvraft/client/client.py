@@ -77,6 +77,8 @@ class Client:
       cluster stores for a day. Retries are safe, and a short-lived program saves two round trips.
     - `direct_routing`: on a sharded cluster, send each user's and group's requests to the cell that owns it,
       over separate connections. If False, the configured endpoints proxy them.
+    - `via`: a node's admin socket, as "unix:/PATH", that relays calls to `endpoints` without credentials. It
+      relays only status, backup, check, audit, usage and erasure progress calls, from feature level 3.
 
     A client is bound to the process that created it and the event loop of its first call; calls from any
     other raise RuntimeError. A process forked after its parent used a client cannot create one. Raises
@@ -94,8 +96,9 @@ class Client:
         zone: str = "",
         idempotency_keys: bool = False,
         direct_routing: bool = True,
+        via: str = "",
     ) -> None:
-        self._failover = Failover(endpoints, timeout_s, tls, token, zone)
+        self._failover = Failover(endpoints, timeout_s, tls, token, zone, via=via)
         self._shared = _Shared(self._failover)
         self._pipeline = Pipeline(
             self._failover,

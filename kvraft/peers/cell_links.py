@@ -118,6 +118,21 @@ class CellLinks:
             raise
         return tunnel
 
+    async def tunnel_to(self, cell_id: int, peer_address: str, first: cell_peer_pb2.TunnelRequest) -> Tunnel:
+        first.opening.envelope.CopyFrom(self.envelope(cell_id))
+        tunnel = self._tunnels.open(cell_id, peer_address, first)
+        try:
+            try:
+                reply = await self._acceptance(tunnel, peer_address)
+            except (RequestError, TimeoutError):
+                raise RequestError.of(Reason.CONNECT_FAILED, f"no response from {peer_address}") from None
+            if (error := cell_answers.error_of(reply)) is not None:
+                raise error
+        except BaseException:
+            tunnel.close()
+            raise
+        return tunnel
+
     async def _acceptance(self, tunnel: Tunnel, address: str) -> CellReply:
         """Waits for as long as the node accepts other tunnels: in a burst, retries would only add to its
         backlog. Raises RequestError, TimeoutError."""

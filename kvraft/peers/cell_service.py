@@ -12,6 +12,7 @@ from typing import Any
 
 import grpc.aio
 
+from kvraft.api import relay
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import SHARDS
@@ -114,14 +115,25 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
         if (first := await anext(frames, None)) is None:
             return
 
-        async def accept() -> cell_peer_pb2.TunnelResponse:
-            self._check_ready(needs_leader=first.opening.needs_leader)
-            return cell_peer_pb2.TunnelResponse()
-
-        accepted = await self._serve(first.opening.envelope, accept, cell_peer_pb2.TunnelResponse)
+        accepted = await self._accept(first.opening)
         await context.write(accepted)
         if not accepted.reply.HasField("error") and (serve := self._node.cells.on_tunnel) is not None:
             await serve(first, frames, context.write)
+
+    async def _accept(self, opening: cell_peer_pb2.TunnelRequest.Opening) -> Any:
+        """A node reports its status in any state. An unsharded one has no secret to verify, so it accepts
+        nothing else, and relies on the peer port's mTLS, as Raft does."""
+        envelope, cells, is_status = opening.envelope, self._node.cells, opening.method == relay.STATUS
+        is_own = (envelope.cluster_name, envelope.cell_id) == (self._cluster_name, cells.cell_id)
+        if is_status and is_own and not cells.is_sharded:
+            return cell_peer_pb2.TunnelResponse()
+
+        async def accept() -> cell_peer_pb2.TunnelResponse:
+            if not (is_status and cells.is_sharded):
+                self._check_ready(needs_leader=opening.needs_leader)
+            return cell_peer_pb2.TunnelResponse()
+
+        return await self._serve(envelope, accept, cell_peer_pb2.TunnelResponse, examines=is_status)
 
     async def BackUp(self, request: cell_peer_pb2.BackUpRequest, context: Any) -> None:
         async def send_parts() -> cell_peer_pb2.BackUpResponse:

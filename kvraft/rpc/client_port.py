@@ -15,7 +15,7 @@ from kvraft.rpc.auditing import Auditor
 from kvraft.rpc.auth_service import AuthServicer
 from kvraft.rpc.authority import Authority
 from kvraft.rpc.cell_service import CellServicer
-from kvraft.rpc.cells import tunneled
+from kvraft.rpc.cells import relay, tunneled
 from kvraft.rpc.cells.router import Router
 from kvraft.rpc.client_service import ClientServicer
 from kvraft.rpc.cluster_service import ClusterServicer
@@ -78,6 +78,7 @@ class ClientPort:
         self.gate.calls.state = lambda: node.state
         self._router = router = Router(node, headers, reader_timeout_s=reader_timeout_s)
         node.cells.on_tunnel = partial(tunneled.serve, self.gate)
+        self.gate.relay = partial(relay.serve, node, reader_timeout_s)
         writes = Writes(node, headers)
         self.media = MediaServicer(node, headers, media or MediaSettings(), reader_timeout_s=reader_timeout_s)
         rooms: dict[str, object] = {

@@ -25,7 +25,7 @@ import grpc.aio
 import structlog
 from google.protobuf.message import DecodeError, Message
 
-from kvraft.api import errors
+from kvraft.api import errors, relay
 from kvraft.api.authorization import LEADER_PROBE_KEY
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, of_rpc, operations
@@ -50,6 +50,7 @@ Behavior = Callable[[Any, Context], Any]
 UnaryBehavior = Callable[[Any, UnaryContext], Any]
 Judge = Callable[[Call, Operation], Awaitable[None]]
 Audit = Callable[[Operation, Message], Awaitable[None]]
+Relay = Callable[[str, bytes, Context], Awaitable[None]]
 
 HEADERS_MAX = 100
 """Per call. gRPC stores each header separately, so 1,000 empty ones cost as much as a 100 KiB request."""
@@ -169,6 +170,8 @@ class Gate(grpc.GenericRpcHandler):
         self.names: list[str] = []
         """The full names of the services, in registration order."""
         self._handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
+        self.relay: Relay | None = None
+        """Serves a call for another node, given its path and request. That node admits it."""
         self._unimplemented = self._failing_handler(RequestError.of(Reason.UNIMPLEMENTED))
         what = f"the call has too many headers; at most {HEADERS_MAX} are allowed"
         self._too_many_headers = self._failing_handler(RequestError(Reason.INVALID_ARGUMENT, what))
@@ -189,7 +192,20 @@ class Gate(grpc.GenericRpcHandler):
         """Returns the handler of a call. Called by gRPC."""
         if len(details.invocation_metadata) > HEADERS_MAX:
             return self._too_many_headers
-        return self._handlers.get(details.method, self._unimplemented)
+        return self._handlers.get(details.method) or self._unregistered(details.method)
+
+    def _unregistered(self, path: str) -> grpc.RpcMethodHandler[Any, Any]:
+        if (behavior := self.relay) is None or not path.startswith(relay.PREFIX):
+            return self._unimplemented
+
+        async def serve(_: object, context: Context) -> None:
+            self.calls.enter(context)
+            await behavior(path, await _read_one(context), context)
+
+        handler: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(
+            self._with_status("relayed", serve, is_timed=False)
+        )
+        return handler
 
     def handler(self, path: str) -> Any:
         """Returns the handler of a call that another cell forwards."""

@@ -10,6 +10,7 @@ import pytest
 from click.testing import Result
 
 from kvctl import moving
+from kvraft.local.ports import free_ports
 from kvraft.v1 import admin_pb2, cell_pb2, cluster_pb2
 from tests.cli.served import run_at
 from tests.fakes.cell_service import FakeCells, fake_cells
@@ -74,6 +75,13 @@ def test_a_space_alarm_stops_only_the_moves_that_grow_its_cell(
         result = run_at(cells.endpoints, *words)
     assert result.exit_code == exit_code, result.output
     assert (1 in cells.map.owners) == (exit_code == 0)
+
+
+def test_no_shard_moves_while_alarms_cannot_be_read(cells: FakeCells) -> None:
+    cells.map.cells[1].members[0].client_address = f"127.0.0.1:{free_ports(1)[0]}"
+    result = run_at(cells.endpoints, "shard", "move", "0", "--to=1")
+    assert (result.exit_code, 1 in cells.map.owners) == (1, False)
+    assert "cell 1 may have alarms, but they cannot be read" in result.stderr
 
 
 def test_apply_stops_at_an_aborted_move_and_resumes(cells: FakeCells) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -34,8 +35,11 @@ def health(settings: Settings, *, cluster: bool) -> None:
     kvctl health --cluster -o json | jq .healthy
     """
     endpoints = _members(settings) if cluster else None
-    with connect(settings, endpoints=endpoints) as client:
-        error, statuses = _serves(client), authorized(client.cluster.status_of_all())
+    with (
+        connect(settings, endpoints=endpoints) as members,
+        connect(settings) if settings.via else nullcontext(members) as client,  # reads are not relayed
+    ):
+        error, statuses = _serves(client), authorized(members.cluster.status_of_all())
         leaderless = _leaderless(statuses.values())
         mismatched = [] if leaderless or not answering(statuses) else mismatches(client)
     failure = "; ".join(mismatched) or error or leaderless

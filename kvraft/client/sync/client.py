@@ -48,6 +48,7 @@ class SyncClient:
         zone: str = "",
         idempotency_keys: bool = False,
         direct_routing: bool = True,
+        via: str = "",
     ) -> None:
         self._client = Client(
             endpoints,
@@ -58,6 +59,7 @@ class SyncClient:
             zone=zone,
             idempotency_keys=idempotency_keys,
             direct_routing=direct_routing,
+            via=via,
         )
         self._thread = LoopThread()
 

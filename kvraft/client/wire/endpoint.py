@@ -59,11 +59,21 @@ class Endpoint:
     """Calls one node. The channel is made with the first call, in the event loop of the caller, and another
     one when the certificates are others; streams that are under way stay where they are."""
 
-    __slots__ = ("_channel", "_credentials", "_earlier", "_handshake", "_links", "_streams", "address")
+    __slots__ = (
+        "_channel",
+        "_credentials",
+        "_earlier",
+        "_handshake",
+        "_links",
+        "_prefix",
+        "_streams",
+        "address",
+    )
 
     def __init__(self, address: str, links: Links) -> None:
         self.address = address
         self._links = links
+        self._prefix = links.path_prefix(address)
         self._credentials: grpc.ChannelCredentials | None = None
         """Those of the channel."""
         self._channel: grpc.aio.Channel | None = None
@@ -76,7 +86,7 @@ class Endpoint:
 
     async def unary(self, method: Method[ResponseT], request: Message, timeout_s: float) -> ResponseT:
         """Raises AioRpcError, within `timeout_s` and a moment."""
-        call = self._connected().unary_unary(method.path, serialize, method.parse)
+        call = self._connected().unary_unary(self._prefix + method.path, serialize, method.parse)
         headers, span = self._links.headers + method.headers, tracing.begin(method.name)
         if span is None:
             return await answer(call(request, timeout=timeout_s, metadata=headers), timeout_s + _LATE_S)
@@ -91,7 +101,7 @@ class Endpoint:
     ) -> grpc.aio.UnaryStreamCall[Message, ResponseT]:
         """Without `timeout_s` it has no deadline: the reader sets one for each page."""
         channel = self._connected()
-        call = channel.unary_stream(method.path, serialize, method.parse)(
+        call = channel.unary_stream(self._prefix + method.path, serialize, method.parse)(
             request, timeout=timeout_s, metadata=self._links.headers
         )
         self._streams.add(call)
@@ -103,7 +113,7 @@ class Endpoint:
     ) -> grpc.aio.StreamStreamCall[Message, ResponseT]:
         """For as long as both sides like."""
         channel = self._connected()
-        call = channel.stream_stream(method.path, serialize, method.parse)(
+        call = channel.stream_stream(self._prefix + method.path, serialize, method.parse)(
             requests, metadata=self._links.headers
         )
         self._streams.add(call)
@@ -113,7 +123,9 @@ class Endpoint:
     def client_stream(self, method: Method[ResponseT]) -> grpc.aio.StreamUnaryCall[Message, ResponseT]:
         """Opens a stream of requests with one response. It has no deadline: the writer sets one per step."""
         channel = self._connected()
-        call = channel.stream_unary(method.path, serialize, method.parse)(metadata=self._links.headers)
+        call = channel.stream_unary(self._prefix + method.path, serialize, method.parse)(
+            metadata=self._links.headers
+        )
         self._streams.add(call)
         call.add_done_callback(partial(_let_go, channel))
         return call
@@ -161,7 +173,7 @@ class Endpoint:
     ) -> grpc.aio.StreamStreamCall[bytes, bytes]:
         """Opens a stream of any method, whose messages are passed on as they are."""
         channel = self._connected()
-        call: grpc.aio.StreamStreamCall[bytes, bytes] = channel.stream_stream(path)(
+        call: grpc.aio.StreamStreamCall[bytes, bytes] = channel.stream_stream(self._prefix + path)(
             timeout=timeout_s, metadata=(*self._links.headers, *headers)
         )
         self._streams.add(call)

@@ -65,10 +65,13 @@ class Failover:
         zone: str = "",
         *,
         number: int = 0,
+        via: str = "",
     ) -> None:
-        """`number`: see `Links`; each begins at another endpoint. Raises ValueError; RuntimeError in a
-        process that can have no client."""
-        self.links = Links(tls, token, number)
+        """`number`, `via`: see `Links`; each number begins at another endpoint. Raises ValueError;
+        RuntimeError in a process that can have no client."""
+        if via and not is_local(via):
+            raise ValueError(f"via is {via!r}: expected the admin socket of a node, as unix:/PATH")
+        self.links = Links(tls, token, number, via)
         addresses = parse_endpoints(endpoints, encrypted=tls is not None)
         if (
             token not in (None, ANONYMOUS)

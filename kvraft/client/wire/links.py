@@ -10,6 +10,7 @@ from pathlib import Path
 import grpc
 import grpc.aio
 
+from kvraft.api import relay
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.client.wire.binding import PROCESS, Binding
 from kvraft.client.wire.token import Headers, ShownToken
@@ -53,13 +54,16 @@ _NUMBER = "kvraft.connection"
 class Links:
     """What the channels of a client have in common."""
 
-    __slots__ = ("_credentials", "_next_look_s", "_options", "_token", "binding")
+    __slots__ = ("_credentials", "_next_look_s", "_options", "_token", "_via", "binding")
 
-    def __init__(self, tls: TlsFiles | None, token: str | Path | None = None, number: int = 0) -> None:
+    def __init__(
+        self, tls: TlsFiles | None, token: str | Path | None = None, number: int = 0, via: str = ""
+    ) -> None:
         """Without `tls` they are plaintext. gRPC shares connections among channels that are alike: those of
-        another `number` have connections of their own. Raises TlsError, ValueError; RuntimeError in a process
-        that can have no client."""
+        another `number` have connections of their own. `via` is an admin socket that relays all calls. Raises
+        TlsError, ValueError; RuntimeError in a process that can have no client."""
         self.binding = Binding()
+        self._via = via
         self._options = (*CHANNEL_OPTIONS, (_NUMBER, number)) if number else CHANNEL_OPTIONS
         self._token = None if token is None else ShownToken(token)
         self._credentials = None if tls is None else CallerCredentials(tls)
@@ -88,8 +92,13 @@ class Links:
                 self._credentials.renew()
         return self._credentials.current
 
+    def path_prefix(self, address: str) -> str:
+        """Returns what precedes the path of each call to a node."""
+        return relay.PREFIX + address if self._via else ""
+
     def channel(self, address: str) -> grpc.aio.Channel:
         """Returns a new channel to a node."""
+        address = self._via or address
         if self._credentials is None or address.startswith("unix:"):
             channel = grpc.aio.insecure_channel(address, options=self._options)
         else:

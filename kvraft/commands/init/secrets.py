@@ -40,7 +40,7 @@ def generate(lifetime: timedelta, issuer: dict[str, Any] | None) -> Secrets:
     if issuer is not None and not issuer.keys() & {"jwks", "jwks_url"}:
         key = signing.new_key()
         signing_key, issuer = signing.pem_of(key), {**issuer, "jwks": signing.jwks_of(key, KEY_ID)}
-    initial_auth = {
+    initial_auth: dict[str, Any] = {
         "principals": [{"name": name, "roles": [role]} for role, name in PRINCIPALS.items()],
         "tokens": [
             {

@@ -36,6 +36,10 @@ class Links(Protocol):
 
     async def tunnel(self, cell_id: int, first: TunnelRequest) -> Tunnel: ...
 
+    async def tunnel_to(self, cell_id: int, peer_address: str, first: TunnelRequest) -> Tunnel:
+        """Calls one node, which may be of this cell, without changing where other calls go."""
+        ...
+
     async def hand_over(self, cell_id: int, request: HandOverRequest) -> HandOverResponse: ...
 
     def backup(self, cell_id: int, partial_id: int = 0) -> AsyncGenerator[bytes, None]:

@@ -14,11 +14,13 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 
 from kvraft.api import errors
-from kvraft.api.operations import Operation, operations
+from kvraft.api.operations import Operation, carried, operations
 from kvraft.rpc import gate
 from kvraft.rpc.calls import Call
 from kvraft.rpc.registry import client_services
 from kvraft.v1 import common_pb2, pipeline_pb2
+from kvraft.v1.operation_pb2 import ACCESS_NODE
+from kvraft.v1.user_data_pb2 import UserDataCommand
 from tests.contract import parts
 from tests.unit.rpc.conftest import Service
 
@@ -132,15 +134,18 @@ def test_it_is_shut_for_what_comes_on_a_stream_that_was_open_before(service: Ser
     service.runner.run(call())
 
 
-def test_what_nodes_say_to_each_other_is_refused_to_clients(service: Service) -> None:
-    command = pipeline_pb2.WriteCommand()
-    command.user_data.record_export.user_id = "u"
+@pytest.mark.parametrize(
+    "kind", [kind for kind, each in carried(UserDataCommand).items() if ROWS[each].access == ACCESS_NODE]
+)
+def test_what_nodes_say_to_each_other_is_refused_to_clients(service: Service, kind: str) -> None:
+    """Also while auth is disabled, as it is here."""
+    command = pipeline_pb2.WriteCommand(user_data={kind: {}})
 
     async def call() -> None:
         stream = service.pipeline.Pipeline()
         await stream.write(pipeline_pb2.PipelineRequest(writes={"commands": [command]}))
         error = (await stream.read()).error
-        assert error.field == "writes.commands[0].user_data.record_export"
+        assert error.field == f"writes.commands[0].user_data.{kind}"
         assert error.message == f"{error.field} is an internal command that clients cannot send"
         stream.cancel()
 

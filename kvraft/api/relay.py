@@ -1,0 +1,24 @@
+"""Calls that a node relays from its admin socket to another node (`kvraft.rpc.cells.relay`)."""
+
+from __future__ import annotations
+
+PREFIX = "/kvraft.relay/"
+"""The path of such a call is PREFIX, the other node's client address, and the path of the method. A node that
+cannot relay therefore rejects it, instead of responding in the other's place."""
+LEVEL = 3
+"""The feature level from which all nodes relay and accept these calls."""
+STATUS = "/kvraft.v1.ClusterService/Status"
+METHODS = frozenset(
+    {
+        STATUS,
+        "/kvraft.v1.ClusterService/Backup",
+        "/kvraft.v1.ClusterService/ListLargestOwners",
+        "/kvraft.v1.CellService/GetShardMap",
+        "/kvraft.v1.AdminService/CheckState",
+        "/kvraft.v1.AdminService/ListAuditEntries",
+        "/kvraft.v1.AdminService/GetErasure",
+        "/kvraft.v1.AdminService/ForceRewrite",
+    }
+)
+"""The methods that kvctl must call in each cell. None of them changes keys, users, permissions or members. An
+unsharded cluster accepts only STATUS."""
