@@ -24,8 +24,9 @@ OPTIONS: ChannelOptions = [
     ("grpc.use_local_subchannel_pool", 1),
     # An unreachable peer is tried again soon: while a channel is in backoff every call fails.
     ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.min_reconnect_backoff_ms", 500),
     ("grpc.max_reconnect_backoff_ms", 1_000),
+    # Despite its name, the deadline for a connection, which takes three round trips with TLS.
+    ("grpc.min_reconnect_backoff_ms", 2_000),
     # A peer whose address has changed is found: by default a name is looked up twice a minute at most.
     ("grpc.dns_min_time_between_resolutions_ms", 1_000),
     *KEEPALIVE,

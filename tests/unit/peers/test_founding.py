@@ -14,10 +14,11 @@ from structlog.testing import capture_logs
 
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
 from kvraft.local.child_nodes import loopback_members
-from kvraft.peers import founding
+from kvraft.peers import channels, founding
 from kvraft.peers.founding import Founder
 from kvraft.peers.port import PeerPort
 from kvraft.storage.errors import DataDirectoryError
+from tests.unit.client.wire.test_connecting import distant
 
 
 class Living(raft_pb2_grpc.RaftServiceServicer):
@@ -144,6 +145,17 @@ def test_only_a_majority_in_another_cluster_stops_a_new_node(monkeypatch: pytest
                 await new
 
     asyncio.run(asyncio.wait_for(story(), 60))
+
+
+def test_a_distant_peer_is_reached_with_grpcio() -> None:
+    async def story() -> None:
+        async with ports(1) as ((one,), addresses), distant(addresses[1]) as address:
+            await one.serve(Living(joins=True))
+            async with channels.channel(address, None, "grpcio") as channel:
+                stub = raft_pb2_grpc.RaftServiceStub(channel)
+                assert (await stub.Meet(raft_pb2.MeetRequest(), wait_for_ready=True, timeout=30)).joins
+
+    asyncio.run(story())
 
 
 def test_a_node_without_data_tells_a_restored_leader_to_call_again() -> None:
