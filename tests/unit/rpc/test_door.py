@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 
 from kvraft.api import errors
 from kvraft.api.operations import Operation, carried, operations
+from kvraft.machine import features
 from kvraft.rpc import gate
 from kvraft.rpc.calls import Call
 from kvraft.rpc.registry import client_services
@@ -139,6 +140,7 @@ def test_it_is_shut_for_what_comes_on_a_stream_that_was_open_before(service: Ser
 )
 def test_what_nodes_say_to_each_other_is_refused_to_clients(service: Service, kind: str) -> None:
     """Also while auth is disabled, as it is here."""
+    service.node.told.feature_level = features.LATEST
     command = pipeline_pb2.WriteCommand(user_data={kind: {}})
 
     async def call() -> None:
