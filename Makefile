@@ -9,7 +9,8 @@ PUBLIC_PROTOS := $(wildcard protos/kvraft/v1/*.proto)
 GENERATED := kvraft/v1 kvraft/internal/v1 kvraft/etcd/v3
 PROTOS := $(foreach part,$(GENERATED),$(wildcard protos/$(part)/*.proto))
 # `install` builds the C extensions itself, so that warnings are visible.
-PIP_INSTALL := KVRAFT_COMPILE=0 $(BIN)/python -m pip install --quiet --disable-pip-version-check --editable
+PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
+PIP_INSTALL := KVRAFT_COMPILE=0 $(PIP) --editable
 PROTOC := $(BIN)/python -m grpc_tools.protoc -I protos
 
 .DEFAULT_GOAL := help
@@ -25,12 +26,26 @@ help: ## List the targets
 install: $(VENV)/.installed ## Install kvraft and the development tools into .venv, and update the C extensions
 	@$(BIN)/python deploy/extensions.py
 
-$(VENV)/.installed: pyproject.toml
+$(BIN)/python:
 	@test -n "$(PYTHON)" || { echo "kvraft needs Python 3.11 or newer (set PYTHON=...)" >&2; exit 1; }
-	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
-	@echo "installing kvraft into $(VENV) ..."
+	@echo "creating $(VENV) ..."
+	@$(PYTHON) -m venv $(VENV)
+
+$(VENV)/.installed: pyproject.toml | $(BIN)/python
+	@echo "installing kvraft and the development tools into $(VENV) ..."
 	@$(PIP_INSTALL) '.[dev]'
+	@touch $@ $(VENV)/.installed-demo
+
+# Only kvraft and Cython. The compiler runs while pip downloads.
+$(VENV)/.installed-demo: pyproject.toml | $(BIN)/python
+	@echo "installing kvraft into $(VENV) ..."
+	@$(PIP) --no-compile '$(shell grep -om1 'cython>[^"]*' pyproject.toml)'
+	@$(PIP_INSTALL) . --no-compile & $(BIN)/python deploy/extensions.py --quick; wait $$!
 	@touch $@
+
+.PHONY: install-demo
+install-demo: $(VENV)/.installed-demo
+	@$(BIN)/python deploy/extensions.py --quick
 
 # Large dependencies needed only by the tests and the documentation.
 $(VENV)/.installed-tools: $(VENV)/.installed
@@ -249,11 +264,11 @@ sbom: install ## Write a CycloneDX SBOM with known vulnerabilities to dist/kvraf
 	@mkdir -p dist && $(BIN)/python -m pip_audit --skip-editable --format cyclonedx-json --output dist/kvraft.cdx.json
 
 .PHONY: demo
-demo: install ## Demonstrate messaging and leader failover on 3 nodes
+demo: install-demo ## Install only kvraft, and demonstrate messaging and leader failover on 3 nodes
 	$(BIN)/kvraft demo
 
 .PHONY: demo-cells
-demo-cells: install ## Grow a secured cluster from 1 cell to 4 while users chat and leaders are killed
+demo-cells: install-demo ## Grow a secured cluster from 1 cell to 4 while users chat and leaders are killed
 	$(BIN)/kvraft demo --cells
 
 # Dependencies of `make bench-peers`. Go builds the load generator, etcd and nats-server at the versions in go.mod.

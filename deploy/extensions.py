@@ -1,15 +1,20 @@
 """Builds the optional C extensions with Cython. `kvraft/compiled.py` describes and loads them.
 
-    python deploy/extensions.py [DIRECTORY]
+    python deploy/extensions.py [--quick] [DIRECTORY]
 
 The default directory is the one in the checkout. A failure is reported as a warning, because kvraft also runs
 without extensions. `KVRAFT_COMPILE=0` skips the build; `CC`, `CFLAGS` and `LDFLAGS` have their usual meaning.
 Generated C files and binaries are cached by the hash of their inputs in `$XDG_CACHE_HOME/kvraft`.
+
+`--quick` optimizes less, which takes a third of the time. It keeps fully optimized binaries that exist.
 """
 
 from __future__ import annotations
 
+import argparse
+import gc
 import hashlib
+import io
 import os
 import re
 import runpy
@@ -21,9 +26,9 @@ import sysconfig
 import tempfile
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
-from dataclasses import dataclass
+from concurrent.futures import BrokenExecutor, ProcessPoolExecutor
+from contextlib import chdir, redirect_stderr, suppress
+from dataclasses import dataclass, replace
 from functools import cache, partial
 from importlib import metadata
 from pathlib import Path
@@ -40,6 +45,8 @@ MODULE_DIRECTIVES = (
     "auto_pickle=False",
     "binding=False",
 )
+COMPILER_HEAP = "--param=ggc-min-heapsize=262144"
+"""GCC collects no garbage below 256 MiB, which saves time and does not change the binary."""
 CACHE_SECONDS = 14 * 24 * 3600
 
 
@@ -52,6 +59,7 @@ class Extension:
     """A `.pyx` file, or a `.py` file with a `.pxd` file."""
 
     source: Path
+    optimization: str = "-O2"
 
     @property
     def name(self) -> str:
@@ -90,7 +98,8 @@ class Extension:
     def binary(self) -> str:
         """Returns the file name of the shared library."""
         abi = sysconfig.get_config_var("EXT_SUFFIX")
-        return f"{self.name}-{_key(self.c_file(), abi, sys.version, *compiler(), *self.linker())}.so"
+        command = [*compiler(self.optimization), *self.linker()]
+        return f"{self.name}-{_key(self.c_file(), abi, sys.version, *command)}.so"
 
 
 @cache
@@ -124,11 +133,11 @@ def extensions() -> list[Extension]:
     return [Extension(path.relative_to(ROOT)) for path in sources]
 
 
-def compiler() -> list[str]:
+def compiler(optimization: str) -> list[str]:
     """Returns the command that compiles a C file into a shared library."""
     linking = ["-bundle", "-undefined", "dynamic_lookup"] if sys.platform == "darwin" else ["-shared"]
     # NDEBUG removes the C assertions in Python's headers. Python's assert statements remain.
-    flags = ["-O2", "-g0", "-fPIC", "-fwrapv", "-fno-strict-aliasing", "-DNDEBUG", "-w"]
+    flags = [optimization, "-g0", "-fPIC", "-fwrapv", "-fno-strict-aliasing", "-DNDEBUG", "-w"]
     program, extra = os.environ.get("CC") or "cc", os.environ.get("CFLAGS", "")
     return [*shlex.split(program), *linking, *flags, *shlex.split(extra)]
 
@@ -144,8 +153,9 @@ def obstacle() -> str | None:
         return "they need CPython on Linux or macOS"
     if sysconfig.get_config_var("Py_GIL_DISABLED"):
         return "they do not support free-threaded Python"
-    if shutil.which(compiler()[0]) is None:
-        return f"the C compiler {compiler()[0]!r} was not found"
+    program = compiler(Extension.optimization)[0]
+    if shutil.which(program) is None:
+        return f"the C compiler {program!r} was not found"
     if not Path(sysconfig.get_path("include"), "Python.h").exists():
         return "Python's header files are not installed"
     return None
@@ -155,6 +165,21 @@ def _run(*command: str | Path) -> None:
     ran = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     if ran.returncode:
         raise BuildError((ran.stdout + ran.stderr).strip()[-3000:] or f"{command[0]} failed")
+
+
+def _cython(*arguments: str | Path) -> None:
+    """Runs Cython in this process. Its start-up takes several times as long as a typical module."""
+    from Cython.Compiler import CmdLine, Main
+
+    gc.set_threshold(100_000)
+    with chdir(ROOT), redirect_stderr(io.StringIO()) as messages:
+        options, sources = CmdLine.parse_command_line([*map(str, arguments)])
+        try:
+            errors = Main.compile(sources, options).num_errors
+        except Exception as error:
+            raise BuildError(f"Cython failed: {error!r}") from error
+    if errors:
+        raise BuildError(messages.getvalue().strip()[-3000:] or "Cython failed")
 
 
 def _cached(file: Path, make: Callable[[Path], None]) -> Path:
@@ -176,14 +201,15 @@ def _build(extension: Extension, *, store: Path, target: Path) -> str | None:
     hashes, binary = extension.hashes(), extension.binary()
 
     def translate(output: Path) -> None:
-        _run(sys.executable, "-m", "cython", *extension.cython(), extension.source, "-o", output)
+        _cython(*extension.cython(), extension.source, "-o", output)
         if extension.hashes() != hashes:
             raise BuildError("the source changed during the build")
 
     def link(output: Path) -> None:
         c_file = _cached(store / extension.c_file(), translate)
         includes = [f"-I{sysconfig.get_path(name)}" for name in ("include", "platinclude")]
-        _run(*compiler(), *includes, c_file, "-o", output, *extension.linker())
+        command = [*compiler(extension.optimization), COMPILER_HEAP, *includes]
+        _run(*command, c_file, "-o", output, *extension.linker())
 
     try:
         _write(target / binary, _cached(store / binary, link).read_bytes())
@@ -212,24 +238,35 @@ def _cache_directory(fallback: Path) -> Path:
     return store if os.access(store, os.W_OK) else fallback
 
 
-def build(target: Path) -> None:
+def _build_all(missing: list[Extension], store: Path, target: Path) -> None:
+    """Builds in parallel and reports progress: in place on a terminal, otherwise every 10 extensions."""
+    is_terminal = sys.stdout.isatty()
+    with ProcessPoolExecutor(min(os.cpu_count() or 1, 8, len(missing))) as pool:
+        errors = pool.map(partial(_build, store=store, target=target), missing)
+        for done, (extension, error) in enumerate(zip(missing, errors, strict=True), 1):
+            if error is not None:
+                _warn(f"{extension.name} was not compiled: {error}")
+            if is_terminal or done % 10 == 0:
+                end = "\r" if is_terminal and done < len(missing) else "\n"
+                print(f"  {done}/{len(missing)}", end=end, flush=True)
+
+
+def build(target: Path, store: Path, *, is_quick: bool) -> None:
     """Brings the extensions and the manifest in `target` up to date."""
     if reason := obstacle():
         raise BuildError(reason)
-    wanted = extensions()
+    wanted = [
+        replace(each, optimization="-Og")
+        if is_quick and not any((place / each.binary()).exists() for place in (target, store))
+        else each
+        for each in extensions()
+    ]
     lines = {each: f"{each.name} {each.binary()} {' '.join(each.hashes())}\n" for each in wanted}
     missing = [each for each in wanted if not (target / each.binary()).exists()]
     target.mkdir(parents=True, exist_ok=True)
     if missing:
         print(f"compiling {len(missing)} of {len(wanted)} C extensions ...", flush=True)
-        with (
-            tempfile.TemporaryDirectory() as scratch,
-            ThreadPoolExecutor(min(os.cpu_count() or 1, 8)) as pool,
-        ):
-            errors = pool.map(partial(_build, store=_cache_directory(Path(scratch)), target=target), missing)
-            for extension, error in zip(missing, errors, strict=True):
-                if error is not None:
-                    _warn(f"{extension.name} was not compiled: {error}")
+        _build_all(missing, store, target)
     built = [each for each in wanted if (target / each.binary()).exists()]
     for file in {*target.glob("*.so")} - {target / each.binary() for each in built}:
         file.unlink(missing_ok=True)
@@ -243,8 +280,18 @@ def _warn(message: str) -> None:
     sys.stderr.write(f"warning: {message}\n")
 
 
-if __name__ == "__main__" and is_wanted():
+def main() -> None:
+    """Runs the command line."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--quick", action="store_true")
+    parser.add_argument("directory", nargs="?", type=Path, default=LOADER["directory"]())
+    arguments = parser.parse_args()
     try:
-        build(Path(sys.argv[1] if sys.argv[1:] else LOADER["directory"]()).resolve())
-    except (BuildError, OSError) as problem:
+        with tempfile.TemporaryDirectory() as scratch:
+            build(arguments.directory.resolve(), _cache_directory(Path(scratch)), is_quick=arguments.quick)
+    except (BuildError, BrokenExecutor, OSError) as problem:
         _warn(f"kvraft will run without C extensions, which is slower: {problem}")
+
+
+if __name__ == "__main__" and is_wanted():
+    main()

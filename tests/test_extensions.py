@@ -79,6 +79,16 @@ def test_an_edited_source_is_never_shadowed(tree: Path) -> None:
     assert python(tree, "-c", PROBE) == "4 True False"
 
 
+def test_a_quick_build_never_replaces_an_optimized_one(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tree / "cache"))
+    for name in ("upper.pxd", "binding.pyx"):
+        (tree / "kvraft" / name).unlink()
+    assert python(tree, "deploy/extensions.py", "--quick") == "compiling 1 of 1 C extensions ..."
+    assert python(tree, "-c", "from kvraft import lower; print(lower.__file__)").endswith(".so")
+    assert python(tree, "deploy/extensions.py") == "compiling 1 of 1 C extensions ..."
+    assert python(tree, "deploy/extensions.py", "--quick") == ""
+
+
 def test_a_binding_that_fails_is_left_out_alone(tree: Path) -> None:
     (tree / "kvraft/binding.pyx").write_text("cdef syntax error\n")
     assert "warning: kvraft.binding was not compiled" in python(tree, "deploy/extensions.py")
@@ -87,7 +97,9 @@ def test_a_binding_that_fails_is_left_out_alone(tree: Path) -> None:
 
 def test_a_module_that_fails_disables_all_modules(tree: Path) -> None:
     (tree / "kvraft/upper.pxd").write_text("cdef syntax error\n")
-    assert "warning: kvraft.upper was not compiled" in python(tree, "deploy/extensions.py")
+    output = python(tree, "deploy/extensions.py")
+    assert "warning: kvraft.upper was not compiled" in output
+    assert "upper.pxd:1:" in output
     assert python(tree, "-c", PROBE) == "2 False True"
 
 
