@@ -138,18 +138,25 @@ test-fallback: install ## Run the contract, limit and security tests on nodes as
 	KVRAFT_TRANSPORT=grpcio KVRAFT_PURE_PYTHON=1 $(BIN)/python -m pytest -m 'not toolchain and not nightly' \
 		--numprocesses=$$((2 * $$(getconf _NPROCESSORS_ONLN))) --dist=loadscope $(FALLBACK_TESTS)
 
+# Sets the shell variable `python` to the interpreter of version $(1): the installed one, conda-forge's, or none.
+FIND_PYTHON = python=python$(1); \
+	if ! $$python -c '' 2> /dev/null; then \
+		prefix=$(abspath $(VENV))/conda-python$(1); python=$$prefix/bin/python; \
+		if command -v micromamba > /dev/null; then \
+			test -x $$python || micromamba create --yes --quiet --prefix $$prefix --channel conda-forge python=$(1) pip; \
+		else \
+			python=; echo "SKIPPED: there is no Python $(1), and no micromamba to install it" >&2; \
+		fi; \
+	fi
+
 NEWEST := 3.14
 # `test` runs these suites on the interpreted modules, and `test-newest` on the compiled ones.
 COMPILED := $(addprefix tests/unit/,machine storage node/deliveries rpc/users)
 
 .PHONY: test-newest
 test-newest: ## Run the unit tests on the newest Python (from conda-forge if not installed)
-	@set -e; python=$$(command -v python$(NEWEST) || true); \
-	if [ -z "$$python" ] && command -v micromamba > /dev/null; then \
-		python=$(abspath $(VENV))/conda-python/bin/python; \
-		test -x $$python || micromamba create --yes --quiet --prefix $(VENV)/conda-python --channel conda-forge python=$(NEWEST); \
-	fi; \
-	test -n "$$python" || { echo "SKIPPED: there is no Python $(NEWEST), and no micromamba to install it" >&2; exit 0; }; \
+	@set -e; $(call FIND_PYTHON,$(NEWEST)); \
+	test -n "$$python" || exit 0; \
 	test -x $(VENV)/newest/bin/python || $$python -m venv $(VENV)/newest; \
 	KVRAFT_COMPILE=0 $(VENV)/newest/bin/python -m pip install --quiet --disable-pip-version-check --editable '.[dev]'; \
 	CFLAGS=-O0 $(VENV)/newest/bin/python deploy/extensions.py; \
@@ -252,16 +259,22 @@ chart: ## Render the Helm chart with the values in tests/deploy (needs Helm)
 		helm template chat deploy/helm/kvraft --namespace messages --values $$values > $${values/.values/}; \
 	done
 
+PYTHONS ?= 3.11 3.12 3.13 $(NEWEST)
+
 .PHONY: release
-release: install ## Reproducibly build the wheel, source archive, protobuf descriptors and chat SDK in dist/
+release: install ## Reproducibly build the wheels, source archive, protobuf descriptors and client packages in dist/ (PYTHONS="3.11 3.12 3.13 3.14")
 	@rm -rf dist && KVRAFT_COMPILE=0 $(BIN)/python -m hatchling build
+	@set -e; for version in $(PYTHONS); do \
+		$(call FIND_PYTHON,$$version); \
+		test -z "$$python" || $(BIN)/python deploy/release/manylinux.py dist $$python; \
+	done
 	@$(PROTOC) --include_imports --include_source_info --descriptor_set_out=dist/kvraft.binpb $(PUBLIC_PROTOS)
-	@$(IF_NPM) cd clients/chat && npm --silent ci && npm --silent pack --pack-destination ../../dist
+	@$(BIN)/python deploy/release/libraries.py dist
 	@cd dist && sha256sum * > SHA256SUMS && cat SHA256SUMS
 
 .PHONY: sbom
-sbom: install ## Write a CycloneDX SBOM with known vulnerabilities to dist/kvraft.cdx.json
-	@mkdir -p dist && $(BIN)/python -m pip_audit --skip-editable --format cyclonedx-json --output dist/kvraft.cdx.json
+sbom: install ## Write a CycloneDX SBOM with known vulnerabilities to dist/kvraft.cdx.json; after `make release`, it includes libnghttp2
+	@mkdir -p dist && $(BIN)/python deploy/release/sbom.py dist/kvraft.cdx.json
 
 .PHONY: demo
 demo: install-demo ## Install only kvraft, and demonstrate messaging and leader failover on 3 nodes

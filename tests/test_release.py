@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import shutil
 import subprocess
@@ -10,6 +11,7 @@ import sys
 import tarfile
 import zipfile
 from pathlib import Path
+from xml.etree import ElementTree
 
 import pytest
 
@@ -27,6 +29,13 @@ def built(source: Path, target: str, into: Path) -> Path:
     )
     (file,) = into.iterdir()
     return file
+
+
+def test_the_libraries_have_the_version_of_the_server() -> None:
+    clients = ROOT / "clients"
+    versions = {json.loads(file.read_text())["version"] for file in clients.glob("*/package.json")}
+    versions.add(ElementTree.parse(clients / "java" / "pom.xml").findtext("{*}version"))
+    assert versions == {__version__}
 
 
 @pytest.mark.skipif(

@@ -17,6 +17,8 @@
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
+    <!-- A fixed time makes the jars reproducible. -->
+    <project.build.outputTimestamp>2020-02-02T00:00:00Z</project.build.outputTimestamp>
     <protos>${project.basedir}/../../protos</protos>
     <grpc.version>1.86.0</grpc.version>
     <protobuf.version>4.36.2</protobuf.version>
@@ -154,6 +156,10 @@
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
         <version>3.11.0</version>
+      </plugin>
+      <plugin>
+        <artifactId>maven-jar-plugin</artifactId>
+        <version>3.4.2</version>
       </plugin>
       <plugin>
         <artifactId>maven-source-plugin</artifactId>

@@ -1,14 +1,16 @@
 # docker build -f deploy/container/Dockerfile -t kvraft .
 FROM python:3.14-slim AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev libnghttp2-14
+RUN pip install --no-cache-dir 'auditwheel>=6.5' patchelf
 COPY . /src
-RUN pip wheel --no-cache-dir --wheel-dir /wheels '/src[gateway,tracing]'
+# The wheel of `make release`, which bundles libnghttp2, and its dependencies.
+RUN python /src/deploy/release/manylinux.py /wheels \
+    && pip wheel --no-cache-dir --wheel-dir /wheels "$(echo /wheels/kvraft-*.whl)[gateway,tracing]"
 
 FROM python:3.14-slim
-RUN apt-get update && apt-get install --yes --no-install-recommends libnghttp2-14 && rm -rf /var/lib/apt/lists/*
 RUN --mount=type=bind,from=build,source=/wheels,target=/wheels \
     pip install --no-cache-dir --no-index --find-links /wheels 'kvraft[gateway,tracing]' \
-    && python -c 'from kvraft import compiled; assert compiled.in_use()' \
+    && python -c 'import kvraft.transport.nghttp2; from kvraft import compiled; assert compiled.in_use()' \
     && install -d -o 65532 -g 65532 -m 700 /data
 USER 65532:65532
 VOLUME /data

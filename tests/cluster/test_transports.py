@@ -53,6 +53,7 @@ def test_without_the_binding_a_node_uses_grpcio_and_says_so(tmp_path):
             await cluster.said(1, "the nghttp2 transport is unavailable")
             shown = await run("kvctl", f"--endpoints={cluster.endpoints}", "status")
             assert f"{cluster.endpoints}: uses the grpcio transport" in shown
+            assert "runtime: grpcio transport, " in shown
             await cluster.kill(1)
             cluster.flags = ["--transport=nghttp2"]
             cluster.start(1)

@@ -170,10 +170,23 @@ def _auth(statuses: Mapping[str, Status]) -> Iterator[str]:
     yield from {alarm.kind: f"{alarm.kind}: {alarm.message}" for alarm in shared}.values()
 
 
+def _runtimes(statuses: Mapping[str, Status]) -> Iterator[str]:
+    """Yields the transport and the kind of modules, with the endpoints if they differ."""
+    endpoints: dict[str, list[str]] = {}
+    for endpoint, each in statuses.items():
+        if each.transport:
+            modules = "compiled" if each.compiled else "interpreted"
+            endpoints.setdefault(f"{each.transport} transport, {modules} modules", []).append(endpoint)
+    for text, some in endpoints.items():
+        is_common = len(some) == len(statuses)
+        yield f"runtime: {text}" if is_common else f"runtime of {', '.join(some)}: {text}"
+
+
 def _notes(answers: dict[str, Status | KvraftError]) -> Iterator[str]:
     from kvraft.client import KvraftError
 
     yield from _auth(answering(answers))
+    yield from _runtimes(answering(answers))
     for endpoint, answer in answers.items():
         if not isinstance(answer, KvraftError):
             for alarm in answer.alarms:
