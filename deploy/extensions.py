@@ -45,6 +45,8 @@ MODULE_DIRECTIVES = (
     "auto_pickle=False",
     "binding=False",
 )
+QUICK = "-Og -DCYTHON_UNPACK_METHODS=0 -DCYTHON_USE_DICT_VERSIONS=0"
+"""The optimization of `--quick`. The macros omit two fast paths that Cython repeats at every call."""
 COMPILER_HEAP = "--param=ggc-min-heapsize=262144"
 """GCC collects no garbage below 256 MiB, which saves time and does not change the binary."""
 CACHE_SECONDS = 14 * 24 * 3600
@@ -137,7 +139,7 @@ def compiler(optimization: str) -> list[str]:
     """Returns the command that compiles a C file into a shared library."""
     linking = ["-bundle", "-undefined", "dynamic_lookup"] if sys.platform == "darwin" else ["-shared"]
     # NDEBUG removes the C assertions in Python's headers. Python's assert statements remain.
-    flags = [optimization, "-g0", "-fPIC", "-fwrapv", "-fno-strict-aliasing", "-DNDEBUG", "-w"]
+    flags = [*optimization.split(), "-g0", "-fPIC", "-fwrapv", "-fno-strict-aliasing", "-DNDEBUG", "-w"]
     program, extra = os.environ.get("CC") or "cc", os.environ.get("CFLAGS", "")
     return [*shlex.split(program), *linking, *flags, *shlex.split(extra)]
 
@@ -256,7 +258,7 @@ def build(target: Path, store: Path, *, is_quick: bool) -> None:
     if reason := obstacle():
         raise BuildError(reason)
     wanted = [
-        replace(each, optimization="-Og")
+        replace(each, optimization=QUICK)
         if is_quick and not any((place / each.binary()).exists() for place in (target, store))
         else each
         for each in extensions()
