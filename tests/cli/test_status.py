@@ -35,6 +35,15 @@ def test_alarms_are_told_in_full(run: Run, server: FakeServer, node: FakeNode) -
     assert result.stdout.splitlines()[2] == f"{server.endpoint}: diverged on member 3: re-seed it"
 
 
+def test_the_runtime_is_shown_once_unless_nodes_differ(run: Run, server: FakeServer, node: FakeNode) -> None:
+    node.transport, node.compiled = "nghttp2", True
+    assert "runtime: nghttp2 transport, compiled modules" in run("status").stdout.splitlines()
+    with FakeServer(FakeNode(member_id=2, transport="nghttp2")) as other:
+        lines = run("--endpoints", f"{server.endpoint},{other.endpoint}", "status").stdout.splitlines()
+        assert f"runtime of {server.endpoint}: nghttp2 transport, compiled modules" in lines
+        assert f"runtime of {other.endpoint}: nghttp2 transport, interpreted modules" in lines
+
+
 def test_as_json(run: Run, server: FakeServer) -> None:
     dead = dead_endpoint()
     result = run("--endpoints", f"{server.endpoint},{dead}", "-o", "json", "status")

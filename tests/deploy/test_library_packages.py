@@ -46,7 +46,8 @@ SAMPLE
 """
 JAVA = """public class App {
     public static void main(String[] endpoints) {
-        try (var client = dev.kvraft.Client.builder(endpoints).build()) {
+        var builder = dev.kvraft.Client.builder(endpoints).timeout(java.time.Duration.ofMinutes(2));
+        try (var client = builder.build()) {
             client.sessions().registerDevice(device -> device.setUserId("bob").setDeviceId("phone")).join();
         }
     }

@@ -61,6 +61,8 @@ class FakeNode:
     delete_range_max: int = 10_000
     keys: dict[bytes, kv_pb2.KeyValue] = field(default_factory=dict)
     revision: int = 0
+    transport: str = ""
+    compiled: bool = False
     alarms: list[cluster_pb2.Alarm] = field(default_factory=list)
     calls: list[tuple[str, object]] = field(default_factory=list)
     """(method, request) of everything that arrived."""
@@ -381,6 +383,8 @@ class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
         return cluster_pb2.StatusResponse(
             header=self._node.header(),
             version="9.8.7",
+            transport=self._node.transport,
+            compiled=self._node.compiled,
             cluster_name="test",
             role=cluster_pb2.ROLE_LEADER if leads else cluster_pb2.ROLE_FOLLOWER,
             commit_index=41,
