@@ -13,7 +13,7 @@ the result. The client library, gRPC and rich are imported lazily to keep help a
 - Output: `output` (text or JSON), `objects` (JSON conversion), `messages` (message formatting), `progress`,
   `files` (atomic writes).
 - Errors: `failure` converts exceptions to messages and `exit_codes`.
-- Process: `signals`, `streams` (standard I/O), `children` (subprocesses).
+- Process: `signals`, `streams` (standard I/O), `children` (subprocesses), `deferred` (unused imports).
 - Transactions: `txn_text` and `txn_json` (parsers), `txn_answer` (results).
 - Import and export: `json_lines` (shared parsing), `key_lines` and `message_lines` (formats), `sources`
   (files, etcd, Redis), `expiring` (keys with TTLs), `importing` (resumable message import).

@@ -8,13 +8,14 @@ from typing import NoReturn
 
 # Most commands are over before there is garbage worth looking for, and looking at all that is imported would
 # be a fifth of their time.
-gc.set_threshold(100_000)
+gc.set_threshold(200_000)
 
-from kvctl import signals, streams  # noqa: E402
+from kvctl import deferred, signals, streams  # noqa: E402
 
 
 def main() -> NoReturn:
     """Runs the command line of the process."""
+    deferred.install()
     streams.prepare()
     with signals.raised():
         try:

@@ -22,7 +22,7 @@ WordT = TypeVar("WordT", bound=str)
 _GZIP = b"\x1f\x8b"
 _UNSUPPORTED = {b"PK\x03\x04": "zip", b"\xfd7zX": "xz", b"\x28\xb5\x2f\xfd": "zstd", b"BZh9": "bzip2"}
 _HEAD_BYTES = 4
-_SURROGATE = re.compile("[\ud800-\udfff]")
+_SURROGATE = "[\ud800-\udfff]"
 _BOOLEANS = {
     **dict.fromkeys(("true", "yes", "on", "1"), True),
     **dict.fromkeys(("false", "no", "off", "0"), False),
@@ -93,7 +93,7 @@ def stream_lines(file: IO[bytes], name: str, *, keep_line_endings: bool = False)
 
 def encoding_problem(line: str) -> str | None:
     """Returns why a line from `stream_lines` is not valid text, or None."""
-    found = None if line.isascii() else _SURROGATE.search(line)
+    found = None if line.isascii() else re.search(_SURROGATE, line)
     if found is None:
         return None
     code = ord(found[0])

@@ -62,6 +62,8 @@ class KeyValue:
 
 @dataclass(frozen=True, slots=True)
 class PutResult:
+    """The result of `Kv.put`."""
+
     header: Header
     previous: KeyValue | None
     """The previous key-value pair, if the key existed and `return_previous` was set."""
@@ -69,6 +71,8 @@ class PutResult:
 
 @dataclass(frozen=True, slots=True)
 class GetResult:
+    """The result of `Kv.get`."""
+
     header: Header
     kv: KeyValue | None
     """The key-value pair, or None if the key does not exist."""

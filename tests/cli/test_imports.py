@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import ast
+import json
 import os
 import subprocess
 import sys
 
 import pytest
 
+from kvctl import deferred
 from tests.fakes.kv_server import FakeNode, FakeServer
 
 HEAVY = {"grpc", "google.protobuf", "rich", "asyncio", "kvraft.client", "kvraft.v1", "subprocess"}
@@ -28,7 +30,9 @@ OTHER_CALLS = {
 def imported(*arguments: str, **environment: str) -> set[str]:
     """The modules that a command line has imported when it ends."""
     look = (
-        "import os, sys; os._exit = lambda code: print(sorted(sys.modules), file=sys.stderr);"
+        "import os, sys; os._exit = lambda code: print("
+        "[name for name, each in sys.modules.items() if type(each).__name__ != '_Placeholder'], "
+        "file=sys.stderr);"
         "from kvctl.__main__ import main; main()"
     )
     result = subprocess.run(
@@ -67,6 +71,24 @@ def test_a_read_waits_for_what_it_uses(server: FakeServer, node: FakeNode) -> No
     assert not modules & {
         "rich",
         "grpc_status",
+        "ssl",
+        "textwrap",  # for a traceback that nobody reads
+        "cryptography",
+        "importlib.metadata",
+        "google.protobuf.text_format",
         *(f"kvraft.client.{name}" for name in SERVICES | OTHER_CALLS),
     }
     assert {name for name in modules if name.startswith("kvctl.commands.")} == {"kvctl.commands.get"}
+
+
+def test_a_deferred_module_works_when_it_is_needed() -> None:
+    program = (
+        "from kvctl import deferred; deferred.install();"
+        "import asyncio, json, ssl, sys; from gzip import compress;"
+        "assert '_ssl' not in sys.modules;"
+        "assert isinstance(ssl.create_default_context(), ssl.SSLContext);"
+        "assert asyncio.base_events.sslproto.SSLProtocol;"
+        "print(json.dumps([name for name in deferred.MODULES if sys.modules[name].__file__]))"
+    )
+    result = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=60, check=True)
+    assert json.loads(result.stdout) == list(deferred.MODULES)

@@ -73,7 +73,12 @@ class _Requests:
         return self
 
     async def __anext__(self) -> pipeline_pb2.PipelineRequest:
-        return await self._next(self)
+        try:
+            return await self._next(self)
+        except asyncio.CancelledError:
+            if not self.is_over:
+                raise
+            raise StopAsyncIteration from None  # for any other exception, gRPC formats a traceback
 
 
 class BatchStream:
