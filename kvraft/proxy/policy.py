@@ -116,7 +116,9 @@ def read_policy(path: Path) -> Policy:
     """Returns what a file says. Raises ValueError, which names what is wrong."""
     try:
         found = tomllib.loads(text_files.read_text(path))
-    except (OSError, ValueError) as error:
+    except OSError as error:
+        raise ValueError(f"{path}: {error.strerror}") from None
+    except ValueError as error:
         raise ValueError(f"{path}: {error}") from None
     if unknown := found.keys() - {field.name for field in fields(Policy)}:
         raise ValueError(f"{path}: unknown setting {min(unknown)}")

@@ -53,3 +53,12 @@ def test_a_transaction_is_utf_8_in_an_ascii_locale(served: Served, flags: list[s
 def test_a_json_transaction_in_another_encoding_is_rejected_with_the_line(served: Served) -> None:
     result = served.run("txn", "--json", stdin='{"success":\n["é"]}'.encode("latin-1"))
     assert (result.exit_code, "line 2: invalid byte 0xe9 in column 3" in result.stderr) == (2, True)
+
+
+def test_an_invalid_key_set_or_token_is_rejected_with_its_file(served: Served, tmp_path: Path) -> None:
+    file = tmp_path / "input"
+    file.write_text('{"keys": [\n{},]}')
+    result = served.run("issuer", "set", "login", str(file), "--audience", "chat")
+    assert result.exit_code == 2
+    assert f"{file} is not a JSON Web Key Set: line 2, column 3" in result.stderr
+    assert f"{file}: the token is empty or" in served.run("--token-file", str(file), "get", "k").stderr

@@ -109,10 +109,16 @@ def set_(
     if file is None and not jwks_url:
         raise click.UsageError("specify JWKS_FILE or --jwks-url")
     audiences = tuple(dict.fromkeys(audiences))
+    jwks = "" if file is None else text_files.read_text(file)
+    if file is not None:
+        try:
+            text_files.parse_json(jwks)
+        except ValueError as error:
+            raise click.UsageError(f"{file} is not a JSON Web Key Set: {error}") from None
     with connect(settings) as client:
         header = client.auth.update_issuer(
             name,
-            text_files.read_text(file) if file else "",
+            jwks,
             audience=audiences[0],
             additional_audiences=audiences[1:],
             operations_per_second=operations,

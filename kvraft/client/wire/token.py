@@ -48,6 +48,8 @@ def _read(file: Path) -> Headers:
         return _headers_of(text_files.decode(file.read_bytes(), str(file)).strip())
     except OSError as error:
         raise ValueError(f"{file}: cannot read the token: {error.strerror}") from None
+    except ValueError as error:
+        raise ValueError(f"{file}: {error}; the file must hold one token and nothing else") from None
 
 
 def _headers_of(token: str) -> Headers:
