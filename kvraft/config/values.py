@@ -119,6 +119,10 @@ def read_directory(value: object) -> Path:
     if not isinstance(value, str) or not value or "\0" in value:
         raise ValueError(value)
     try:
+        os.fsencode(value)
+    except UnicodeEncodeError:  # a name from a file, which the locale's encoding cannot represent
+        value = os.fsdecode(value.encode())
+    try:
         return Path(value).expanduser().absolute()
     except RuntimeError:
         raise ValueError(f"{value}: there is no such user") from None

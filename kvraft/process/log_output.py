@@ -165,3 +165,5 @@ def open_standard_streams() -> None:
             os.fstat(descriptor)
         except OSError:
             os.open(os.devnull, os.O_RDWR)
+    if isinstance(sys.stdout, io.TextIOWrapper):  # `config show` prints TOML, which is always UTF-8
+        sys.stdout.reconfigure(encoding="utf-8", errors="surrogateescape")

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
 from dataclasses import fields, replace
 from pathlib import Path
 
@@ -498,3 +501,10 @@ def test_encoding_and_letter_case_do_not_matter(path: Path, encoding: str) -> No
     path.write_text(FILE + 'Log_Level = "DEBUG"\n', encoding=encoding, newline="\r\n")
     config = load(path, {"KVRAFT_INSECURE": "True"}, log_format="JSON")
     assert (config.log_level, config.log_format, config.insecure) == ("debug", "json", True)
+
+
+def test_a_path_is_utf_8_in_an_ascii_locale() -> None:
+    program = "from kvraft.config.values import read_directory; print(bytes(read_directory('/caf\\xe9')))"
+    environment = {**os.environ, "LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
+    printed = subprocess.check_output([sys.executable, "-c", program], env=environment, text=True)
+    assert printed.strip() == repr("/café".encode())
