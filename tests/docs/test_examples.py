@@ -39,6 +39,8 @@ NOT_RUN = {
         (
             "kvctl cell add 1 10.0.1.1:7002 10.0.1.2:7002 10.0.1.3:7002",
             "kvctl cell drain 2",
+            "kvctl cell rejoin 1",
+            "kvctl --endpoints 10.0.1.1:7001 cell rejoin 0 10.0.9.1:7002",
             "kvctl cell remove 2 --audit-file audit-cell2.jsonl",
             "kvctl shard plan -f plan.json",
             "kvctl shard apply plan.json",

@@ -50,7 +50,7 @@ COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
 )
 @pass_settings
 def status(settings: Settings, *, check: bool, all_cells: bool) -> None:
-    """Show the status and alarms of each endpoint, and whether auth is enabled.
+    """Show the status, alarms and auth state of each endpoint.
 
     Queries all endpoints concurrently and works without a leader. Healthy nodes with the same APPLIED index
     have the same DIGEST. FILE is the size of the state file, and STATE is the part in use. A line for each
