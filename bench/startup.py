@@ -19,7 +19,7 @@ from kvraft.client import SyncClient
 from kvraft.local.child_nodes import TemporaryDirectory
 from kvraft.testing import LocalCluster
 
-GET = ("-m", "kvctl", "get", "greeting", "--timeout", "120")
+GET = ("-c", "from kvctl.__main__ import main; main()", "get", "greeting", "--timeout", "120")
 FLOOR = (
     "-c",
     "import gc, os; gc.disable(); from kvctl import deferred; deferred.install(); "
