@@ -1,4 +1,4 @@
-"""gRPC inside the event loop, on the system's libnghttp2: no threads, and no task for a batched unary call.
+"""gRPC inside the event loop, on libnghttp2: no threads, and no task for a batched unary call.
 
 The library parses HTTP/2 and compresses headers. This package adds gRPC, TLS and the limits. `Server` and
 `Channel` implement the parts of `grpc.aio` that a node uses, so generated stubs and handlers run on either.

@@ -15,7 +15,10 @@ def why_unavailable() -> str:
     try:
         import kvraft.transport.nghttp2  # noqa: F401
     except ModuleNotFoundError:
-        return "its extension is not built; install a C compiler and libnghttp2, then reinstall kvraft"
+        return (
+            "its extension is not built; install a manylinux wheel of kvraft, "
+            "or install a C compiler and libnghttp2 and reinstall kvraft"
+        )
     except ImportError as error:
         return f"its extension cannot be loaded: {error}"
     return ""
