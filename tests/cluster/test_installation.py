@@ -93,7 +93,7 @@ def test_no_wheel_is_released_without_its_extensions(monkeypatch: pytest.MonkeyP
 @needs_git
 def test_installation_from_a_git_url_compiles_and_shows_progress(tmp_path: Path) -> None:
     programs = new_venv(tmp_path / "venv")
-    output = run(programs / "pip", "install", "--verbose", f"kvraft @ git+{ROOT.as_uri()}")
+    output = run(programs / "pip", "install", "--verbose", f"git+{ROOT.as_uri()}")
     assert "C extensions ..." in output
     assert FAST in node_of(programs)[0]
 
