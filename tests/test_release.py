@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import runpy
 import shutil
 import subprocess
 import sys
@@ -29,6 +30,13 @@ def built(source: Path, target: str, into: Path) -> Path:
     )
     (file,) = into.iterdir()
     return file
+
+
+def test_the_sbom_lists_packages_that_could_not_be_audited() -> None:
+    unaudited = runpy.run_path(str(ROOT / "deploy" / "release" / "sbom.py"))["unaudited"]
+    names = {each["name"] for each in unaudited([{"name": "PyJWT"}])}
+    assert "lmdb" in names
+    assert "pyjwt" not in names
 
 
 def test_the_libraries_have_the_version_of_the_server() -> None:

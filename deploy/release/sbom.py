@@ -11,8 +11,11 @@ import json
 import subprocess
 import sys
 import zipfile
+from importlib import metadata
 from pathlib import Path
 from typing import Any
+
+from packaging.utils import canonicalize_name
 
 
 def bundled(directory: Path) -> list[dict[str, Any]]:
@@ -28,13 +31,27 @@ def bundled(directory: Path) -> list[dict[str, Any]]:
     return list(found.values())
 
 
+def unaudited(audited: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Returns the installed packages that pip-audit omits because its service does not know them."""
+    known = {"kvraft", *(canonicalize_name(each["name"]) for each in audited)}
+    installed = {canonicalize_name(each.name): each.version for each in metadata.distributions()}
+    return [
+        {"type": "library", "name": name, "version": version}
+        for name, version in sorted(installed.items())
+        if name not in known
+    ]
+
+
 def write(file: Path) -> int:
     """Writes the SBOM and returns pip-audit's exit code."""
     command = [sys.executable, "-m", "pip_audit", "--skip-editable", "--format=cyclonedx-json"]
     audit = subprocess.run(command, stdout=subprocess.PIPE, check=False)
     if audit.stdout:
         sbom = json.loads(audit.stdout)
-        sbom["components"] += bundled(file.parent)
+        audited = sbom.get("components", [])
+        if others := unaudited(audited):
+            print(f"warning: {len(others)} packages were not checked for vulnerabilities", file=sys.stderr)
+        sbom["components"] = audited + others + bundled(file.parent)
         file.write_text(json.dumps(sbom, indent=2) + "\n")
     return audit.returncode
 
