@@ -19,7 +19,7 @@ from kvraft.config.values import ConfigError, read_directory
 from kvraft.console.commands import console
 from kvraft.etcd.commands import etcd
 from kvraft.gateway.commands import gateway
-from kvraft.process import exit_codes, log_output, signals
+from kvraft.process import exit_codes, log_output, repeats, signals
 from kvraft.process.descriptors import TooFewDescriptorsError
 from kvraft.process.logs import configure_logs
 from kvraft.process.usage import check_python, refuse
@@ -85,7 +85,14 @@ class _Directory(click.ParamType[Path]):
         return path
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+class _Root(click.Group):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        for warning in repeats.check(ctx, args, refused=("--take-shards", "--encryption-key", "--device")):
+            click.echo(f"kvraft: warning: {warning}", err=True)
+        return super().parse_args(ctx, args)
+
+
+@click.group(cls=_Root, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(described(), message="%(prog)s %(version)s")
 def main() -> None:
     """kvraft: a replicated store for messaging back ends."""

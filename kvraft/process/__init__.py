@@ -10,4 +10,5 @@ Modules:
     supervisor   systemd notifications
     exit_codes   process exit codes
     usage        command-line errors
+    repeats      options that are given twice but take one value
 """

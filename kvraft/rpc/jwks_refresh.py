@@ -35,8 +35,9 @@ if TYPE_CHECKING:
 POLL_S = 300.0
 RETRY_S = 10.0
 """After a failed refresh, and between two downloads that tokens trigger."""
-WAIT_S = 2.0
-"""How long a call with an unknown `kid` waits for a download."""
+WAIT_S = 1.0
+"""Calls with an unknown `kid` wait for a download until it is this old. Clients would take a longer wait for
+a failure of the node."""
 
 _log = structlog.get_logger(__name__)
 _threads = ThreadPoolExecutor(ISSUERS_MAX, "kvraft-jwks")
@@ -49,6 +50,7 @@ class _Source:
     next_poll_s: float = -math.inf
     next_demand_s: float = -math.inf
     task: asyncio.Task[None] | None = None
+    started_s: float = 0.0
     failure: str = ""
     """Why the last refresh failed."""
     is_conclusive: bool = False
@@ -99,11 +101,12 @@ class JwksRefresher:
         if source.task is None and time.monotonic() >= source.next_demand_s:
             self._start(source, is_demanded=True)
         if source.task is not None:
-            await asyncio.wait([source.task], timeout=WAIT_S)
+            await asyncio.wait([source.task], timeout=max(0.0, source.started_s + WAIT_S - time.monotonic()))
         return source.task is None and source.is_conclusive
 
     def _start(self, source: _Source, *, is_demanded: bool = False) -> None:
         if source.task is None:
+            source.started_s = time.monotonic()
             # An empty context: the node makes this write, not the caller who triggered it.
             source.task = asyncio.create_task(self._run(source, is_demanded), context=Context())
 
@@ -112,8 +115,9 @@ class JwksRefresher:
         try:
             await self._refresh(source)
         except (OSError, ValueError, RequestError) as error:
-            is_superseded = isinstance(error, RequestError) and error.reason is Reason.ISSUER_NOT_FOUND
-            if not is_superseded:  # by another node's refresh, or by an administrator
+            if isinstance(error, RequestError) and error.reason is Reason.ISSUER_NOT_FOUND:
+                is_demanded = False  # another node or an administrator was first, so the next token may retry
+            else:
                 source.failure = str(error) or type(error).__name__
                 self._failures[name] += 1
                 _log.warning("JWKS refresh failed", issuer=name, cause=source.failure)

@@ -1,11 +1,14 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 import grpc
 import pytest
 
+from kvctl.commands import rolling_restart
 from kvctl.commands.status import COLUMNS
+from kvraft.client import SyncClient
 from kvraft.v1 import cluster_pb2
 from tests.cli.conftest import Run
 from tests.fakes.kv_server import Failure, FakeNode, FakeServer, dead_endpoint
@@ -42,6 +45,21 @@ def test_the_runtime_is_shown_once_unless_nodes_differ(run: Run, server: FakeSer
         lines = run("--endpoints", f"{server.endpoint},{other.endpoint}", "status").stdout.splitlines()
         assert f"runtime of {server.endpoint}: nghttp2 transport, compiled modules" in lines
         assert f"runtime of {other.endpoint}: nghttp2 transport, interpreted modules" in lines
+
+
+def test_an_advisory_alarm_fails_the_check_but_permits_a_restart(
+    run: Run, server: FakeServer, node: FakeNode
+) -> None:
+    node.advisory_alarms.append(
+        cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_TOKEN_EXPIRING, message="renew")
+    )
+    result = run("status", "--check")
+    assert result.exit_code == 3
+    assert "token-expiring: renew" in result.stdout.splitlines()
+    with SyncClient(server.endpoint) as client:
+        status = client.cluster.status()
+    alone = {server.endpoint: replace(status, members=())}
+    assert rolling_restart._wrong(alone, alone) is None
 
 
 def test_as_json(run: Run, server: FakeServer) -> None:

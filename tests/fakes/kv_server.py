@@ -64,6 +64,7 @@ class FakeNode:
     transport: str = ""
     compiled: bool = False
     alarms: list[cluster_pb2.Alarm] = field(default_factory=list)
+    advisory_alarms: list[cluster_pb2.Alarm] = field(default_factory=list)
     calls: list[tuple[str, object]] = field(default_factory=list)
     """(method, request) of everything that arrived."""
     failures: defaultdict[str, deque[Failure | None]] = field(default_factory=lambda: defaultdict(deque))
@@ -408,6 +409,7 @@ class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
                 )
             ],
             alarms=self._node.alarms,
+            advisory_alarms=self._node.advisory_alarms,
         )
 
 

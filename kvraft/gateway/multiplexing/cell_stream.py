@@ -40,6 +40,8 @@ SLOT_S = 1.0
 RETRY_S = (0.02, 0.5)
 REQUEST_BYTES = 256 << 10
 _PATH = "/kvraft.v1.GatewayService/Multiplex"
+_REPORTED = (Reason.JWKS_UNAVAILABLE.name, Reason.AUTH_DISABLED.name)
+"""Retryable refusals of a hello that another leader would repeat."""
 _PERMANENT = (Reason.FEATURE_LEVEL.name, Reason.UNIMPLEMENTED.name)
 _RESUMED = (Reason.NOT_LEADER.name, Reason.SESSION_EXPIRED.name)
 """After these, the handle is opened again in the same cell."""
@@ -231,6 +233,8 @@ class CellStream:
             self._is_serving = False  # the node ends the stream when its writes have finished
         if error.reason in _RESUMED:
             self._wait(connection)
+        elif connection.is_new and error.reason in _REPORTED:
+            connection.end(error)
         elif is_retried(error) or (error.reason == Reason.OVERLOADED.name and not connection.is_new):
             self._owner.relocate(connection)
         else:

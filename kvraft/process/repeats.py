@@ -1,0 +1,68 @@
+"""Detects repeated options that take one value, of which click would silently keep the last.
+
+For most options that is the convention: a wrapper script sets a default, and its caller overrides it.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Collection, Iterator, Sequence
+
+import click
+
+_COMMAS = "separate several values with commas"
+_CONCATENATE = "concatenate several CAs in one file"
+_ONE = "it takes one value"
+_ADVICE = {
+    **dict.fromkeys(("--endpoints", "--backup-keep"), _COMMAS),
+    **dict.fromkeys(
+        ("--ca-file", "--source-ca-file", "--tls-client-ca-file", "--peer-tls-ca-file"), _CONCATENATE
+    ),
+    **dict.fromkeys(("--config", "--policy-file", "--file", "--exec", "--listen", "--client-address"), _ONE),
+    **dict.fromkeys(("--backup-directory", "--backup-command", "--backup-partial-command"), _ONE),
+}
+"""Options whose repetition may be meant either as an override or as a list. It causes a warning."""
+
+
+def check(root: click.Context, args: Sequence[str], *, refused: Collection[str]) -> Iterator[str]:
+    """Yields the warnings for a command line. Raises UsageError if a `refused` option has several values."""
+    names = [each.partition("=")[0] for each in args if each.startswith("-")]
+    if root.resilient_parsing or len(set(names)) == len(names):
+        return
+    for option in _repeated(root, list(args)):
+        for name in option.opts:
+            if name in refused:
+                raise click.UsageError(f"{name} was given more than once, but it takes one value", root)
+            if name in _ADVICE:
+                yield f"only the last {name} is used; {_ADVICE[name]}"
+
+
+def _repeated(context: click.Context, args: list[str]) -> Iterator[click.Option]:
+    """Yields the options with different values in one command of the line. Other errors are left to click."""
+    command = context.command
+    single = [
+        each
+        for each in command.params
+        if isinstance(each, click.Option) and not (each.multiple or each.is_flag or each.count)
+    ]
+    reader = click.Command(
+        command.name, params=[_as_list(each) if each in single else each for each in command.params]
+    )
+    try:
+        values, rest, _ = reader.make_parser(context).parse_args(args)
+        is_nested = isinstance(command, click.Group) and rest
+        name, inner, rest = command.resolve_command(context, rest) if is_nested else (None, None, rest)
+    except click.UsageError:
+        return
+    for option in single:
+        given = values.get(option.name or "")
+        if isinstance(given, list) and len(set(given)) > 1:
+            yield option
+    if inner is not None:
+        yield from _repeated(click.Context(inner, context, name, **inner.context_settings), rest)
+
+
+def _as_list(option: click.Parameter) -> click.Parameter:
+    listed = copy.copy(option)
+    listed.multiple = True
+    return listed

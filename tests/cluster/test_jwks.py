@@ -1,0 +1,93 @@
+"""Key rotation as an end user meets it: through the gateway, with a provider on loopback."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kvraft.v1 import session_pb2
+from tests.cluster.cells import Cells
+from tests.cluster.devices import Device
+from tests.cluster.fronts import bearer, secured_front
+from tests.cluster.harness import run, tls_flags, until
+from tests.unit.rpc.test_end_users import ISSUER, OTHER, SECRET, signed
+from tests.unit.rpc.test_jwks_refresh import NEW, key_set, providing, rsa_keys
+
+pytestmark = pytest.mark.nightly
+
+
+def token(key: Any, kid: str, user_id: str, audience: str) -> str:
+    now_s = int(time.time())
+    return signed(
+        key, headers={"kid": kid}, sub=user_id, dev="phone", aud=audience, iat=now_s, exp=now_s + 600
+    )
+
+
+def check(flags: list[str]) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "kvctl", *flags, "status", "--check"]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize(("cell_count", "nodes"), [(1, 3), (2, 1)])
+def test_a_slow_rotation_to_1000_keys_and_an_outage(tmp_path: Path, cell_count: int, nodes: int) -> None:
+    async def story() -> None:
+        cells = Cells(tmp_path, cells=cell_count, nodes=nodes, auth=True)
+        last = cells[cell_count - 1]
+        async with cells:
+            kvctl = [f"--endpoints={last.endpoints}", *tls_flags(cells[0].auth.admin_tls)]
+            if cell_count > 1:
+                await cells.move_shards(0, 1, 64)
+            ann = await cells.user_in(1) if cell_count > 1 else "ann"
+            audiences = ["--audience=web", "--audience=ios"]
+            await run("kvctl", *kvctl, "issuer", "set", ISSUER, *audiences, f"--jwks-url={provider.url}")
+            old, new = token(SECRET, "1", ann, "web"), token(OTHER, "2", ann, "ios")
+            path = f"/v1/users/{ann}/devices"
+            with (
+                secured_front(last, "--timeout=3") as gateway,
+                Device(gateway.address, old) as refreshing,
+                Device(gateway.address, token(SECRET, "1", "bob", "ios")) as withdrawn,
+            ):
+                refreshing.ready()
+                withdrawn.ready()
+                provider.responds.clear()
+                provider.body = key_set(*rsa_keys(998), NEW, json.loads(provider.body)["keys"][0])
+                refreshing.frame(refresh_token=new)
+                slow = gateway.ask("GET", path, headers=bearer(new))
+                assert (slow.status, slow.json["reason"]) == (503, "JWKS_UNAVAILABLE")
+                with Device(gateway.address, token(OTHER, "2", "eve", "web")) as connecting:
+                    closed = connecting.closed()
+                    assert (closed.reason, closed.retry_after_ms > 0) == ("JWKS_UNAVAILABLE", True)
+                provider.responds.set()
+                until(lambda: gateway.ask("GET", path, headers=bearer(new)).status == 200, "the key arrives")
+                refreshing.wait(lambda: refreshing.state.HasField("refreshed"))
+                refreshing.call(session_pb2.ListDevicesRequest(user_id=ann))
+                assert "1,000 keys" in await run("kvctl", *kvctl, "issuer", "list")
+
+                def is_reported() -> bool:
+                    unknown = gateway.ask("GET", path, headers=bearer(token(OTHER, "3", ann, "web")))
+                    return unknown.status == 503 and check(kvctl).returncode == 3
+
+                provider.status = 500
+                until(is_reported, "a refresh fails")
+                status = check(kvctl)
+                assert "auth: enabled" in status.stdout
+                assert "jwks-refresh-failed" in status.stdout
+                assert "HTTP status 500" in status.stdout
+                if cell_count > 1:
+                    await run("kvctl", *kvctl, "shard", "move", "64", "--to=1")
+
+                provider.status, provider.body = 200, key_set(NEW)
+                assert withdrawn.closed().reason == "CREDENTIALS_INVALID"
+                until(lambda: gateway.ask("GET", path, headers=bearer(old)).status == 401, "it is withdrawn")
+                refreshing.call(session_pb2.ListDevicesRequest(user_id=ann))
+                until(lambda: check(kvctl).returncode == 0, "it recovers")
+
+    with providing() as provider:
+        asyncio.run(story())
