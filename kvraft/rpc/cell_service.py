@@ -13,11 +13,12 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import CELL_ID_MAX, MOVE_SHARDS_MAX, SHARDS
 from kvraft.internal.v1.cell_pb2 import CellCommand, MapCommand
-from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse, ReadRowsRequest
+from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse
 from kvraft.machine import shards
-from kvraft.machine.cells import commands, copies, directory
+from kvraft.machine.cells import commands, directory
 from kvraft.node.cells import holds, host
 from kvraft.node.cells.cells import Cells
+from kvraft.node.cells.replicator import auth_copy
 from kvraft.node.serving import Serving
 from kvraft.rpc.cells import rejoins, upgrades
 from kvraft.rpc.context import Context
@@ -113,10 +114,10 @@ class CellServicer(PlacementMethods):
             row = shards.cell(self._node.state)
             assert row is not None, "the cluster has just become sharded"
             row.cell_id = cell_id
-            auth = {"start": copies.AUTH_ROWS[0], "end": copies.AUTH_ROWS[1], "limit": 1 << 20}
-            (page,) = (await cells.read_rows(0, ReadRowsRequest(ranges=[auth]))).pages
+            await self._node.fresh()
+            await cells.refresh_auth()
             shard_map = await host.read_map(cells)
-            copied = CellCommand(copy_auth={"rows": page.rows}), CellCommand(copy_map=shard_map)
+            copied = auth_copy(self._node.state), CellCommand(copy_map=shard_map)
             await host.apply(cells, cell_id, CellCommand(join=row), *copied)
         return described.status.cell
 

@@ -25,6 +25,7 @@ def test_alarms_are_told_with_their_time_and_what_to_do(run: Run, node: FakeNode
         "member_id": 3,
         "message": "reseed node 3",
         "since": "2023-11-14T22:13:20+00:00",
+        "advisory": False,
     }
 
 

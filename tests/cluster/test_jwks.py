@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from kvraft.client import Grant
 from kvraft.v1 import session_pb2
 from tests.cluster.cells import Cells
 from tests.cluster.devices import Device
@@ -91,3 +92,18 @@ def test_a_slow_rotation_to_1000_keys_and_an_outage(tmp_path: Path, cell_count: 
 
     with providing() as provider:
         asyncio.run(story())
+
+
+def test_a_new_cell_receives_more_than_4_mib_of_auth_rows(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with Cells(tmp_path, auth=True, joined=False) as cells, cells.admin() as admin:
+            grants = [Grant.parse(f"read:keys:{number:0470}") for number in range(100)]
+            for number in range(90):
+                await admin.auth.update_role(f"role{number}", grants)
+            await admin.auth.update_issuer("large", key_set(*rsa_keys(1_000)), audience="web")
+            await cells.add(1)
+            for credentials in (cells[0].service_token, cells[0].user_token("ann")):
+                async with cells.client(1, token=credentials) as client:
+                    assert (await client.auth.who_am_i()).principal
+
+    asyncio.run(story())
