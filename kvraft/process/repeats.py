@@ -48,10 +48,11 @@ def _repeated(context: click.Context, args: list[str]) -> Iterator[click.Option]
     reader = click.Command(
         command.name, params=[_as_list(each) if each in single else each for each in command.params]
     )
+    name, inner = None, None
     try:
         values, rest, _ = reader.make_parser(context).parse_args(args)
-        is_nested = isinstance(command, click.Group) and rest
-        name, inner, rest = command.resolve_command(context, rest) if is_nested else (None, None, rest)
+        if isinstance(command, click.Group) and rest:
+            name, inner, rest = command.resolve_command(context, rest)
     except click.UsageError:
         return
     for option in single:
