@@ -201,12 +201,19 @@ def _guarded(function: Callable[..., T], *arguments: Any) -> T:
         return function(*arguments)
     except (OSError, ValueError, _library_error()) as error:
         raise StoreError(str(error).partition("\n")[0]) from None
+    except BaseException as error:
+        if type(error).__name__ != "PanicException":  # obstore does not export the class
+            raise
+        raise StoreError(f"cannot build a request; check the store's settings: {error}") from None
 
 
 def _bucket(settings: MediaSettings) -> S3Store:
     """Returns the client of a bucket. obstore reads the credentials from the standard AWS variables."""
     from obstore.store import S3Store
 
+    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"):
+        if re.search(r"[\r\n]", os.environ.get(name, "")):
+            raise StoreError(f"{name} contains a line break")
     config: Any = {"region": settings.s3_region} if settings.s3_region else {}
     config["disable_bulk_delete"] = True  # not every store has DeleteObjects
     if settings.s3_endpoint:

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import suppress
 
 import structlog
 
-from kvraft.api.errors import RequestError
 from kvraft.media.store import StoreError
+from kvraft.node.serving import Serving
+from kvraft.rpc.failures import request_error_of
 from kvraft.rpc.users.media_keeper import MediaKeeper
 from kvraft.v1 import cluster_pb2
 
@@ -28,9 +28,9 @@ _log = structlog.get_logger(__name__)
 class MediaHealth:
     """The result of the last check."""
 
-    def __init__(self, keeper: MediaKeeper, node_id: int) -> None:
+    def __init__(self, keeper: MediaKeeper, node: Serving) -> None:
         self._keeper = keeper
-        self._node_id = node_id
+        self._node = node
         self._is_reported_disabled = False
         self._problem = ""
         """Why this node cannot serve media files; empty if it can, or if the cluster does not use them."""
@@ -40,17 +40,20 @@ class MediaHealth:
         if self._problem:
             yield cluster_pb2.Alarm(
                 kind=cluster_pb2.ALARM_KIND_MEDIA_STORE_UNUSABLE,
-                member_id=self._node_id,
-                message=f"media transfers fail at node {self._node_id}: {self._problem}",
+                member_id=self._node.node_id,
+                message=f"media transfers fail at node {self._node.node_id}: {self._problem}",
             )
 
     async def run(self) -> None:
         """Checks until it is cancelled."""
         while self._keeper.settings.location:
             is_healthy = False
-            with suppress(RequestError):  # without a leader, the state may name an earlier store
+            try:
                 await self._check()
                 is_healthy = not self._problem
+            except Exception as error:  # noqa: BLE001 - `request_error_of` logs unexpected errors
+                # The last result stands: without a leader, the state may name an earlier store.
+                request_error_of(error, self._node.fail, "media store check")
             await asyncio.sleep(CHECK_S if is_healthy else RECHECK_S)
 
     async def _check(self) -> None:

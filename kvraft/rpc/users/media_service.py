@@ -57,7 +57,7 @@ class MediaServicer(UserService):
     ) -> None:
         super().__init__(node, headers)
         self.keeper = MediaKeeper(node, settings)
-        self.health = MediaHealth(self.keeper, node.node_id)
+        self.health = MediaHealth(self.keeper, node)
         self._uploads = Slots("uploads", settings.uploads_max, USER_UPLOADS_MAX)
         self._downloads = Slots("downloads", DOWNLOADS_MAX, USER_DOWNLOADS_MAX)
         self._reader_timeout_s = reader_timeout_s

@@ -103,3 +103,27 @@ def test_a_node_does_not_import_obstore_at_its_start() -> None:
 def test_a_wrong_setting_is_refused(flags: dict[str, str], problem: str) -> None:
     with pytest.raises(ConfigError, match=problem):
         load_config(file=None, environment={}, flags=NODE | flags)
+
+
+@pytest.mark.parametrize(
+    ("variables", "extra_digit", "cause"),
+    [
+        ({"AWS_ACCESS_KEY_ID": "key\n"}, "", "AWS_ACCESS_KEY_ID contains a line break"),
+        ({"AWS_SECRET_ACCESS_KEY": "hidden\r"}, "", "AWS_SECRET_ACCESS_KEY contains a line break"),
+        ({"AWS_SESSION_TOKEN": "hidden\n"}, "", "AWS_SESSION_TOKEN contains a line break"),
+        ({}, "0", "check the store's settings: .*InvalidPort"),
+    ],
+)
+def test_a_malformed_credential_or_endpoint_is_a_store_error(
+    variables: dict[str, str], extra_digit: str, cause: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    for name, value in ({"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "hidden"} | variables).items():
+        monkeypatch.setenv(name, value)
+    settings = MediaSettings(
+        location="s3://bucket", s3_endpoint=f"http://127.0.0.1:{free_ports(1)[0]}{extra_digit}"
+    )
+    with closing(MediaStore(settings)) as store, pytest.raises(StoreError, match=cause) as failed:
+        asyncio.run(store.probe())
+    assert "hidden" not in str(failed.value)
