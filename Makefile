@@ -34,6 +34,7 @@ $(BIN)/python:
 $(VENV)/.installed: pyproject.toml | $(BIN)/python
 	@echo "installing kvraft and the development tools into $(VENV) ..."
 	@$(PIP_INSTALL) '.[dev]'
+	@$(BIN)/python -m compileall -q cli kvraft
 	@touch $@ $(VENV)/.installed-demo
 
 # Only kvraft and Cython. The compiler runs while pip downloads.
