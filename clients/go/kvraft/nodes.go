@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
@@ -72,8 +73,10 @@ func dialOptions(config Config) []grpc.DialOption {
 			Backoff: backoff.Config{
 				BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second,
 			},
-			MinConnectTimeout: time.Second,
+			MinConnectTimeout: connectTimeout,
 		}),
+		grpc.WithChainUnaryInterceptor(unaryOnceConnected),
+		grpc.WithChainStreamInterceptor(streamOnceConnected),
 		grpc.WithDefaultCallOptions(
 			grpc.MaxCallSendMsgSize(messageBytesMax), grpc.MaxCallRecvMsgSize(messageBytesMax),
 		),
@@ -117,6 +120,11 @@ func (n *nodes) leave(left *node) {
 	defer n.mu.Unlock()
 	if n.given[n.used] == left {
 		n.used = (n.used + 1) % len(n.given)
+	}
+	if left.conn.GetState() == connectivity.Connecting {
+		for _, each := range n.given { // all may be distant, and one handshake after another takes too long
+			each.conn.Connect()
+		}
 	}
 }
 
