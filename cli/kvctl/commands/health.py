@@ -39,7 +39,9 @@ def health(settings: Settings, *, cluster: bool) -> None:
         connect(settings, endpoints=endpoints) as members,
         connect(settings) if settings.via else nullcontext(members) as client,  # reads are not relayed
     ):
-        error, statuses = _serves(client), authorized(members.cluster.status_of_all())
+        error, statuses = _serves(client), members.cluster.status_of_all()
+        if error is not None:  # a gateway's policy may allow reads but not status queries
+            authorized(statuses)
         leaderless = _leaderless(statuses.values())
         mismatched = [] if leaderless or not answering(statuses) else mismatches(client)
     failure = "; ".join(mismatched) or error or leaderless
