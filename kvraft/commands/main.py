@@ -158,8 +158,7 @@ def check(file: Path | None, initial_members: tuple[str, ...], insecure: bool, *
     try:
         for warning in NodeTls(config).check():
             click.echo(f"warning: {warning}", err=True)
-        if config.initial_auth_file is not None:
-            initial_auth.read(config.initial_auth_file)
+        initial_auth.check(config)
     except (ConfigError, TlsError) as error:
         refuse(str(error))
     click.echo(f"good: node {config.node_id} of cluster {config.cluster_name!r}, data in {config.data_dir}")

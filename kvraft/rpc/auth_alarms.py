@@ -16,6 +16,8 @@ EXPIRY_WARNING_MS_MAX = 14 * DAY_MS
 EXPIRY_WARNING_FRACTION = 0.2
 """As for certificates: the last 20% of the lifetime, at most 14 days."""
 TOKENS_NAMED_MAX = 3
+FIRST_ROWS_POLLS = 20
+"""How long a node that is otherwise ready waits for its first auth rows without an alarm: about 10 s."""
 
 
 class _Token(NamedTuple):
@@ -34,6 +36,18 @@ class AuthAlarms:
         self._tokens: list[_Token] = []
         """By expiry."""
         self._has_issuers = False
+        self._polls_left = FIRST_ROWS_POLLS if authority.expects_auth else 0
+
+    def poll(self) -> bool:
+        """Returns whether the auth state is worth reporting. Called twice a second while the node has a
+        leader and has caught up."""
+        self._refresh()
+        self._polls_left = max(0, self._polls_left - 1)
+        return not self._is_starting
+
+    @property
+    def _is_starting(self) -> bool:
+        return self._row is None and self._polls_left > 0
 
     def next_expiry_ms(self) -> int | None:
         """Returns when the next valid token expires."""
@@ -65,7 +79,7 @@ class AuthAlarms:
             )
 
     def _disabled(self) -> str | None:
-        if rbac.is_enabled(self._node.state):
+        if self._is_starting or rbac.is_enabled(self._node.state):
             return None
         if self._authority.is_required:
             return "auth is disabled, so nodes with `require_auth` refuse clients; run `kvctl auth enable`"

@@ -66,7 +66,7 @@ class Authority:
         """`is_required`: the setting `require_auth`."""
         self._node = node
         self.is_required = is_required
-        self._expects_auth = expects_auth
+        self.expects_auth = expects_auth
         """Whether the node's first auth rows are still to come, so that `is_required` covers status too."""
         self._row: bytes | None = None
         """That of `keys.AUTH` from which on what is known holds."""
@@ -111,7 +111,7 @@ class Authority:
     def _is_exempt(self, call: Call, operation: Operation) -> bool:
         """Returns whether a call is exempt from `require_auth`: a status query, or an administrator's."""
         assert call.context is not None
-        if operation.resource == operation_pb2.RESOURCE_NODE and (self._row or not self._expects_auth):
+        if operation.resource == operation_pb2.RESOURCE_NODE and (self._row or not self.expects_auth):
             return True
         rights = self._rights_of(credentials_of(call.context))
         return isinstance(rights, Rights) and rights.includes(_ADMINISTER_AUTH)

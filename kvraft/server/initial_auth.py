@@ -7,7 +7,6 @@ configured. Until then, `require_auth` keeps every node from serving clients.
 from __future__ import annotations
 
 import asyncio
-import json
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +16,7 @@ from google.protobuf import json_format
 from kvraft.api import text_files
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import DAY_MS, TOKEN_DAYS_MAX
+from kvraft.config.settings import ServerConfig
 from kvraft.config.values import ConfigError
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import features
@@ -28,6 +28,7 @@ from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
 from kvraft.node.sharing import CALLER
 from kvraft.rpc.users.user_requests import check_command
+from kvraft.storage.data_directory import has_format
 from kvraft.v1.user_data_pb2 import UserDataCommand
 
 POLL_S = 0.05
@@ -38,10 +39,32 @@ _ANONYMOUS = Caller(rights_revision=1)
 _log = structlog.get_logger(__name__)
 
 
+def check(config: ServerConfig) -> None:
+    """Raises ConfigError if a new node's file is invalid. A node with data starts without the file."""
+    if config.initial_auth_file is not None and not has_format(config.data_dir):
+        read(config.initial_auth_file)
+
+
+async def run(node: Serving, config: ServerConfig) -> None:
+    """Applies the file if the cluster may need it. Other cells copy the auth state of cell 0."""
+    if config.initial_auth_file is None or config.cell or node.state.get(keys.AUTH) is not None:
+        return
+    try:
+        commands = read(config.initial_auth_file)
+    except ConfigError as error:
+        _log.error("initial_auth_file was not applied", problem=str(error))
+    else:
+        await apply(node, commands)
+
+
 def read(path: Path) -> list[UserDataCommand]:
     """Returns the commands that a file stands for. Raises ConfigError."""
     try:
-        return commands_of(json.loads(text_files.read_text(path)))
+        return commands_of(text_files.parse_json(text_files.read_text(path)))
+    except FileNotFoundError:
+        raise ConfigError(
+            f"initial_auth_file {path} does not exist; if the cluster already has auth, remove this setting"
+        ) from None
     except (OSError, ValueError) as error:
         raise ConfigError(f"initial_auth_file {path}: {error}") from None
 

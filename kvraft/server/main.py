@@ -88,8 +88,7 @@ async def run(config: ServerConfig, load: Callable[[], ServerConfig]) -> int:
     signals.on_stop(lambda: loop.call_soon_threadsafe(stop_requested.set))
     leave_no_core()
     config = within_limits(config)
-    if config.initial_auth_file is not None:
-        initial_auth.read(config.initial_auth_file)  # fails before the data directory is created
+    initial_auth.check(config)  # before the data directory is created
     log_build(config)
     try:
         with contextlib.ExitStack() as stack:
@@ -352,7 +351,7 @@ class _Server:
         cells = asyncio.create_task(cell_tasks.run(self._node))
         backups = asyncio.create_task(self._back_up())
         media = asyncio.create_task(self._client_port.media.run())
-        auth = asyncio.create_task(self._initialize_auth())
+        auth = asyncio.create_task(initial_auth.run(self._node, self._config))
         stop_requested = asyncio.create_task(self._stop_requested.wait())
         try:
             await self._peer_port.serve(self._peer_service())
@@ -375,11 +374,6 @@ class _Server:
         finally:
             await self._close(owner, watcher, renewer, cells, backups, media, auth, stop_requested)
         return exit_codes.REMOVED if self._node.replica.members.is_removed else exit_codes.OK
-
-    async def _initialize_auth(self) -> None:
-        """Other cells copy the auth state of cell 0."""
-        if self._config.initial_auth_file is not None and not self._config.cell:
-            await initial_auth.apply(self._node, initial_auth.read(self._config.initial_auth_file))
 
     async def _back_up(self) -> None:
         """Looks after the backups that the cluster makes by itself, if it is to."""
@@ -445,7 +439,7 @@ class _Server:
             authority = self._client_port.authority
             authority.look(self._client_port.gate.calls.streams)
             can_serve = health.poll()
-            if can_serve and authority.is_enabled is not was_auth_enabled:
+            if can_serve and self._auth_alarms.poll() and authority.is_enabled is not was_auth_enabled:
                 was_auth_enabled = authority.is_enabled
                 self._log_auth(is_enabled=was_auth_enabled)
             can_serve = can_serve and (authority.is_enabled or not authority.is_required)

@@ -326,6 +326,11 @@ def _check_format(path: Path) -> None:
         _claim_empty(path)
 
 
+def has_format(path: Path) -> bool:
+    """Returns whether a node has ever used this directory."""
+    return os.path.exists(path / _FORMAT)
+
+
 def read_format(path: Path) -> tuple[int, str]:
     """Returns a directory's format and the phase of its unfinished migration, if any. Raises
     DataDirectoryError, OSError."""

@@ -57,7 +57,9 @@ class Deployment(ExitStack):
                 await asyncio.sleep(0.01)
 
 
-def test_at_the_first_start_after_a_crash_and_on_a_new_member(tmp_path: Path) -> None:
+def test_at_the_first_start_after_a_crash_and_on_a_new_member(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
     async def story(cluster: Deployment) -> None:
         await run("kvraft", "init", str(cluster.directory), *cluster.endpoints[:3], "--gateway=127.0.0.1:1")
         seen: list[set[str]] = [set() for _ in cluster.endpoints]
@@ -80,6 +82,7 @@ def test_at_the_first_start_after_a_crash_and_on_a_new_member(tmp_path: Path) ->
                 node.kill()
                 node.wait()
                 reasons.clear()
+            (cluster.directory / "node1" / "initial-auth.json").unlink()
             cluster.start_founders()
             await eventually(lambda: refuse_by_auth(3), "the nodes restart")
             assert [each.name for each in (await admin.auth.get()).principals] == ["root"]
@@ -99,3 +102,9 @@ def test_at_the_first_start_after_a_crash_and_on_a_new_member(tmp_path: Path) ->
 
     with Deployment(tmp_path / "chat") as cluster:
         asyncio.run(story(cluster))
+    log = capfd.readouterr().err
+    assert ("auth is enabled" in log, "auth-disabled" in log, "refusing clients" in log) == (
+        True,
+        False,
+        False,
+    )

@@ -21,7 +21,7 @@ from tests.docs.test_tutorial import Reader, have_status, say
 PAGE = ROOT / "docs" / "operating" / "deploying.md"
 COMMANDS_MAX = 10
 THREE_MACHINES, ONE_MACHINE = (each.code for each in blocks_of(PAGE) if each.code.startswith("kvraft init"))
-REPLACEMENTS = re.findall(r"(?m)^\| `\w+\.(?:py|js)` \| `(.+?)` \| `(.+?)` \|$", PAGE.read_text())
+(APPLICATION,) = (each.code for each in blocks_of(PAGE) if each.code.startswith("sed"))
 pytestmark = [*NEEDS_CHROMIUM, pytest.mark.nightly]
 
 
@@ -66,7 +66,7 @@ def localized(text: str, ports: dict[str, int]) -> str:
 
 async def deploy(workstation: Workstation, block: str) -> None:
     init, *others = block.splitlines()
-    assert len(others) + len(["kvraft init", "python server.py"]) <= COMMANDS_MAX
+    assert len(others) + len(["kvraft init", "sed", "python server.py", "python worker.py"]) <= COMMANDS_MAX
     code, printed = await workstation.run(init)
     assert code == 0, printed
     assert [each.strip() for each in printed.splitlines()[-len(others) :]] == others
@@ -79,12 +79,8 @@ async def deploy(workstation: Workstation, block: str) -> None:
 
 
 async def chat(reader: Reader, browser: Browser, workstation: Workstation, *, is_local: bool) -> None:
-    def adapted(marker: str) -> str:
-        code = next(block for block in reader.blocks if marker in block)
-        for old, new in REPLACEMENTS:
-            if not (is_local and re.search(r":700\d", old)):
-                code = code.replace(localized(old, reader.ports), localized(new, reader.ports))
-        return code
+    def block(marker: str) -> str:
+        return next(each for each in reader.blocks if marker in each)
 
     async def succeeds(line: str, output: str = "") -> bool:
         code, printed = await workstation.run(line)
@@ -94,11 +90,13 @@ async def chat(reader: Reader, browser: Browser, workstation: Workstation, *, is
     curl = f"curl -s --noproxy localhost --cacert chat/gateway/ca.pem {gateway}"
     await eventually(lambda: succeeds(f"{curl}/readyz --fail"), "the gateway is ready")
     assert await succeeds(f"{curl}/v1/users/ann/devices", "CREDENTIALS_MISSING")
-    reader.save("server.py", adapted("ThreadingHTTPServer"))
-    reader.save("public/index.html", adapted("<!doctype html>"))
-    reader.save("public/app.js", adapted("await connect(") + adapted("setPushToken"))
-    reader.save("worker.py", adapted("push.lease"))
-    await reader.run("python server.py", port="8000")
+    reader.save("server.py", block("ThreadingHTTPServer"))
+    reader.save("public/index.html", block("<!doctype html>"))
+    reader.save("public/app.js", block("await connect(") + block("setPushToken"))
+    reader.save("worker.py", block("push.lease"))
+    *sed, serve = (each for each in APPLICATION.splitlines() if not (is_local and ":700" in each))
+    assert await succeeds(localized("\n".join(sed), reader.ports))
+    await reader.run(serve, port="8000")
     ann, bob = await reader.log_in(browser, "ann", "apple"), await reader.log_in(browser, "bob", "banana")
     await have_status("online", ann, bob)
     await say(ann, "Hello")

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from kvraft.commands.init.secrets import Secrets
 
 _ORIGIN = re.compile(r"\*|[a-z][a-z0-9+.-]*://[^\s/?#@]+")
+_HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
+"""By ProtectHome and PrivateTmp."""
 
 
 @click.command()
@@ -135,6 +137,8 @@ def _deployment(directory: Path, flags: dict[str, Any]) -> Deployment:
         media_store = _setting("media_store", given, "--media-store")
         if uses_systemd and not given.startswith(("/", "s3://")):
             raise ValueError(f"--media-store is {given!r}; a directory on the nodes needs an absolute path")
+        if uses_systemd and _HIDDEN_BY_UNIT.match(media_store):
+            raise ValueError(f"--media-store is {given!r}; the systemd unit hides it, so use /mnt or /srv")
     name = directory.name if flags["cluster_name"] is None else flags["cluster_name"]
     return Deployment(
         directory=directory,

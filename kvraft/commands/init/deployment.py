@@ -11,6 +11,7 @@ from kvraft.api.addresses import is_loopback, parse_address
 
 CLIENT_PORT = 7001
 HTTPS_PORT = 443
+UNPRIVILEGED_PORT_MIN = 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,4 +134,8 @@ def assign_ports(
     if uses_systemd and len({machine(each) for each in hosts}) < len(hosts):
         raise ValueError("the systemd unit runs one node per machine; use distinct hosts, or --no-systemd")
     nodes = [take(each, 2) for each in hosts]
-    return nodes, take(Address(gateway.host, gateway.port or (HTTPS_PORT if uses_systemd else 0)), 1)
+    if uses_systemd and (lowest := min(each.port for each in nodes)) < UNPRIVILEGED_PORT_MIN:
+        raise ValueError(f"the systemd unit cannot bind port {lowest}; use {UNPRIVILEGED_PORT_MIN} or higher")
+    # The gateway's host may be another name of a node's machine.
+    default = HTTPS_PORT if uses_systemd else max(each.port for each in taken) + 1
+    return nodes, take(Address(gateway.host, gateway.port or default), 1)

@@ -83,7 +83,7 @@ def _write_node(deployment: Deployment, directory: Path, node_id: int, address: 
     _write(directory / "kvraft.toml", text)
     if installed:
         _write(directory / "node.env", _environment(own))
-        _copy_installer(directory, "kvraft.service")
+        _copy_installer(directory, "kvraft.service", deployment.media_store)
 
 
 def _write_gateway(deployment: Deployment, directory: Path) -> None:
@@ -106,9 +106,15 @@ def _write_gateway(deployment: Deployment, directory: Path) -> None:
         _copy_installer(directory, "kvraft-gateway.service")
 
 
-def _copy_installer(directory: Path, unit: str) -> None:
-    for name, mode in ((unit, 0o600), ("install.sh", 0o700)):
-        _write(directory / name, (resources.files(__package__) / name).read_text("utf-8"), mode)
+def _copy_installer(directory: Path, unit: str, media_store: str = "") -> None:
+    """The unit makes all directories read-only, except those that it names."""
+    packaged = resources.files(__package__)
+    text = (packaged / unit).read_text("utf-8")
+    if media_store.startswith("/"):
+        quoted = json.dumps(f"-{media_store}", ensure_ascii=False).replace("%", "%%")
+        text = text.replace("ReadWritePaths=-/mnt/media", f"ReadWritePaths={quoted}")
+    _write(directory / unit, text)
+    _write(directory / "install.sh", (packaged / "install.sh").read_text("utf-8"), 0o700)
 
 
 def _toml(settings: Mapping[str, object]) -> str:

@@ -1,14 +1,18 @@
 #!/bin/sh
 # Installs this directory, written by `kvraft init`, and starts its systemd unit. It overwrites no file.
-# Usage: install.sh [SSH_DESTINATION]    Without a destination, it installs on this machine.
+# Usage: install.sh [[SSH_OPTION...] DESTINATION]    Without a destination, it installs on this machine.
 set -eu
-cd "$(dirname "$0")"
+here=$(dirname -- "$0")
 
+case ${1:-} in
+  -h | --help) exec sed -n '2,3s/^# //p' "$0" ;;
+esac
 if [ $# -gt 0 ]; then
   # shellcheck disable=SC2016 # expanded at the destination
-  tar -cf - . | ssh "$@" 'd=$(mktemp -d) && trap "rm -r $d" EXIT && mkdir "$d/in" && tar -xf - -C "$d/in" && sh "$d/in/install.sh"'
+  tar -cf - -C "$here" . | ssh "$@" 'd=$(mktemp -d) && trap "rm -r \"\$d\"" EXIT && mkdir "$d/in" && tar -xf - -C "$d/in" && sh "$d/in/install.sh"'
   exit
 fi
+CDPATH='' cd -- "$here"
 [ "$(id -u)" = 0 ] || exec sudo sh ./install.sh
 
 fail() {
@@ -23,12 +27,23 @@ else
   unit=kvraft-gateway.service tls=/etc/kvraft/gateway-tls owner=root files="gateway.toml gateway.env"
 fi
 [ -x /opt/kvraft/bin/kvraft ] || fail "/opt/kvraft/bin/kvraft is missing: install kvraft on this machine first"
-for path in $tls /etc/systemd/system/$unit; do
-  [ ! -e "$path" ] || fail "$path already exists"
-done
+targets="$tls /etc/systemd/system/$unit"
 for file in $files; do
-  [ ! -e "/etc/kvraft/$file" ] || fail "/etc/kvraft/$file already exists"
+  targets="$targets /etc/kvraft/$file"
 done
+for path in $targets; do
+  if [ -e "$path" ] || [ -L "$path" ]; then fail "$path already exists"; fi
+done
+
+# None of the targets existed, so removing them after a failure loses nothing, and the script can run again.
+undo() {
+  [ ! -e /etc/systemd/system/$unit ] || systemctl disable --now $unit || true
+  # shellcheck disable=SC2086 # a list of paths
+  rm -rf $targets
+  fail "a step failed and the copied files were removed"
+}
+trap undo EXIT
+trap 'exit 1' HUP INT PIPE TERM
 
 id $owner > /dev/null 2>&1 || useradd --system --home-dir /var/lib/kvraft $owner
 [ -d /etc/kvraft ] || install -d -m 755 /etc/kvraft
@@ -42,4 +57,5 @@ done
 install -m 644 $unit /etc/systemd/system
 # The first start of a node waits for the other nodes.
 systemctl enable --now --no-block $unit
-echo "installed and started $unit; its log: journalctl -u $unit"
+trap - EXIT
+echo "installed $unit, which is starting; its log: journalctl -u $unit"

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import stat
+import subprocess
 import tomllib
 from pathlib import Path
 
@@ -16,6 +18,8 @@ from kvraft.config.settings import load_config
 from kvraft.local import issuer
 from kvraft.process import exit_codes
 from kvraft.server import initial_auth
+from kvraft.storage.data_directory import DataDirectory
+from tests.docs.systemd_hosts import Hosts
 
 LOCAL = ("localhost",) * 3
 
@@ -67,6 +71,47 @@ def test_an_existing_issuer_is_registered(tmp_path: Path) -> None:
     assert not (tmp_path / "chat/service/issuer-key.pem").exists()
 
 
+def test_a_gateway_under_another_name_takes_no_port_of_a_node(tmp_path: Path) -> None:
+    assert (
+        "https://chat.example.org:7007"
+        in init(tmp_path / "chat", *LOCAL, "--gateway=chat.example.org").output
+    )
+
+
+def test_the_unit_may_write_to_the_media_store(tmp_path: Path) -> None:
+    init(tmp_path / "chat", "a", "--media-store=/srv/chat media")
+    assert 'ReadWritePaths="-/srv/chat media"' in (tmp_path / "chat/node1/kvraft.service").read_text()
+
+
+def test_a_failed_installation_can_be_retried_and_a_complete_one_is_kept(tmp_path: Path) -> None:
+    directory, hosts, temporary = tmp_path / "my chat", Hosts(tmp_path / "hosts"), tmp_path / "my temp"
+    init(directory, "a", "--cluster-name=chat")
+    temporary.mkdir()
+    environment = os.environ | {"PATH": f"{hosts.programs}:{os.environ['PATH']}", "TMPDIR": str(temporary)}
+
+    def install() -> tuple[int, dict[Path, bytes]]:
+        code = subprocess.call([directory / "node1/install.sh", "root@a"], env=environment)
+        return code, contents(tmp_path / "hosts/a/etc")
+
+    unit = directory / "node1/kvraft.service"
+    moved = unit.rename(tmp_path / unit.name)
+    assert install() == (1, {})
+    moved.rename(unit)
+    code, installed = install()
+    assert (code, len(hosts.started())) == (0, 1)
+    assert install() == (1, installed)
+    assert list(temporary.iterdir()) == []
+
+
+def test_only_a_new_node_needs_the_initial_auth_file(tmp_path: Path) -> None:
+    init(tmp_path / "chat", "localhost")
+    (tmp_path / "chat/node1/initial-auth.json").unlink()
+    words = ["config", "check", f"--config={tmp_path}/chat/node1/kvraft.toml"]
+    assert "remove this setting" in CliRunner().invoke(main, words).output
+    DataDirectory.open(tmp_path / "chat/node1/data").close()
+    assert CliRunner().invoke(main, words).exit_code == 0
+
+
 def test_nothing_is_overwritten(tmp_path: Path) -> None:
     init(tmp_path / "chat", "localhost")
     before = contents(tmp_path)
@@ -92,6 +137,8 @@ def test_nothing_is_overwritten(tmp_path: Path) -> None:
         ("a --allow-origin=https://app/", "without a path"),
         ("a --media-store=media", "absolute path"),
         ("a --media-store=ftp://media", "--media-store is"),
+        ("a --media-store=/home/media", "the systemd unit hides it"),
+        ("a:443 --gateway=b", "cannot bind port 443"),
         ("a --audience=web", "need --issuer"),
         ("a --issuer=", "invalid issuer"),
         ("a --issuer=i --jwks-url=http://login/keys", "must use https"),

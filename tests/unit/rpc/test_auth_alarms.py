@@ -6,9 +6,10 @@ import asyncio
 
 import pytest
 
-from kvraft.rpc.auth_alarms import AuthAlarms
+from kvraft.rpc.auth_alarms import FIRST_ROWS_POLLS, AuthAlarms
+from kvraft.rpc.authority import Authority
 from kvraft.v1 import cluster_pb2
-from tests.unit.rpc.secured_port import secured_port
+from tests.unit.rpc.secured_port import LaggingNode, secured_port
 from tests.unit.rpc.test_end_users import ISSUER, NOW_S
 
 DAY_S = 86_400
@@ -29,6 +30,14 @@ def test_disabled_auth_is_an_alarm_only_if_something_relies_on_it() -> None:
             assert [each.kind for each in alarms.find()] == [cluster_pb2.ALARM_KIND_AUTH_DISABLED]
 
     asyncio.run(story())
+
+
+def test_a_new_node_raises_no_alarm_unless_its_first_auth_rows_are_overdue() -> None:
+    node = LaggingNode()
+    alarms = AuthAlarms(node, Authority(node, is_required=True, expects_auth=True))
+    assert (list(alarms.find()), alarms.poll(), list(alarms.find())) == ([], False, [])
+    assert any(alarms.poll() for _ in range(FIRST_ROWS_POLLS))
+    assert [each.kind for each in alarms.find()] == [cluster_pb2.ALARM_KIND_AUTH_DISABLED]
 
 
 @pytest.mark.parametrize(
