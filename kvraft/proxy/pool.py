@@ -29,7 +29,9 @@ FIXED_WINDOW = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 256 
 """By default, fast transfers grow the window to tens of MiB, which every stalled stream then fills."""
 WIDE_WINDOW = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 4 << 20))
 WIDE_CALLS_MAX = 8
-"""A few transfers per node get a window that suits a distant node. More would cost too much memory."""
+"""A few HTTP downloads per node get a window that suits a distant node. More would cost too much memory.
+gRPC opens a window in halves, so a node takes a slow reader for a stalled one. A relayed call could not
+resume after that, and keeps the small window."""
 _RNG = random.Random()
 
 Options = tuple[tuple[str, int], ...]
@@ -52,11 +54,11 @@ def headers_for(token: str, client_id: str = "") -> Headers:
 class _Connection(Endpoint):
     """One connection to a node, and the number of calls in flight on it."""
 
-    __slots__ = ("calls", "calls_max")
+    __slots__ = ("calls",)
 
-    def __init__(self, address: str, links: Links, calls_max: int) -> None:
+    def __init__(self, address: str, links: Links) -> None:
         super().__init__(address, links)
-        self.calls, self.calls_max = 0, calls_max
+        self.calls = 0
 
     @property
     def channel(self) -> grpc.aio.Channel:
@@ -79,13 +81,14 @@ class NodeChannel:
     def __init__(self, address: str, links: Links, wide: Links | None) -> None:
         self._address = address
         self._links = links
-        self.connections = [] if wide is None else [_Connection(address, wide, WIDE_CALLS_MAX)]
+        self._wide = None if wide is None else _Connection(address, wide)
+        self.connections = [] if self._wide is None else [self._wide]
 
     def _available(self) -> _Connection:
         for connection in self.connections:
-            if connection.calls < connection.calls_max:
+            if connection.calls < CALLS_PER_CONNECTION and connection is not self._wide:
                 return connection
-        self.connections.append(_Connection(self._address, self._links, CALLS_PER_CONNECTION))
+        self.connections.append(_Connection(self._address, self._links))
         return self.connections[-1]
 
     def unary_unary(self, *method: Any) -> Callable[..., Any]:
@@ -111,14 +114,16 @@ class NodeChannel:
             connection.calls -= 1
 
     def _stream(self, kind: str, method: tuple[Any, ...], *request: Any, **options: Any) -> Any:
-        connection = self._available()
+        connection = self._wide
+        if connection is None or kind != "unary_stream" or connection.calls >= WIDE_CALLS_MAX:
+            connection = self._available()
         channel = connection.channel
         stream = getattr(channel, kind)(*method)(*request, **options)
         connection.track(channel, stream)
         return stream
 
     def get_state(self, *, try_to_connect: bool = False) -> grpc.ChannelConnectivity:
-        """Returns the state of the connection that the next call would use."""
+        """Returns the state of the first connection with room for a call."""
         return self._available().channel.get_state(try_to_connect)
 
     async def wait_for_state_change(self, state: grpc.ChannelConnectivity) -> None:

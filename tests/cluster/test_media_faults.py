@@ -10,6 +10,7 @@ import subprocess
 from contextlib import ExitStack, closing
 from pathlib import Path
 
+import grpc.aio
 import pytest
 
 from bench.links import SLOW_BYTES_PER_S, Link
@@ -18,7 +19,10 @@ from kvraft.client import AlarmKind, Client, RefusedError, SyncClient
 from kvraft.local.child_nodes import environment, loopback_members, serve_command
 from kvraft.local.ports import free_ports
 from kvraft.machine import features
+from kvraft.proxy.pool import FIXED_WINDOW
+from kvraft.rpc.sending import READER_TIMEOUT_S
 from kvraft.testing import LocalCluster
+from kvraft.v1 import media_pb2, media_pb2_grpc
 from tests.cluster.fronts import front
 from tests.cluster.harness import PATIENCE_S, Cluster, eventually, restore, run, until
 from tests.cluster.media_site import MIB, content, files_in, first_request, post, reason_of, refusal, stub_of
@@ -291,3 +295,24 @@ def test_the_library_transfers_at_256_kbit_with_its_default_timeout() -> None:
     with LocalCluster(1) as cluster:
         register(cluster.endpoints)
         asyncio.run(story(int(cluster.endpoints.rpartition(":")[2])))
+
+
+@pytest.mark.nightly
+def test_a_grpc_download_through_the_gateway_survives_a_reader_at_256_kbit() -> None:
+    """The node must see the progress, because the gateway cannot resume a call that it only relays."""
+    large = content(20 * MIB)
+
+    async def download(address: str) -> bytes:
+        clock, received = asyncio.get_running_loop().time, bytearray()
+        async with grpc.aio.insecure_channel(address, [("grpc.enable_http_proxy", 0), *FIXED_WINDOW]) as link:
+            request = media_pb2.DownloadMediaRequest(user_id="ann", media_id="f", viewer_id="ann")
+            slow_until_s = clock() + READER_TIMEOUT_S + 10
+            async for part in media_pb2_grpc.MediaServiceStub(link).DownloadMedia(request):
+                received += part.data
+                await asyncio.sleep(len(part.data) / SLOW_BYTES_PER_S if clock() < slow_until_s else 0)
+        return bytes(received)
+
+    with LocalCluster(1) as cluster, front(cluster.endpoints) as gateway:
+        register(cluster.endpoints)
+        assert post(gateway, "ann", large, "mediaId=f").status == 200
+        assert asyncio.run(download(gateway.address)) == large

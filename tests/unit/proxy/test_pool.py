@@ -6,13 +6,20 @@ import asyncio
 import struct
 from contextlib import closing
 
+import pytest
+
 from kvraft.proxy.pool import WIDE_CALLS_MAX, Pool
 from tests.hostile.http2 import PREFACE
 
 INITIAL_WINDOW = 4
 
 
-def test_only_the_first_transfers_get_a_window_for_a_distant_node() -> None:
+@pytest.mark.parametrize(
+    ("relayed", "downloads", "windows_kib"), [(0, (WIDE_CALLS_MAX, 1), [4096, 256]), (1, (0, 1), [256, 4096])]
+)
+def test_only_the_first_http_downloads_get_a_window_for_a_distant_node(
+    relayed: int, downloads: tuple[int, int], windows_kib: list[int]
+) -> None:
     async def story() -> list[int]:
         windows = asyncio.Queue[int]()
 
@@ -26,7 +33,8 @@ def test_only_the_first_transfers_get_a_window_for_a_distant_node() -> None:
         with closing(await asyncio.start_server(read_settings, "127.0.0.1", 0)) as server:
             address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
             pool, calls, found = Pool(address, None, 60, is_media=True), [], []
-            for count in (WIDE_CALLS_MAX, 1):
+            calls += [pool.channel(address).stream_stream("/a/b")() for _ in range(relayed)]
+            for count in downloads:
                 calls += [pool.channel(address).unary_stream("/a/b")(b"") for _ in range(count)]
                 found.append(await asyncio.wait_for(windows.get(), 60))
             await pool.close()
@@ -34,4 +42,4 @@ def test_only_the_first_transfers_get_a_window_for_a_distant_node() -> None:
                 writer.close()
         return found
 
-    assert asyncio.run(story()) == [4 << 20, 256 << 10]
+    assert asyncio.run(story()) == [each << 10 for each in windows_kib]
