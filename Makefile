@@ -14,6 +14,8 @@ PIP_INSTALL := KVRAFT_COMPILE=0 $(PIP) --editable
 PROTOC := $(BIN)/python -m grpc_tools.protoc -I protos
 
 .DEFAULT_GOAL := help
+# A failed `python -m venv` leaves an interpreter without pip.
+.DELETE_ON_ERROR:
 
 # Cached bytecode halves a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
@@ -35,18 +37,25 @@ $(VENV)/.installed: pyproject.toml | $(BIN)/python
 	@echo "installing kvraft and the development tools into $(VENV) ..."
 	@$(PIP_INSTALL) '.[dev]'
 	@$(BIN)/python -m compileall -q cli kvraft
-	@touch $@ $(VENV)/.installed-demo
+	@touch $(VENV)/.installed-cython $(VENV)/.installed-demo $@
 
-# Only kvraft and Cython. The compiler runs while pip downloads.
-$(VENV)/.installed-demo: pyproject.toml | $(BIN)/python
+$(VENV)/.installed-cython: pyproject.toml | $(BIN)/python
 	@echo "installing kvraft into $(VENV) ..."
 	@$(PIP) --no-compile '$(shell grep -om1 'cython>[^"]*' pyproject.toml)'
-	@$(PIP_INSTALL) . --no-compile & $(BIN)/python deploy/extensions.py --quick; wait $$!
 	@touch $@
 
-.PHONY: install-demo
-install-demo: $(VENV)/.installed-demo
+$(VENV)/.installed-demo: $(VENV)/.installed-cython
+	@$(PIP_INSTALL) . --no-compile
+	@touch $@
+
+.PHONY: quick-extensions
+quick-extensions: $(VENV)/.installed-cython
 	@$(BIN)/python deploy/extensions.py --quick
+
+# Only kvraft and Cython. The compiler runs while pip downloads.
+.PHONY: install-demo
+install-demo:
+	@$(MAKE) --silent --no-print-directory --jobs=2 $(VENV)/.installed-demo quick-extensions
 
 # Large dependencies needed only by the tests and the documentation.
 $(VENV)/.installed-tools: $(VENV)/.installed
