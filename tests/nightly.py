@@ -3,6 +3,7 @@
 MINUTES (default: 60) scales the steps that run for a given time. Simulated clusters and the memory soak each
 take half of it, the property tests a quarter, and fuzzing a twelfth. The other steps run once, however long
 they take. A failure does not stop the run; the final table has the command that reproduces it.
+A step that cannot run on this machine exits with code 77, and is reported as skipped.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import shlex
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -23,6 +25,8 @@ MINUTES = 60
 SEEDS_PER_ROUND = 500
 """Enough for every type of fault to occur, which `tests.sim` checks."""
 WITHOUT_COMPILER = "env KVRAFT_TRANSPORT=grpcio KVRAFT_PURE_PYTHON=1"
+SKIPPED = 77
+"""The exit code of a step that checked nothing, as in Automake."""
 
 
 @dataclass(frozen=True)
@@ -43,6 +47,12 @@ class Outcome:
     rounds: int = 0
     elapsed_s: float = 0.0
     failed_commands: list[str] = field(default_factory=list)
+    is_skipped: bool = False
+
+    @property
+    def result(self) -> str:
+        """The result in one word."""
+        return "FAILED" if self.failed_commands else "SKIPPED" if self.is_skipped else "passed"
 
 
 def steps(minutes: int) -> list[Step]:
@@ -53,7 +63,7 @@ def steps(minutes: int) -> list[Step]:
         Step("simulated clusters", "python -m tests.sim {seeds}", minutes / 2),
         Step("property tests", f"{parallel} {properties}", minutes / 4),
         Step("permissions", "python -m tests.property.rights_oracle {seed}"),
-        Step("vulnerabilities", "python -m pip_audit --skip-editable"),
+        Step("vulnerabilities", "python -m tests.deploy.vulnerabilities"),
         Step("mutants", "python -m tests.sim.mutants"),
         Step("simulated cells", "python -m tests.sim.cells {seeds}"),
         Step("differential test", "python -m tests.sim.differential {seeds}"),
@@ -83,16 +93,16 @@ def run(step: Step) -> Outcome:
         command = step.command.format(seed=seed, seeds=f"{seed}..{seed + SEEDS_PER_ROUND - 1}")
         print(f"\n{step.name}: {command}", flush=True)
         program, *arguments = shlex.split(command)
-        if subprocess.run(
-            [sys.executable if program == "python" else program, *arguments], check=False
-        ).returncode:
+        program = sys.executable if program == "python" else program
+        code = subprocess.run([program, *arguments], check=False).returncode
+        if code == SKIPPED:
+            outcome.is_skipped = True
+            break
+        if code:
             outcome.failed_commands.append(command)
         outcome.rounds += 1
     outcome.elapsed_s = time.monotonic() - started
-    print(
-        f"{step.name}: {'FAILED' if outcome.failed_commands else 'passed'} in {outcome.elapsed_s:.0f} s",
-        flush=True,
-    )
+    print(f"{step.name}: {outcome.result} in {outcome.elapsed_s:.0f} s", flush=True)
     return outcome
 
 
@@ -102,16 +112,15 @@ def main(arguments: Sequence[str]) -> int:
         print(__doc__, file=sys.stderr)
         return 2
     outcomes = [run(each) for each in steps(int(arguments[0]) if arguments else MINUTES)]
-    table = Table("step", "rounds", "minutes", "failed command")
+    table = Table("step", "result", "rounds", "minutes", "failed command")
     table.columns[-1].overflow = "fold"
     for each in outcomes:
-        table.add_row(
-            each.name, str(each.rounds), f"{each.elapsed_s / 60:.1f}", "\n".join(each.failed_commands)
-        )
+        minutes = f"{each.elapsed_s / 60:.1f}"
+        table.add_row(each.name, each.result, str(each.rounds), minutes, "\n".join(each.failed_commands))
     Console().print(table)
-    failed = sum(bool(each.failed_commands) for each in outcomes)
-    print(f"{len(outcomes) - failed} passed, {failed} failed")
-    return 1 if failed else 0
+    results = Counter(each.result for each in outcomes)
+    print(f"{results['passed']} passed, {results['FAILED']} failed, {results['SKIPPED']} skipped")
+    return 1 if results["FAILED"] else 0
 
 
 if __name__ == "__main__":

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from kvraft.local.ports import free_ports
 from kvraft.version import __version__
+from tests.nightly import SKIPPED
 
 ROOT = Path(__file__).parents[2]
 DOCKERFILE = ROOT / "deploy" / "container" / "Dockerfile"
@@ -96,7 +97,7 @@ def main() -> int:
     missing = [program for program in ("buildah", "mmdebstrap") if shutil.which(program) is None]
     if missing or os.geteuid() != 0:
         print(f"=== SKIPPED: the image was not built: needs root and {missing or 'nothing more'} ===")
-        return 0
+        return SKIPPED
     os.environ |= {"BUILDAH_ISOLATION": "chroot", "STORAGE_DRIVER": "vfs"}
     with tempfile.TemporaryDirectory() as directory:
         make_base(Path(directory))

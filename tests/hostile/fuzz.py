@@ -17,6 +17,8 @@ import sys
 import sysconfig
 from pathlib import Path
 
+from tests.nightly import SKIPPED
+
 ROOT = Path(__file__).parents[2]
 DIRECTORY = ROOT / "dist" / "fuzz"
 MODULE = "kvraft.transport.nghttp2"
@@ -80,7 +82,7 @@ def fuzz(arguments: list[str]) -> None:
 def main(arguments: list[str]) -> int:
     if (atheris := importlib.util.find_spec("atheris")) is None:
         print("SKIPPED: atheris is not installed; run `make fuzz`", file=sys.stderr)
-        return 0
+        return SKIPPED
     corpus = DIRECTORY / "corpus"
     corpus.mkdir(parents=True, exist_ok=True)
     build()
