@@ -27,11 +27,11 @@ def _load(context: click.Context, own: click.Parameter, path: Path | None) -> No
     for key, value in table.items():
         if (option := options.get(key)) is None:
             raise click.BadParameter(f"{path}: unknown key {key!r}; valid keys are {', '.join(options)}")
-        values = value if isinstance(value, list) and option.multiple else [value]
+        values = value if isinstance(value, list) and (option.multiple or key == "endpoints") else [value]
         if not all(isinstance(each, (str, int, float)) for each in values):
             raise click.BadParameter(f"{path}: {key} cannot be {value!r}")
         texts = [str(each) for each in values]
-        context.default_map[str(option.name)] = texts if option.multiple else texts[0]
+        context.default_map[str(option.name)] = texts if option.multiple else ",".join(texts)
 
 
 config_option = click.option(

@@ -137,7 +137,7 @@ def test_nothing_is_overwritten(tmp_path: Path) -> None:
         ("a --allow-origin=https://app/", "without a path"),
         ("a --media-store=media", "absolute path"),
         ("a --media-store=ftp://media", "--media-store is"),
-        ("a --media-store=/home/media", "the systemd unit hides it"),
+        ("a --media-store=/var/tmp/media", "the systemd unit hides it"),
         ("a:443 --gateway=b", "cannot bind port 443"),
         ("a --audience=web", "need --issuer"),
         ("a --issuer=", "invalid issuer"),

@@ -39,6 +39,14 @@ def test_flags_override_the_gateways_file(tmp_path: Path) -> None:
     assert gateway_flags(tmp_path / "gateway.toml", "insecure = false", "--timeout=0.5")["insecure"] is False
 
 
+def test_endpoints_may_be_a_list(tmp_path: Path) -> None:
+    (path := tmp_path / "gateway.toml").write_text('endpoints = ["a:1", "b:1"]')
+    assert (
+        main.commands["gateway"].make_context("gateway", [f"--config={path}"]).params["endpoints"]
+        == "a:1,b:1"
+    )
+
+
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
