@@ -12,6 +12,7 @@ import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from importlib.util import find_spec
 from pathlib import Path
 from shlex import quote
 
@@ -77,7 +78,7 @@ def run(
     try:
         _check_addresses(members)
         if gateway_address is not None:
-            _check_address(gateway_address, "the gateway")
+            _check_gateway(gateway_address)
         if etcd_address is not None:
             _check_etcd_address(etcd_address)
         _check_data(data_directory, nodes, cells)
@@ -132,6 +133,16 @@ def _check_address(address: str, whose: str) -> None:
             f"{error}. {whose} needs it: free the port, or choose other ports with --base-port",
             exit_codes.ADDRESS_IN_USE,
         ) from None
+
+
+def _check_gateway(address: str) -> None:
+    if missing := [module for module in ("h2corn", "starlette", "yaml") if find_spec(module) is None]:
+        raise _Refused(
+            f"the gateway needs {', '.join(missing)}; in the kvraft source directory, run make install "
+            "or pip install '.[gateway]'",
+            exit_codes.USAGE,
+        )
+    _check_address(address, "the gateway")
 
 
 def _check_etcd_address(address: str) -> None:

@@ -95,3 +95,15 @@ def _pid_of(process: subprocess.Popen[str], node: str) -> int:
     flag = f"--node-id={node.removeprefix('node')}".encode()
     (pid,) = [int(pid) for pid in children if flag in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")]
     return pid
+
+
+def test_a_gateway_that_is_not_installed_is_reported_before_anything_starts(tmp_path: Path) -> None:
+    """`make demo` omits the gateway's packages."""
+    program = "import sys; sys.modules['starlette'] = None; from kvraft.__main__ import main; main()"
+    flags = ["--auth", f"--data-dir={tmp_path / 'data'}", f"--base-port={free_ports(7).start}"]
+    command = [sys.executable, "-c", program, "dev", *flags]
+    ran = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+    assert ran.returncode == exit_codes.USAGE
+    assert "the gateway needs starlette" in ran.stderr
+    assert "make install" in ran.stderr
+    assert not (tmp_path / "data").exists()
