@@ -20,6 +20,7 @@ import re
 import runpy
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
 import sysconfig
@@ -191,7 +192,7 @@ def _cached(file: Path, make: Callable[[Path], None]) -> Path:
     with open(f"{file}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not file.exists():
-            with tempfile.TemporaryDirectory(dir=file.parent) as scratch:
+            with tempfile.TemporaryDirectory(prefix="kvraft.", dir=file.parent) as scratch:
                 make(Path(scratch, file.name))
                 Path(scratch, file.name).replace(file)
         file.touch()
@@ -236,14 +237,17 @@ def _cache_directory(fallback: Path) -> Path:
     for file in store.glob("kvraft.*"):
         with suppress(OSError):
             if file.stat().st_mtime < time.time() - CACHE_SECONDS:
-                file.unlink()
+                (shutil.rmtree if file.is_dir() else os.unlink)(file)
     return store if os.access(store, os.W_OK) else fallback
 
 
 def _build_all(missing: list[Extension], store: Path, target: Path) -> None:
     """Builds in parallel and reports progress: in place on a terminal, otherwise every 10 extensions."""
     is_terminal = sys.stdout.isatty()
-    with ProcessPoolExecutor(min(os.cpu_count() or 1, 8, len(missing))) as pool:
+    # After a KeyboardInterrupt, a worker would continue with the next extension.
+    exit_on_ctrl_c = partial(signal.signal, signal.SIGINT, signal.SIG_DFL)
+    exit_on_ctrl_c()
+    with ProcessPoolExecutor(min(os.cpu_count() or 1, 8, len(missing)), initializer=exit_on_ctrl_c) as pool:
         errors = pool.map(partial(_build, store=store, target=target), missing)
         for done, (extension, error) in enumerate(zip(missing, errors, strict=True), 1):
             if error is not None:

@@ -7,6 +7,7 @@ import os
 import re
 import runpy
 import shutil
+import signal
 import subprocess
 import sys
 import zipfile
@@ -87,6 +88,16 @@ def test_a_quick_build_never_replaces_an_optimized_one(tree: Path, monkeypatch: 
     assert python(tree, "-c", "from kvraft import lower; print(lower.__file__)").endswith(".so")
     assert python(tree, "deploy/extensions.py") == "compiling 1 of 1 C extensions ..."
     assert python(tree, "deploy/extensions.py", "--quick") == ""
+
+
+def test_ctrl_c_ends_the_build_without_a_traceback(tree: Path) -> None:
+    variables = os.environ | {"CC": "sh -c 'kill -INT 0'"}
+    command = [sys.executable, "deploy/extensions.py"]
+    ran = subprocess.run(command, cwd=tree, env=variables, capture_output=True, process_group=0, check=False)
+    assert ran.returncode == -signal.SIGINT
+    assert b"Traceback" not in ran.stderr
+    python(tree, "deploy/extensions.py")
+    assert python(tree, "-c", PROBE) == "2 True True"
 
 
 def test_a_binding_that_fails_is_left_out_alone(tree: Path) -> None:
