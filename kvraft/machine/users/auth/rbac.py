@@ -336,6 +336,8 @@ def record_change(
     if enabled is None:
         enabled = previous is not None and row_pb2.AuthRow.FromString(previous).enabled
     row = row_pb2.AuthRow(enabled=enabled, revision=space.revision)
+    if space.level >= features.LARGE_KEY_SETS:
+        row.has_issuers = revocations.has_issuer_row(space.state)
     space.put(keys.AUTH, row.SerializeToString(deterministic=True), previous)
     audit.record(space, action, subject=subject)
 

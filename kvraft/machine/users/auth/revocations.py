@@ -138,6 +138,12 @@ def changed_since(state: StateReader, clock_ms: int) -> Iterator[bytes]:
 
 def has_issuers(state: StateReader) -> bool:
     """Returns whether the cluster trusts any JWT issuer."""
+    row = row_pb2.AuthRow.FromString(state.get(keys.AUTH) or b"")
+    return row.has_issuers if row.HasField("has_issuers") else has_issuer_row(state)
+
+
+def has_issuer_row(state: StateReader) -> bool:
+    """Like `has_issuers`, but reads an issuer's row, which may hold 1 MiB of keys."""
     return next(state.scan(*keys.ISSUERS), None) is not None
 
 

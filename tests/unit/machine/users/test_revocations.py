@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from kvraft.internal.v1 import command_pb2
+from kvraft.api.limits import ISSUERS_BYTES_MAX
+from kvraft.internal.v1 import command_pb2, row_pb2
 from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users import due
@@ -103,3 +104,39 @@ def test_keeping_the_record_of_an_erasure_makes_no_call_authenticate_again() -> 
     assert store.records()
     assert not due.exists(store.state, store.now_ms)
     assert not store.machine.touched.revocations
+
+
+@pytest.mark.parametrize(
+    "logout", [{"revoke_sessions": {"user_id": "unknown"}}, {"remove_device": PHONE}, {"erase_user": USER}]
+)
+def test_a_logout_does_not_read_the_keys_of_issuers(logout: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    store, starts = Store(), []
+    scan = type(store.state).scan
+
+    def recording(state: Any, start: bytes, *args: Any, **options: Any) -> Any:
+        starts.append(start)
+        return scan(state, start, *args, **options)
+
+    monkeypatch.setattr(type(store.state), "scan", recording)
+    assert store.run(**logout)
+    assert store.records()
+    assert keys.ISSUERS[0] not in starts
+
+
+@pytest.mark.parametrize("level", range(1, features.LATEST + 1))
+def test_issuers_are_known_across_an_upgrade_until_the_last_is_deleted(level: int) -> None:
+    store = Store(level)
+    store.level = features.LATEST
+    assert revocations.has_issuers(store.state)
+    assert store.run(update_issuer={"issuer": {"name": "other"}})
+    for name, is_one_left in (("login", True), ("other", False)):
+        assert store.run(delete_issuer={"issuer": name})
+        assert revocations.has_issuers(store.state) is is_one_left
+
+
+@pytest.mark.parametrize("level", [1, 2])
+def test_earlier_levels_write_the_auth_rows_of_their_release(level: int) -> None:
+    store = Store(level)
+    assert store.run(update_issuer={"issuer": {"name": "large", "jwks": " " * ISSUERS_BYTES_MAX}})
+    row = row_pb2.AuthRow.FromString(store.state.get(keys.AUTH))
+    assert [field.name for field, _ in row.ListFields()] == ["revision"]
