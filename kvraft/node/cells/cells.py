@@ -9,6 +9,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Set
 from contextlib import suppress
+from functools import partial
 from traceback import extract_tb
 from typing import TypeVar
 
@@ -18,13 +19,13 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
-from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
 from kvraft.internal.v1.cell_peer_pb2 import (
     DescribeResponse,
     ProposeAllRequest,
     ReadRowsRequest,
     ReadRowsResponse,
 )
+from kvraft.internal.v1.row_pb2 import AuthRow
 from kvraft.machine import features, shards
 from kvraft.machine.cells import copies
 from kvraft.machine.cells.tracker import Tracker
@@ -85,6 +86,7 @@ class Cells:
         self._changed = asyncio.Event()
         self._posted: dict[int, asyncio.Event] = {}
         self._single_writes = SingleWrites(self, node)
+        self._copying_auth = asyncio.Lock()
         self._refreshing: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         node.replica.applying.on_cells_changed = self._on_changed
@@ -165,13 +167,11 @@ class Cells:
         if self.cell_id and self.is_sharded:
             await self._node.fresh()
             current = (await self.read_rows(0, ReadRowsRequest(keys=[keys.AUTH]))).rows[0].value
-            if current != (self.state.get(keys.AUTH) or b""):
-                everything = {"start": copies.AUTH_ROWS[0], "end": copies.AUTH_ROWS[1], "limit": 1 << 20}
-                (page,) = (await self.read_rows(0, ReadRowsRequest(ranges=[everything]))).pages
-                if not page.more:
-                    await host.apply(
-                        self, self.cell_id, CellCommand(copy_auth={"rows": list[StateRow](page.rows)})
-                    )
+            revision = AuthRow.FromString(current).revision
+            if revision > copies.auth_revision(self.state):
+                async with self._copying_auth:  # after a key rotation, many calls need the same copy
+                    if revision > copies.auth_revision(self.state):
+                        await host.apply(self, self.cell_id, await host.read_auth(partial(self.read_rows, 0)))
 
     async def read(self, read: Callable[[StateReader], T]) -> T:
         """Runs a read of a fresh state that may need rows of other cells (`remote_rows`). It may run several

@@ -8,12 +8,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple, Protocol, TypeVar
 
 from kvraft.api.errors import RequestError
-from kvraft.internal.v1.cell_pb2 import CellCommand
+from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import keys, shards
+from kvraft.machine.cells import copies
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.machine.users.core import keys as user_keys
 from kvraft.node.cells.retry import RetryHost
 from kvraft.node.refusals import request_error
 from kvraft.storage.interfaces import StateReader, StateView
@@ -153,3 +155,19 @@ async def read_map(host: Host) -> ShardMap:
     # Reading a key of HOME fails while a restored cell 0 still has the map of its backup.
     response = await host.read_rows(0, ReadRowsRequest(keys=[shards.MAP, keys.KV]))
     return ShardMap.FromString(response.rows[0].value)
+
+
+async def read_auth(read: Callable[[ReadRowsRequest], Awaitable[ReadRowsResponse]]) -> CellCommand:
+    """Returns the command that copies the auth rows of the cell that `read` asks. Raises RequestError."""
+    rows, version = list[StateRow](), b""
+    while True:
+        start = rows[-1].key + b"\0" if rows else copies.AUTH_ROWS[0]
+        wanted = {"start": start, "end": copies.AUTH_ROWS[1], "limit": 1 << 20}
+        response = await read(ReadRowsRequest(keys=[user_keys.AUTH], ranges=[wanted]))
+        if rows and response.rows[0].value != version:
+            rows.clear()  # they changed between two pages
+            continue
+        version = response.rows[0].value
+        rows += response.pages[0].rows
+        if not response.pages[0].more:
+            return CellCommand(copy_auth={"rows": rows})

@@ -28,13 +28,13 @@ from kvraft.internal.v1.cell_pb2 import (
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
 from kvraft.internal.v1.row_pb2 import RevocationRow
 from kvraft.machine import features, shards
-from kvraft.machine.cells import copies, directory, inbox, rejoining, restores
+from kvraft.machine.cells import directory, inbox, rejoining, restores
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.changes import subscriptions
 from kvraft.machine.users.core import keys, outbox
 from kvraft.machine.users.core.rows import users_after
 from kvraft.node.cells.cells import Cells
-from kvraft.node.cells.host import RoutingHost, apply, read_map
+from kvraft.node.cells.host import RoutingHost, apply, read_auth, read_map
 from kvraft.node.cells.replicator import REVOCATIONS_MAX
 from kvraft.node.cells.retry import Retries
 from kvraft.v1.cell_pb2 import MOVE_PHASE_FROZEN, MOVE_PHASE_VERIFIED, Cell, ShardMap
@@ -171,15 +171,9 @@ async def _pages(host: RoutingHost, cell_id: int, rows: _Range, limit: int) -> A
 
 async def _copy_rows(host: RoutingHost, cell_id: int) -> None:
     """Takes a cell's auth rows, incarnations and revocations, as far as they are newer."""
-
-    async def auth_row() -> bytes:
-        return (await _read(host, cell_id, ReadRowsRequest(keys=[keys.AUTH]))).rows[0].value
-
-    if (before := await auth_row()) != (host.state.get(keys.AUTH) or b""):
-        rows = [row async for page in _pages(host, cell_id, copies.AUTH_ROWS, 1 << 20) for row in page]
-        if await auth_row() != before:
-            raise _refused(f"the auth rows of cell {cell_id} changed while they were read")
-        await _apply(host, CellCommand(copy_auth={"rows": rows}))
+    auth_row = (await _read(host, cell_id, ReadRowsRequest(keys=[keys.AUTH]))).rows[0].value
+    if auth_row != (host.state.get(keys.AUTH) or b""):
+        await _apply(host, await read_auth(partial(_read, host, cell_id)))
     async for page in _pages(host, cell_id, restores.INCARNATIONS, REVOCATIONS_MAX):
         for restored_id, incarnation in (restores.decode_incarnation(row.key, row.value) for row in page):
             if restored_id != host.cell_id and incarnation > restores.incarnation_of(host.state, restored_id):

@@ -365,7 +365,7 @@ RESTORE_MUTANTS = (
     _mutant("erased users return", _edit(rejoining.is_erased, "return found is not None", "return False")),
     _mutant(
         "a restored cell 0 keeps its auth rows",
-        _edit(rejoin._copy_rows, "if (before :=", "if False and (before :="),
+        _edit(rejoin._copy_rows, "if auth_row !=", "if False and auth_row !="),
     ),
     _mutant(
         "memberships are not repaired", _edit(references._compare_member, "if joined != listed:", "if False:")
