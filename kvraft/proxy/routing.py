@@ -16,7 +16,7 @@ from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, Unavailable
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.leader import Leader
+from kvraft.client.wire.leader import Leader, is_rejection
 from kvraft.client.wire.pacing import Pacing
 from kvraft.client.wire.routes import KnownLeader, KnownNode, find_serving, health_of
 from kvraft.client.wire.token import Headers
@@ -123,7 +123,7 @@ class _LeaderCache:
             found = await asyncio.shield(self._lookup)
         else:
             found = await asyncio.shield(self._lookup)
-            if not isinstance(found, str | Unavailable):  # another caller's token was refused
+            if isinstance(found, KvraftError) and is_rejection(found):  # another caller's token was refused
                 found = await self._look_up(headers)
         if isinstance(found, KvraftError):
             raise copy.copy(found)

@@ -77,6 +77,13 @@ def test_a_slow_rotation_to_1000_keys_and_an_outage(tmp_path: Path, cell_count: 
 
                 provider.status = 500
                 until(is_reported, "a refresh fails")
+                with (
+                    secured_front(last, "--timeout=3") as restarted,
+                    Device(restarted.address, token(OTHER, "3", ann, "web")) as unknown,
+                    Device(restarted.address, token(OTHER, "2", "eve", "web")) as known,
+                ):
+                    assert unknown.closed().reason == "JWKS_UNAVAILABLE"
+                    known.ready()  # the lookup of the leader does not depend on the first device's token
                 status = check(kvctl)
                 assert "auth: enabled" in status.stdout
                 assert "jwks-refresh-failed" in status.stdout

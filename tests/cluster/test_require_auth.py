@@ -102,6 +102,8 @@ def test_cells_that_require_auth_are_set_up_through_the_local_socket(tmp_path: P
                 path, user = f"/v1/users/{ann}/devices", bearer(cells[0].user_token(ann))
                 refused = gateway.ask("GET", path, headers=user)
                 assert (refused.status, refused.json["reason"]) == (503, "AUTH_DISABLED")
+                with Device(gateway.address, cells[0].user_token(ann, device_id="phone")) as device:
+                    assert device.closed().reason == "AUTH_DISABLED"
                 remote = [f"--endpoints={cells[1].endpoints}", *tls_flags(cells[0].tls)]
                 await run("kvctl", *remote, f"--token-file={token_file}", "auth", "enable")
                 await eventually(lambda: all_are("ready"), "both cells are ready again")

@@ -125,8 +125,8 @@ class Leader:
         )
 
     async def find(self) -> Endpoint:
-        """Returns the endpoint of the leader. Raises Unavailable if no endpoint knows it; Unauthenticated or
-        ResourceExhausted if the endpoints reject the caller."""
+        """Returns the endpoint of the leader. Raises Unavailable if no endpoint knows it, or the error with
+        which the endpoints reject the caller (`is_rejection`)."""
         while self._found is None:
             self._failover.check_open()
             if self._search is None:
@@ -164,7 +164,7 @@ class Leader:
         try:
             for answered in asyncio.as_completed(asked):
                 leader = await answered
-                if isinstance(leader, Unauthenticated | ResourceExhausted):
+                if isinstance(leader, KvraftError) and is_rejection(leader):
                     rejection = leader  # not final yet: a lagging node may not know a new token or issuer
                 if not isinstance(leader, tuple):
                     continue
@@ -213,6 +213,12 @@ class Leader:
             # Only a gateway's policy forbids Status, and a gateway routes to the leader itself.
             return (endpoint.address, self._term) if isinstance(error, PermissionDenied) else error
         return _leader_of(status, endpoint) if status.header.leader_id else None
+
+
+def is_rejection(error: KvraftError) -> bool:
+    """Returns whether a lookup failed because the caller was refused, and not for lack of a leader."""
+    is_unverified = error.reason in ("JWKS_UNAVAILABLE", "AUTH_DISABLED")
+    return is_unverified or isinstance(error, Unauthenticated | ResourceExhausted)
 
 
 async def _status(endpoint: Endpoint) -> cluster_pb2.StatusResponse | None:

@@ -19,8 +19,9 @@ import grpc.aio
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import MULTIPLEX_COMMANDS_MAX, MULTIPLEX_OPENING_MAX
 from kvraft.api.reasons import Reason
-from kvraft.client.errors import KvraftError, ResourceExhausted, Unauthenticated, Unavailable
+from kvraft.client.errors import KvraftError, Unavailable
 from kvraft.client.wire.attempts import is_retried
+from kvraft.client.wire.leader import is_rejection
 from kvraft.client.wire.status import error_from_status
 from kvraft.gateway.multiplexing import failures
 from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
@@ -281,7 +282,9 @@ class CellStream:
                 raise Unavailable("no device is left", reason=Reason.CONNECT_FAILED.name)
             try:
                 return await self.nodes.leader.find(headers_for(connection.token))
-            except (Unauthenticated, ResourceExhausted) as error:
+            except KvraftError as error:
+                if not is_rejection(error):
+                    raise
                 connection.end(error)
 
     async def _serve(self, address: str) -> None:
