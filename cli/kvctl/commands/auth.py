@@ -15,6 +15,8 @@ from kvctl.settings import Command, Settings, pass_settings
 if TYPE_CHECKING:
     from kvraft.client import Grant
 
+_DISABLED = "auth is disabled: every client has full access, unless require_auth is set"
+
 
 @click.group(cls=CommandGroup)
 def auth() -> None:
@@ -40,7 +42,7 @@ def whoami(settings: Settings) -> None:
     name = found.principal or "anonymous"
     text = f"{name} ({', '.join(found.roles) or 'no roles'})" if found.principal else name
     if not found.enabled:
-        text += "; auth is disabled: every client has full access"
+        text += f"; {_DISABLED}"
     show(settings, found, text, *map(str, found.grants))
 
 
@@ -88,4 +90,4 @@ def disable(settings: Settings) -> None:
     kvctl auth disable
     """
     with connect(settings) as client:
-        show(settings, client.auth.disable(), "auth is disabled: every client has full access")
+        show(settings, client.auth.disable(), _DISABLED)
