@@ -86,22 +86,6 @@ TOPICS = {
 }
 """The sections of the help: the name of each command, with its module and attribute."""
 COMMANDS = {name: place for commands in TOPICS.values() for name, place in commands.items()}
-_SELECTORS = (
-    *(
-        "--prefix",
-        "--range",
-        "--lease",
-        "--user",
-        "--device",
-        "--viewer",
-        "--kind",
-        "--media",
-        "--cell",
-        "--to",
-    ),
-    *("--jwks-url", "--audience-claim", "--audit-file", "--encryption-key"),
-)
-"""Options for which a repetition is meant as a list, but that take one value."""
 
 
 class _Root(CommandGroup):
@@ -135,7 +119,7 @@ class _Root(CommandGroup):
             return super().make_context(info_name, args, parent, obj=settings, **extra)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        for warning in repeats.check(ctx, args, refused=_SELECTORS):
+        for warning in repeats.check(ctx, args):
             warn(warning)
         with hinting(ctx):
             return super().parse_args(ctx, args)

@@ -87,7 +87,7 @@ class _Directory(click.ParamType[Path]):
 
 class _Root(click.Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        for warning in repeats.check(ctx, args, refused=("--take-shards", "--encryption-key", "--device")):
+        for warning in repeats.check(ctx, args):
             click.echo(f"kvraft: warning: {warning}", err=True)
         return super().parse_args(ctx, args)
 

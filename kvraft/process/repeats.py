@@ -1,12 +1,12 @@
 """Detects repeated options that take one value, of which click would silently keep the last.
 
-For most options that is the convention: a wrapper script sets a default, and its caller overrides it.
+That convention stays, because a wrapper script may set a default that its caller overrides.
 """
 
 from __future__ import annotations
 
 import copy
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 import click
 
@@ -20,18 +20,23 @@ _ADVICE = {
     ),
     **dict.fromkeys(("--config", "--policy-file", "--file", "--exec", "--listen", "--client-address"), _ONE),
     **dict.fromkeys(("--backup-directory", "--backup-command", "--backup-partial-command"), _ONE),
+    **dict.fromkeys(("--prefix", "--range", "--lease", "--user", "--device", "--viewer", "--kind"), _ONE),
+    **dict.fromkeys(("--media", "--cell", "--to", "--audit-file", "--encryption-key"), _ONE),
+    **dict.fromkeys(("--jwks-url", "--audience-claim"), _ONE),
 }
 """Options whose repetition may be meant either as an override or as a list. It causes a warning."""
+_REFUSED = ("--take-shards",)
+"""Options whose repetition is an error. No release has accepted it."""
 
 
-def check(root: click.Context, args: Sequence[str], *, refused: Collection[str]) -> Iterator[str]:
-    """Yields the warnings for a command line. Raises UsageError if a `refused` option has several values."""
+def check(root: click.Context, args: Sequence[str]) -> Iterator[str]:
+    """Yields the warnings for a command line. Raises UsageError if a repetition is refused."""
     names = [each.partition("=")[0] for each in args if each.startswith("-")]
     if root.resilient_parsing or len(set(names)) == len(names):
         return
     for option in _repeated(root, list(args)):
         for name in option.opts:
-            if name in refused:
+            if name in _REFUSED:
                 raise click.UsageError(f"{name} was given more than once, but it takes one value", root)
             if name in _ADVICE:
                 yield f"only the last {name} is used; {_ADVICE[name]}"

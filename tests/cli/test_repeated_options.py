@@ -28,6 +28,12 @@ def test_every_audience_is_kept() -> None:
     assert (listed["audience"], listed["additional_audiences"]) == ("web", ["ios"])
 
 
+def test_several_audiences_are_not_sent_to_a_release_that_keeps_one(run: Run) -> None:
+    result = run("issuer", "set", "login", str(JWKS), "--audience=web", "--audience=ios")
+    assert result.exit_code == 1
+    assert "several audiences need feature level 3" in result.stderr
+
+
 @pytest.mark.parametrize(
     "line",
     [
@@ -39,10 +45,16 @@ def test_every_audience_is_kept() -> None:
         "check --cell 0 --cell 1",
     ],
 )
-def test_a_selector_with_two_values_is_refused(run: Run, line: str) -> None:
-    result = run(*line.split())
-    assert result.exit_code == 2
-    assert "was given more than once" in result.stderr
+def test_a_selector_with_two_values_causes_a_warning(run: Run, line: str) -> None:
+    assert "only the last --" in run(*line.split(), "--help").stderr
+
+
+def test_a_caller_overrides_the_selector_of_a_wrapper(run: Run) -> None:
+    for key in ("default/k", "mine/k"):
+        run("put", key, "v")
+    result = run("export", "--prefix", "default/", "--prefix", "mine/")
+    assert (result.exit_code, result.stdout) == (0, run("export", "--prefix", "mine/").stdout)
+    assert "only the last --prefix is used" in result.stderr
 
 
 def test_overrides_still_work(run: Run, server: FakeServer) -> None:

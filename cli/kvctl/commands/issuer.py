@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 DOWNLOAD_WAIT_S = 12.0
 KEYS_LISTED_MAX = 10
+AUDIENCES_LEVEL = 3
+"""Nodes of releases below this feature level would silently keep only the first audience."""
 
 _COLUMNS: Columns[Issuer] = {
     "ISSUER": lambda each: each.name,
@@ -116,6 +118,10 @@ def set_(
         except ValueError as error:
             raise click.UsageError(f"{file} is not a JSON Web Key Set: {error}") from None
     with connect(settings) as client:
+        if len(audiences) > 1 and client.cluster.status().feature_level < AUDIENCES_LEVEL:
+            raise click.ClickException(
+                f"several audiences need feature level {AUDIENCES_LEVEL}; see 'kvctl upgrade status'"
+            )
         header = client.auth.update_issuer(
             name,
             jwks,
