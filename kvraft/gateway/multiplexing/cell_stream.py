@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import OrderedDict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol
@@ -39,6 +39,8 @@ SILENCE_S = 10.0
 SLOT_S = 1.0
 """A call that takes longer, such as one for a cell that is down, stops counting against the others."""
 RETRY_S = (0.02, 0.5)
+SPONSORS_MAX = 10
+"""Established devices whose tokens one lookup of the leader tries."""
 REQUEST_BYTES = 256 << 10
 _PATH = "/kvraft.v1.GatewayService/Multiplex"
 _REPORTED = (Reason.JWKS_UNAVAILABLE.name, Reason.AUTH_DISABLED.name)
@@ -268,16 +270,17 @@ class CellStream:
         finally:
             self.task = None
 
-    def sponsor(self) -> Handle | None:
+    def sponsor(self, excluded: Container[Handle] = ()) -> Handle | None:
         """Returns the connection whose token is used for lookups. Anybody can connect with an invalid one, so
         it is the newest that a node has accepted, and otherwise the one that has waited longest."""
-        alive = [each for each in self.connections.values() if not each.has_ended]
+        alive = [each for each in self.connections.values() if not (each.has_ended or each in excluded)]
         return next((each for each in reversed(alive) if not each.is_new), alive[0] if alive else None)
 
     async def _find_leader(self) -> str:
         """Returns the leader's address. Raises KvraftError."""
+        refused: set[Handle] = set()
         while True:
-            connection = self.sponsor()
+            connection = self.sponsor(refused)
             if connection is None:
                 raise Unavailable("no device is left", reason=Reason.CONNECT_FAILED.name)
             try:
@@ -285,7 +288,12 @@ class CellStream:
             except KvraftError as error:
                 if not is_rejection(error):
                     raise
-                connection.end(error)
+                if connection.is_new or error.reason not in _REPORTED:
+                    connection.end(error)
+                else:  # it stays open, but must not delay the others
+                    refused.add(connection)
+                    if len(refused) == SPONSORS_MAX:
+                        raise
 
     async def _serve(self, address: str) -> None:
         """Serves until the stream fails or has no connections. Raises KvraftError."""
