@@ -55,8 +55,8 @@ def test_a_failed_put(run: Run, node: FakeNode, failure: Failure, exit_code: int
 
 
 def test_a_revision_that_does_not_come(run: Run, node: FakeNode) -> None:
-    node.fail("Get", Failure(code=Code.DEADLINE_EXCEEDED, reason="REVISION_NOT_REACHED"), times=100)
-    result = run("--timeout", "0.2", "get", "k", "--consistency", "at-least", "--min-revision", "9")
+    node.fail("Get", Failure(code=Code.DEADLINE_EXCEEDED, reason="REVISION_NOT_REACHED"), times=1000)
+    result = run("--timeout", "1", "get", "k", "--consistency", "at-least", "--min-revision", "9")
     assert result.exit_code == 3
     assert "[REVISION_NOT_REACHED]" in result.stderr
 

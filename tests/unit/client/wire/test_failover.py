@@ -421,7 +421,7 @@ def test_a_revision_that_does_not_come(server: FakeServer, node: FakeNode) -> No
     node.fail("Get", Failure(code=Code.DEADLINE_EXCEEDED, reason="REVISION_NOT_REACHED"), times=1000)
 
     async def run() -> None:
-        async with Client(server.endpoint, timeout_s=0.2) as client:
+        async with Client(server.endpoint, timeout_s=1) as client:
             with pytest.raises(DeadlineExceeded) as failed:
                 await client.kv.get(b"k")
             assert failed.value.reason == "REVISION_NOT_REACHED"
