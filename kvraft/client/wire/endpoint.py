@@ -142,9 +142,9 @@ class Endpoint:
     async def settle(self, timeout_s: float) -> None:
         """Connects, and waits until a call would be sent or rejected at once. A request that timed out during
         the handshake could not be told from one that was sent. Raises Unavailable."""
-        if self.connect() in (_READY, _FAILED):
-            return
-        if self._handshake is None or self._handshake.done():
+        if self._handshake is None or self._handshake.done():  # else this call would overtake those that wait
+            if self.connect() in (_READY, _FAILED):
+                return
             self._handshake = asyncio.create_task(self._await_handshake(), name="kvraft-connect")
         done, _ = await asyncio.wait((self._handshake,), timeout=timeout_s)
         if not any(not task.cancelled() and task.result() for task in done):
