@@ -571,7 +571,7 @@ spec:
         runbook: docs/operating/monitoring.md#kvraftalarm
         summary: '{{ $labels.job }}: alarm {{ $labels.kind }} on node {{ $labels.member
           }}.'
-      expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|tls-misconfigured|erasure-overdue"})
+      expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|tls-misconfigured|erasure-overdue|media-store-unusable"})
         == 1
       for: 5m
       labels:
@@ -686,6 +686,34 @@ spec:
         kvraft_certificate_end_timestamp_seconds - time() < 14 * 86400
         unless kvraft_certificate_end_timestamp_seconds - time()
         >= 0.2 * (kvraft_certificate_end_timestamp_seconds - kvraft_certificate_start_timestamp_seconds)
+      labels:
+        severity: warning
+    - alert: KvraftAuthDisabled
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftauthdisabled
+        summary: '{{ $labels.job }}: auth is disabled, but the cluster is configured
+          to use it.'
+      expr: max by (job) (kvraft_alarm{kind="auth-disabled"}) == 1
+      for: 2m
+      labels:
+        severity: critical
+    - alert: KvraftTokenExpiring
+      annotations:
+        runbook: docs/operating/monitoring.md#kvrafttokenexpiring
+        summary: '{{ $labels.job }}: a principal''s token expires in {{ $value | humanizeDuration
+          }}.'
+      expr: |
+        min by (job) (kvraft_token_expiry_timestamp_seconds) - time()
+        and on (job) kvraft_alarm{kind="token-expiring"} == 1
+      labels:
+        severity: warning
+    - alert: KvraftJwksRefreshFails
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftjwksrefreshfails
+        summary: '{{ $labels.job }}: the keys of {{ $labels.issuer }} cannot be refreshed.'
+      expr: sum by (job, issuer) (increase(kvraft_jwks_refresh_failures_total[3m]))
+        > 0
+      for: 10m
       labels:
         severity: warning
     - alert: KvraftVersionsMixed

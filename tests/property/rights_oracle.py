@@ -12,6 +12,7 @@ import random
 import sys
 import time
 from collections.abc import Iterator, Sequence
+from contextvars import Context
 from typing import Any, NamedTuple
 
 import structlog
@@ -237,7 +238,7 @@ def run(seed: int, commands: int) -> int:
     """Returns how many were refused. Raises AssertionError."""
     oracle = Oracle(seed)
     for _ in range(commands):
-        oracle.ask()
+        Context().run(oracle.ask)  # it sets the current call
     return oracle.refused
 
 

@@ -25,6 +25,7 @@ LENGTHS = {
     "results": 256,
     "AcknowledgeChangesRequest.results": 1_000,
     "device_payloads": 12,
+    "additional_audiences": 31,
     "roles": 20,
     "labels": 16,
     "peer_addresses": 16,

@@ -93,10 +93,11 @@ def test_scanning_does_not_change_a_unary_send(monkeypatch: pytest.MonkeyPatch) 
         assert unary_outcome(request) == expected
 
 
-def test_a_batch_of_large_transactions_is_validated_in_steps() -> None:
+def test_a_batch_of_large_transactions_is_validated_in_steps(request: pytest.FixtureRequest) -> None:
     compare = {"range": {"prefix": b"key"}, "relation": "RELATION_LESS", "version": 5}
     batch, store = WriteBatch(commands=[{"txn": {"compares": [compare] * 100}}] * 100), MessageStore()
-    CALL.set(Call(Calls(), "test"))
+    token = CALL.set(Call(Calls(), "test"))
+    request.addfinalizer(lambda: CALL.reset(token))
     builder, steps = pipeline_requests.ListBuilder(batch), 1
     while not builder.step(store.state):
         steps += 1
