@@ -11,6 +11,7 @@ Tests patch functions and classes, so the test process runs the interpreted modu
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 
@@ -38,6 +39,14 @@ settings.load_profile("fixed")
 signal.signal(signal.SIGINT, signal.default_int_handler)
 if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)
+
+gc.set_threshold(20_000)
+
+
+def pytest_collection_finish() -> None:
+    """Excludes the modules and the 10,000 collected tests from garbage collection."""
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
