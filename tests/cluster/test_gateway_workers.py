@@ -101,6 +101,8 @@ def test_workers_share_the_port_the_policy_tickets_and_metrics(tmp_path: Path) -
                 upload.putheader(name, value)
             upload.endheaders()
             assert upload.sock.recv(100).startswith(b"HTTP/1.1 100")
+            # The HTTP server sends that itself. Later requests show that the gateway has begun this one.
+            assert statuses(gateway, "/livez") == {200}
             for pid in (gateway.process.pid, *worker_pids(log)[1:]):
                 os.kill(pid, signal.SIGTERM)
             until(lambda: not all(map(is_running, worker_pids(log)[1:])), "the idle worker exits")
