@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 
@@ -13,6 +14,7 @@ def main() -> None:
         sys.exit(
             "kvraft: servers need Linux (or macOS for development); on Windows use WSL. kvctl runs natively."
         )
+    gc.set_threshold(50_000)  # collections during the imports would take a tenth of the start-up time
     from kvraft.process import signals
 
     signals.handle(reloads=sys.argv[1:2] in (["serve"], ["gateway"]))
