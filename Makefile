@@ -184,7 +184,7 @@ test-oldest: install ## Run the kvctl and storage tests on the oldest supported 
 .PHONY: clients
 clients: install ## Test the client libraries, chat SDK, tutorial, examples and etcd clients for each installed language, and the S3 media store
 	$(BIN)/python -m pytest -m 'toolchain and not nightly' --numprocesses=auto --dist=loadscope tests/clients \
-		tests/docs tests/cluster/test_etcd.py tests/cluster/test_load_generator.py tests/cluster/test_media.py tests/compat/libraries tests/interop
+		tests/docs tests/cluster/test_etcd.py tests/cluster/test_media.py tests/compat/libraries tests/interop
 
 SEEDS ?= 1..300
 

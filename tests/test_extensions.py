@@ -64,6 +64,7 @@ def python(tree: Path, *arguments: str, **variables: str) -> str:
     return (ran.stdout + ran.stderr).strip()
 
 
+@pytest.mark.nightly
 def test_an_edited_source_is_never_shadowed(tree: Path) -> None:
     assert python(tree, "-c", PROBE) == "2 False False"
     python(tree, "deploy/extensions.py")

@@ -46,6 +46,7 @@ def test_the_libraries_have_the_version_of_the_server() -> None:
     assert versions == {__version__}
 
 
+@pytest.mark.nightly
 @pytest.mark.skipif(
     shutil.which("git") is None or not (ROOT / ".git").exists(), reason="only a checkout knows its commit"
 )

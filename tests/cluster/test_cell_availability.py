@@ -252,7 +252,8 @@ def use_everything(site: Site, gateway: Front, ann: str, bob: str) -> None:
     ask("PUT", f"/v1/users/{bob}/blocked/mallory", {})
 
 
-@pytest.mark.parametrize("fault", ["dead", pytest.param("hanging", marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("fault", ["dead", "hanging"])
 def test_users_of_other_cells_do_not_notice_an_outage_of_cell_0(site: Site, fault: str) -> None:
     ann, bob, leaver = (site.user(cell_id, f"{fault}-home-{n}") for n, cell_id in enumerate((1, 2, 2)))
     home, token = site.cells[0], site.token(leaver)

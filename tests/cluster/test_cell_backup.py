@@ -67,6 +67,7 @@ async def assert_mixtures_are_refused(cells: Cells, saved: Path, new: Cluster, e
             await anext(aiter(admin.cluster.backup()))
 
 
+@pytest.mark.nightly
 def test_a_restore_has_each_acknowledged_group_message_once_and_no_erased_user(tmp_path: Path) -> None:
     saved, key, erasures = tmp_path / "monday", tmp_path / "key", tmp_path / "erasures.jsonl"
     key.write_bytes(bytes(range(32)))

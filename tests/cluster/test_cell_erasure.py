@@ -40,6 +40,7 @@ async def leave_traces(cells: Cells) -> None:
         await eventually(has_left_traces, "the files of every cell hold the user's ID")
 
 
+@pytest.mark.nightly
 def test_an_erasure_is_complete_only_when_every_cell_has_rewritten_its_files(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cells(tmp_path, cells=3, auth=True, flags=FLAGS) as cells:

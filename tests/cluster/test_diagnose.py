@@ -7,6 +7,8 @@ import json
 import tarfile
 from pathlib import Path
 
+import pytest
+
 from kvctl.commands.diagnose import OPS_PATHS
 from kvraft.client import KeyRange
 from kvraft.local.ports import free_ports
@@ -15,6 +17,7 @@ from tests.cluster.harness import Cluster, Load, run
 CANARY = "canary-7f3a"
 
 
+@pytest.mark.nightly
 def test_a_bundle_tells_how_the_nodes_are_and_nothing_of_what_they_hold(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     file, ops = tmp_path / "bundle.tar.gz", f"127.0.0.1:{port}"
@@ -44,6 +47,7 @@ def test_a_bundle_tells_how_the_nodes_are_and_nothing_of_what_they_hold(tmp_path
     assert len(contents) == 3 + len(OPS_PATHS)
 
 
+@pytest.mark.nightly
 def test_top_tells_what_each_node_does(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path) as cluster:

@@ -269,6 +269,7 @@ def test_a_gateway_that_stops_lets_its_callers_go(cluster: LocalCluster) -> None
         asyncio.run(story(gateway))
 
 
+@pytest.mark.nightly
 def test_callers_that_go_leave_nothing_behind(
     cluster: LocalCluster, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -126,6 +126,7 @@ async def full_cluster(directory: Path) -> AsyncIterator[tuple[Cluster, Client, 
         yield cluster, client, await fill(client, b"first")
 
 
+@pytest.mark.nightly
 @pytest.mark.slow
 def test_a_full_disk_takes_deletes_and_then_writes_again_with_no_operator(disks: Path) -> None:
     async def story() -> None:
@@ -175,6 +176,7 @@ def test_when_something_else_takes_the_rest_of_a_disk_its_node_lives_on(disks: P
     asyncio.run(story())
 
 
+@pytest.mark.nightly
 @pytest.mark.slow
 def test_a_follower_without_room_for_a_snapshot_lives_on_and_catches_up_when_there_is_some(
     disks: Path,

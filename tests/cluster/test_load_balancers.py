@@ -76,6 +76,7 @@ def balancer(name: str, addresses: dict[str, str], directory: Path) -> Iterator[
         process.wait()
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", ["haproxy.cfg", "envoy.yaml"])
 def test_no_call_fails_that_may_be_repeated(name: str, tmp_path: Path) -> None:
     ops = free_ports(3)

@@ -18,6 +18,7 @@ SOURCE = Path(__file__).parents[2] / "bench" / "generator"
 MAILBOXES = 3
 
 pytestmark = [
+    pytest.mark.nightly,
     pytest.mark.slow,
     pytest.mark.toolchain,
     pytest.mark.skipif(shutil.which("go") is None, reason="Go is not installed"),

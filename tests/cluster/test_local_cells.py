@@ -97,6 +97,7 @@ def test_the_gateway_reaches_a_cell_without_cell_0(cluster: LocalCluster, gatewa
         cluster.resume(1)
 
 
+@pytest.mark.nightly
 def test_the_console_shows_and_moves_shards(cluster: LocalCluster) -> None:
     with (
         front(cluster.endpoints, *tls_flags(cluster.tls), command="console") as console,

@@ -45,6 +45,7 @@ def register(endpoints: str) -> None:
         client.sessions.register_device("ann", "phone")
 
 
+@pytest.mark.nightly
 def test_a_leader_killed_during_an_upload_leaves_nothing(tmp_path: Path) -> None:
     with LocalCluster(flags=[f"--media-store={tmp_path}", "--media-upload-timeout-ms=2000"]) as cluster:
         register(cluster.endpoints)
@@ -208,6 +209,7 @@ def test_damage_is_reported_and_never_served_as_complete(tmp_path: Path) -> None
     asyncio.run(story())
 
 
+@pytest.mark.nightly
 def test_a_restored_cluster_changes_the_store_only_after_adopting_it(tmp_path: Path) -> None:
     saved, store = tmp_path / "monday.kvraft", tmp_path / "media"
     flag = f"--media-store={store}"

@@ -192,6 +192,7 @@ def test_they_survive_a_leader_kill_and_a_restore_and_end_with_the_user(tmp_path
     asyncio.run(story())
 
 
+@pytest.mark.nightly
 def test_every_new_field_and_call_waits_for_feature_level_2(tmp_path: Path) -> None:
     async def story() -> None:
         cluster = Cluster(tmp_path, nodes=1)

@@ -44,6 +44,7 @@ async def receive_all(client: Client, device_id: str) -> list[tuple[int, str]]:
 EVERYTHING = [(number, str(number)) for number in range(1, COUNT + 1)]
 
 
+@pytest.mark.nightly
 @pytest.mark.slow
 def test_a_receiver_leaves_a_leader_that_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its stream is open and brings nothing: only the others can say that somebody else leads."""
@@ -74,6 +75,7 @@ def test_a_receiver_leaves_a_leader_that_hangs(tmp_path: Path, monkeypatch: pyte
     asyncio.run(story())
 
 
+@pytest.mark.nightly
 @pytest.mark.slow
 def test_an_offline_user_gets_everything_in_order_on_each_device(tmp_path: Path) -> None:
     async def story() -> None:

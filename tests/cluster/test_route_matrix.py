@@ -202,8 +202,9 @@ def test_the_short_table_covers_every_pair() -> None:
     assert short == complete
 
 
-@pytest.mark.parametrize("event", EVENTS)
+@pytest.mark.parametrize("event", [each for each in EVENTS if each != "gateway restart"])
 def test_pairwise(run_event: RunEvent, event: str) -> None:
+    """A gateway restart is slow, so only `test_complete` has it."""
     run_event(event, PAIRWISE)
 
 

@@ -69,6 +69,7 @@ async def read(client: Client, session: Session) -> list[str]:
     return got
 
 
+@pytest.mark.nightly
 def test_a_large_group_reads_everything_in_the_same_order_and_it_is_stored_once(tmp_path: Path) -> None:
     async def story() -> None:
         async with (
@@ -214,6 +215,7 @@ def test_who_is_blocked_is_not_heard_and_cannot_tell(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
+@pytest.mark.nightly
 def test_everything_killed_at_once_costs_no_message_and_brings_no_acknowledged_one_back(
     tmp_path: Path,
 ) -> None:

@@ -6,12 +6,11 @@ import asyncio
 
 import pytest
 
-from tests.crashpoints.operations import OPERATIONS, Commit, HistoryChange, Operation, SnapshotInstall
+from tests.crashpoints.operations import OPERATIONS, Commit, Operation
 from tests.crashpoints.strace import Fault, why_not
 from tests.crashpoints.sweep import sample, sweep
 
 SAMPLE = 3
-LONG = (HistoryChange, SnapshotInstall)
 
 
 @pytest.fixture(scope="module")
@@ -27,16 +26,10 @@ def test_every_disk_call_of_a_commit() -> None:
     assert findings.failures + findings.missed == []
 
 
+@pytest.mark.nightly
 @pytest.mark.slow
 @pytest.mark.usefixtures("_strace_works")
-@pytest.mark.parametrize(
-    "operation",
-    [
-        pytest.param(each, marks=pytest.mark.nightly) if isinstance(each, LONG) else each
-        for each in OPERATIONS[1:]
-    ],
-    ids=lambda operation: operation.name,
-)
+@pytest.mark.parametrize("operation", OPERATIONS[1:], ids=lambda operation: operation.name)
 def test_some_disk_calls(operation: Operation) -> None:
     findings = asyncio.run(sample(operation, SAMPLE))
     assert findings.failures == []

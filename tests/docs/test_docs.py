@@ -13,9 +13,15 @@ from kvraft.testing import LocalCluster
 from tests.docs.blocks import PAGES, PROSE, ROOT, blocks_of
 from tests.docs.running import Page, commands_of, looks_like
 
+LONG_PAGES = {"contacts.md", "groups.md", "leases.md", "python.md", "sessions.md", "user-data.md", "watch.md"}
+
 
 @pytest.mark.slow
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+@pytest.mark.parametrize(
+    "page",
+    [pytest.param(each, marks=pytest.mark.nightly) if each.name in LONG_PAGES else each for each in PAGES],
+    ids=lambda page: page.name,
+)
 def test_every_block_of_a_page_works(page: Path, tmp_path: Path) -> None:
     blocks = [block for block in blocks_of(page) if block.language not in PROSE and not block.not_run]
     if blocks:

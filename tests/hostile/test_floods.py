@@ -40,7 +40,12 @@ def cluster(
         runner.run(cluster.__aexit__(None, None, None))
 
 
-@pytest.mark.parametrize("name", FLOODS)
+LONG = ("gzip bombs", "header fields", "idle streams", "untaken answers")
+
+
+@pytest.mark.parametrize(
+    "name", [pytest.param(each, marks=pytest.mark.nightly) if each in LONG else each for each in FLOODS]
+)
 def test_it_is_bounded_and_others_are_served(runner: asyncio.Runner, cluster: Cluster, name: str) -> None:
     measured = runner.run(measure(cluster, FLOODS[name], calls=CALLS, settle_s=0))
     assert measured.failures == []

@@ -52,6 +52,7 @@ def test_the_invariants_hold(seed: int) -> None:
     assert result.events["outbox entry"]
 
 
+@pytest.mark.nightly
 def test_the_command_runs_a_seed() -> None:
     """Unlike the tests, it uses the compiled modules if they were built."""
     done = subprocess.run(

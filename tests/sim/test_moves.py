@@ -133,6 +133,7 @@ def play(story: Callable[[Site], Awaitable[None]], seed: int = 1) -> None:
         raise failure
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("is_sent_before_sharding", [True, False])
 def test_a_group_backlog_moves_in_its_own_size_from_a_full_cell(is_sent_before_sharding: bool) -> None:
     async def story(site: Site) -> None:

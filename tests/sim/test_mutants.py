@@ -21,10 +21,13 @@ QUICK = {
     "lease expired by a deposed leader": "owners of leases",
     "of many keys of a lease some are left": "leases and the log",
 }
+LONG = ("group given to a leader twice", "of many keys of a lease some are left")
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", QUICK)
+@pytest.mark.parametrize(
+    "name", [pytest.param(each, marks=pytest.mark.nightly) if each in LONG else each for each in QUICK]
+)
 def test_a_known_bug_is_found(name: str) -> None:
     mutant = next(mutant for mutant in MUTANTS if mutant.name == name)
     catch = hunt(mutant, only_clients=False, seeds_max=30)

@@ -34,6 +34,7 @@ def test_clusters_keep_their_promises() -> None:
     } <= happened.keys()
 
 
+@pytest.mark.nightly
 @pytest.mark.slow
 def test_a_seed_is_a_run_whatever_the_hash_seed_is() -> None:
     program = (

@@ -39,6 +39,7 @@ def checked(tmp_path_factory: pytest.TempPathFactory) -> str:
     return result.stdout
 
 
+@pytest.mark.nightly
 @pytest.mark.slow
 def test_what_applications_write_is_accepted(checked: str) -> None:
     others = [

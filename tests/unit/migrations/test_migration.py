@@ -113,6 +113,7 @@ def test_the_steps_lead_from_every_released_format_to_the_current_one() -> None:
     assert tuple(step.target for step in STEPS) == (*MIGRATED_FORMATS[1:], FORMAT_VERSION)
 
 
+@pytest.mark.nightly
 def test_a_crash_before_any_disk_call_is_survived(node: Path, tmp_path: Path) -> None:
     original, images, phases = files(node), {}, set()
 

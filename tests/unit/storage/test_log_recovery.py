@@ -104,7 +104,13 @@ def test_a_write_of_which_any_sectors_are_missing_is_torn(tmp_path: Path, hole: 
 
 
 @pytest.mark.parametrize(
-    ("data", "bits"), [(b"small", range(8)), (bytes(1100), range(3, 4))], ids=["small", "zeros"]
+    ("data", "bits"),
+    [
+        pytest.param(b"small", range(8), marks=pytest.mark.nightly),
+        (b"small", range(1)),
+        (bytes(1100), range(3, 4)),
+    ],
+    ids=["small", "small-lowest-bit", "zeros"],
 )
 def test_every_flipped_bit_is_corruption(tmp_path: Path, data: bytes, bits: range) -> None:
     """Also next to sectors that are zero by themselves, which are no sign of a torn write."""
