@@ -40,13 +40,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)
 
-gc.set_threshold(20_000)
-
-
-def pytest_collection_finish() -> None:
-    """Excludes the modules and the 10,000 collected tests from garbage collection."""
-    gc.collect()
-    gc.freeze()
+gc.set_threshold(20_000)  # each full collection traverses all collected tests
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
