@@ -54,6 +54,8 @@ Relay = Callable[[str, bytes, Context], Awaitable[None]]
 
 HEADERS_MAX = 100
 """Per call. gRPC stores each header separately, so 1,000 empty ones cost as much as a 100 KiB request."""
+_EXPECTED_BY_PROBES = (Reason.CREDENTIALS_MISSING, Reason.AUTH_DISABLED)
+"""Gateways learn the auth state from these refusals, so they are not logged."""
 CARRIED_ANSWER_BYTES = 1 << 10
 """The response size that a BatchCall reserves for each of its calls. Larger responses are accounted for."""
 
@@ -104,7 +106,7 @@ def _authorize(operation: Operation, request: Message | None, call: Call) -> Non
         try:
             call.judgement.check(operation, request)
         except RequestError as refusal:
-            if not _is_probe(request):
+            if not (_is_probe(request) and refusal.reason in _EXPECTED_BY_PROBES):
                 _log_refusal(call, operation, refusal)
             raise
     refused = None if operation.resource == operation_pb2.RESOURCE_NODE else call.shut()

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from google.rpc import code_pb2, status_pb2
+from structlog.testing import CapturingLogger
 
 from kvraft.api import errors
 from kvraft.api.authorization import CLIENT_HEADER, FIND_LEADER_HEADER
@@ -218,7 +219,7 @@ def test_idle_calls_cost_no_state_reads(monkeypatch: pytest.MonkeyPatch) -> None
     asyncio.run(story())
 
 
-def test_the_leader_probe_needs_authentication_only() -> None:
+def test_the_leader_probe_needs_authentication_only(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story() -> None:
         async with secured_port() as port:
             probe = kv_pb2.GetRequest(key=b"\x00")
@@ -227,7 +228,10 @@ def test_the_leader_probe_needs_authentication_only() -> None:
             for token in (ANN, "viewer"):
                 assert not (await port.ask(token, probe)).HasField("kv")
                 assert (await port.ask(token, kv_pb2.GetRequest(key=b"\x00\x00"))).reason == "FORBIDDEN"
+            monkeypatch.setattr("kvraft.rpc.gate._log", log := CapturingLogger())
+            assert (await port.ask("", probe)).reason == "CREDENTIALS_MISSING"
             assert (await port.ask("wrong", probe)).reason == "CREDENTIALS_INVALID"
+            assert [each.kwargs["reason"] for each in log.calls] == ["CREDENTIALS_INVALID"]
 
     asyncio.run(story())
 
