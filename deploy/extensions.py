@@ -46,8 +46,12 @@ MODULE_DIRECTIVES = (
     "auto_pickle=False",
     "binding=False",
 )
-QUICK = "-Og -DCYTHON_UNPACK_METHODS=0 -DCYTHON_USE_DICT_VERSIONS=0"
-"""The optimization of `--quick`. The macros omit two fast paths that Cython repeats at every call."""
+QUICK = (
+    "-Og -fno-asynchronous-unwind-tables"
+    " -DCYTHON_SMALL_CODE=__attribute__((optimize(0)))"  # module initialization, which runs once
+    " -DCYTHON_UNPACK_METHODS=0 -DCYTHON_USE_DICT_VERSIONS=0"  # two fast paths that Cython repeats at every call
+)
+"""The optimization of `--quick`."""
 COMPILER_HEAP = "--param=ggc-min-heapsize=262144"
 """GCC collects no garbage below 256 MiB, which saves time and does not change the binary."""
 CACHE_SECONDS = 14 * 24 * 3600
