@@ -133,12 +133,12 @@ lint: install ## Check style, formatting, import layers, size limits and package
 types: install tools ## Check types with mypy in strict mode
 	$(BIN)/mypy
 
-# Suites that start real nodes. They mostly wait, so they run last, with 2 workers per CPU.
+# Suites that start real nodes. They wait more than the others, so they run last, with more workers.
 NODES := $(addprefix tests/,clients cluster compat crashpoints docs golden hostile powerloss)
 
 .PHONY: test
 test: install tools ## Run all tests except those marked nightly or toolchain
-	$(BIN)/python -m pytest -m 'not toolchain and not nightly' --numprocesses=auto --dist=worksteal $(NODES:%=--ignore=%)
+	$(BIN)/python -m pytest -m 'not toolchain and not nightly' --numprocesses=$$((3 * $$(getconf _NPROCESSORS_ONLN) / 2)) --dist=worksteal $(NODES:%=--ignore=%)
 	$(BIN)/python -m pytest -m 'not toolchain and not nightly' --numprocesses=$$((2 * $$(getconf _NPROCESSORS_ONLN))) --dist=loadscope $(NODES)
 
 FALLBACK_TESTS := $(addprefix tests/cluster/test_,auth.py contract.py descriptors.py forged_peers.py limits.py media.py tls.py)

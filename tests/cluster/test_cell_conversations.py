@@ -36,7 +36,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 
 
 @pytest.mark.parametrize("count", [8, pytest.param(250, marks=pytest.mark.nightly)])
-@pytest.mark.parametrize("busy_cell", [0, 1])
+@pytest.mark.parametrize("busy_cell", [pytest.param(0, marks=pytest.mark.nightly), 1])
 @with_and_without_hold
 def test_a_reply_follows_its_question(site: Site, is_held: bool, busy_cell: int, count: int) -> None:
     """The users take turns to ask. The reply does not wait for the response to the question."""

@@ -30,7 +30,7 @@ def test_the_leader_is_killed_under_load(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-@pytest.mark.parametrize("killed", [2, 3])
+@pytest.mark.parametrize("killed", [pytest.param(2, marks=pytest.mark.nightly), 3])
 def test_a_majority_is_killed_under_load(tmp_path: Path, killed: int) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, auth=True) as cluster:

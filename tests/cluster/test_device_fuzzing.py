@@ -86,7 +86,7 @@ def bystander(site: tuple[LocalCluster, Front, Path]) -> Iterator[None]:
 
 @rounds
 @pytest.mark.usefixtures("bystander")
-@pytest.mark.parametrize("transport", ["protobuf", "JSON"])
+@pytest.mark.parametrize("transport", ["protobuf", pytest.param("JSON", marks=pytest.mark.nightly)])
 def test_frames_of_a_device(site: tuple[LocalCluster, Front, Path], transport: str, count: int) -> None:
     rng, reasons = random.Random(count), set()
     valid = ConnectDeviceRequest(calls=_CALLS, watch_presence={"user_ids": ["ann"]}).SerializeToString()

@@ -116,6 +116,7 @@ def test_the_nodes_of_dev_end_with_it(number: signal.Signals, code: int, tmp_pat
     assert "stopped" in (tmp_path / "data" / "node1.log").read_text().splitlines()[-1]
 
 
+@pytest.mark.nightly
 def test_a_node_that_nobody_reads_serves_and_stops(tmp_path: Path) -> None:
     """Its stderr is a pipe that is full from the beginning."""
     reader, writer = os.pipe()

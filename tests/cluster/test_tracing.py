@@ -36,6 +36,7 @@ def traced_send(directory: Path) -> list[Span]:
         return collector.spans
 
 
+@pytest.mark.nightly
 def test_a_send_is_followed_from_the_call_to_every_disk(tmp_path: Path) -> None:
     spans = traced_send(tmp_path)
     assert len({span.trace_id for span in spans}) == 1

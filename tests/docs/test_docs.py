@@ -13,7 +13,18 @@ from kvraft.testing import LocalCluster
 from tests.docs.blocks import PAGES, PROSE, ROOT, blocks_of
 from tests.docs.running import Page, commands_of, looks_like
 
-LONG_PAGES = {"contacts.md", "groups.md", "leases.md", "python.md", "sessions.md", "user-data.md", "watch.md"}
+LONG_PAGES = {
+    "contacts.md",
+    "groups.md",
+    "kvctl.md",
+    "leases.md",
+    "python.md",
+    "security.md",
+    "sessions.md",
+    "transactions.md",
+    "user-data.md",
+    "watch.md",
+}
 
 
 @pytest.mark.slow

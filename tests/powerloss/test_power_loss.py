@@ -41,7 +41,7 @@ def recordings(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Recording]
     return {recording.name: recording for recording in made}
 
 
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", [pytest.param(NAMES[0], marks=pytest.mark.nightly), NAMES[1]])
 def test_a_power_cut_loses_nothing(recordings: dict[str, Recording], scratch: Path, name: str) -> None:
     report = check(recordings[name], scratch, seed=SEED, effort=QUICK)
     assert not report.findings, report.findings

@@ -311,7 +311,9 @@ CLUSTERS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("members", CLUSTERS)
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize(
+    "seed", [0, 1, *(pytest.param(each, marks=pytest.mark.nightly) for each in range(2, 8))]
+)
 def test_seeded_runs_keep_every_law_and_recover(members: str, seed: int) -> None:
     voters, learners = CLUSTERS[members]
     cluster = Cluster(

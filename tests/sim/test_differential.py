@@ -43,6 +43,7 @@ def test_a_known_bug_is_found(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -
     assert any(run(seed).findings for seed in range(1, 201))
 
 
+@pytest.mark.nightly
 def test_a_seed_repeats_exactly() -> None:
     assert run(2) == run(2)
 

@@ -15,6 +15,7 @@ SEEDS = (7, 8, 9, 10)
 """Two are runs of callers, one is of owners of leases, one of people who write to each other."""
 
 
+@pytest.mark.nightly
 @pytest.mark.slow
 def test_clusters_keep_their_promises() -> None:
     """The long form fails besides where something never went wrong."""

@@ -96,7 +96,7 @@ def test_dev_names_the_port_that_is_taken(tmp_path: Path) -> None:
     assert not (tmp_path / "data").exists()
 
 
-@pytest.mark.parametrize("command", ["serve", "dev", "demo"])
+@pytest.mark.parametrize("command", ["serve", "dev", pytest.param("demo", marks=pytest.mark.nightly)])
 @pytest.mark.parametrize(
     "where",
     ["~nosuchuser/data", "{file}", "{file}/data", "/proc/data", "{file}" + "a" * 300, ""],
