@@ -1,20 +1,20 @@
-"""Known bugs, put in on purpose: does the simulator find them?
+"""Injects known bugs, and checks that the simulator detects each.
 
-A test that cannot fail proves nothing, so each bug that others have paid for is made again here, as a
-patch that is in force for one run and nowhere else, and runs are made until one fails. Twice: once
-with every checker, once with only what clients can see, since the laws know this implementation and
-the clients do not.
+    python -m tests.sim.mutants [--only-clients] [NAME ...]
 
-    python -m tests.sim.mutants [name ...]
+A mutant is a patch that is applied to one run after another, until a run fails. `--only-clients` disables
+the checkers that inspect the nodes, to show which bugs a client can observe. Not all are detected that way.
 """
 
 from __future__ import annotations
 
+import argparse
 import multiprocessing
 import sys
 import traceback
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -69,7 +69,6 @@ from tests.sim.simulation import Kind, Result, kind_of, run
 
 Patch = pytest.MonkeyPatch
 SEEDS_MAX = 200
-CLIENTS_SEEDS_MAX = 40
 NODE_SOURCE = Path(__file__).parents[2] / "kvraft"
 
 
@@ -633,27 +632,28 @@ def checker_of(result: Result) -> str:
     raise failure
 
 
-def main(names: list[str]) -> int:
-    """Prints a line for each mutant; 1 if one was not caught by any checker."""
-    chosen = [place for place, mutant in enumerate(MUTANTS) if not names or mutant.name in names]
-    missed = 0
-    print(f"{'mutant':<48} {'seeds':>5}  {'found by':<32} {'seeds':>5}  found by clients' checkers alone")
-    with multiprocessing.Pool(2) as pool:
-        for place, catches in zip(chosen, pool.imap(_hunt_both, chosen), strict=True):
-            line = f"{MUTANTS[place].name:<48}"
-            for catch in catches:
-                if catch is None:
-                    line += f" {'-':>5}  {'NOT CAUGHT':<32}"
-                else:
-                    line += f" {catch.seed:>5}  {catch.checker:<32}"
-            missed += catches[0] is None
-            print(line.rstrip(), flush=True)
+def main(arguments: list[str]) -> int:
+    """Prints a line for each mutant. Returns 1 if one was not detected."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--only-clients", action="store_true")
+    parser.add_argument("names", nargs="*")
+    options = parser.parse_args(arguments)
+    known = [mutant.name for mutant in MUTANTS]
+    if unknown := set(options.names) - set(known):
+        parser.error(f"unknown mutants: {sorted(unknown)}")
+    names, missed = options.names or known, 0
+    print(f"{'mutant':<48} {'seeds':>5}  found by")
+    with multiprocessing.Pool() as pool:
+        catches = pool.imap(partial(_hunt_by_name, only_clients=options.only_clients), names)
+        for name, catch in zip(names, catches, strict=True):
+            seed, checker = (catch.seed, catch.checker) if catch else ("-", "NOT CAUGHT")
+            print(f"{name:<48} {seed:>5}  {checker}", flush=True)
+            missed += catch is None
     return 1 if missed else 0
 
 
-def _hunt_both(place: int) -> tuple[Catch | None, Catch | None]:
-    mutant = MUTANTS[place]
-    return hunt(mutant, only_clients=False), hunt(mutant, only_clients=True, seeds_max=CLIENTS_SEEDS_MAX)
+def _hunt_by_name(name: str, *, only_clients: bool) -> Catch | None:
+    return hunt(next(each for each in MUTANTS if each.name == name), only_clients=only_clients)
 
 
 if __name__ == "__main__":
