@@ -13,6 +13,7 @@ from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import conversation_rows, group_rows, keys, previews
 from kvraft.machine.users.push import token_claims
 from kvraft.machine.users.queues import push_feed, queues
+from kvraft.node.cells import references
 from kvraft.v1 import group_pb2, history_pb2, push_pb2
 from tests.sim.cells import at_rest, restoring, rollbacks
 from tests.sim.cells.chatting import ANN, BOB, CY, FORWARD, Chat
@@ -513,6 +514,20 @@ async def test_a_user_of_another_cell_stays_erased_in_groups_and_events(chat: St
     await chat.drain()
     await chat.roll_back(0, backup)
     assert rows_that_name_cy() == []
+
+
+@story
+async def test_a_lagging_node_does_not_report_a_change_that_it_has_not_applied(chat: Story) -> None:
+    await chat.create_team()
+    await chat.drain()
+    world = chat.site.world
+    cell = world.cells[world.cells[0].leader.cells.owner_of(BOB)]
+    follower = next(node for node in cell.nodes if node is not cell.leader)
+    follower.isolated_until_s = world.loop.time() + 60
+    await chat.site.apply(0, remove_group_members={"group_id": "team", "user_ids": [BOB]})
+    await chat.drain()
+    follower.isolated_until_s = 0
+    assert [each async for each in references.check(follower.cells)] == []
 
 
 @pytest.mark.nightly

@@ -1,8 +1,9 @@
 """Compares the references of a cell's shards with their other ends, for a check or for a repair.
 
 A difference counts only if it is the same after the channels between the two shards have delivered all that
-they held, so effects in flight raise no alarm. After a restore of any cell, every leader repairs its own
-shards. Each shard records that it is done, so the repair survives leader changes and moves.
+they held, so effects in flight raise no alarm. The first comparison reads this node's state, which may lag;
+the later reads are linearizable. After a restore of any cell, every leader repairs its own shards. Each shard
+records that it is done, so the repair survives leader changes and moves.
 """
 
 from __future__ import annotations
@@ -69,7 +70,8 @@ class _Comparison:
             await asyncio.sleep(0)
 
     async def _differences(self, items: list[_Item]) -> list[Difference]:
-        suspects = [each for each in zip(items, await self._compare(items), strict=True) if each[1]]
+        found = await self._compare(items, is_local=True)
+        suspects = [each for each in zip(items, found, strict=True) if each[1]]
         for _ in range(_HOPS if suspects else 0):
             waiting = await self._delivered([item for item, _ in suspects])
             self.incomplete.update(
@@ -86,7 +88,7 @@ class _Comparison:
                 self.incomplete.add(item[0])
         return confirmed
 
-    async def _compare(self, items: list[_Item]) -> list[Difference | None]:
+    async def _compare(self, items: list[_Item], *, is_local: bool = False) -> list[Difference | None]:
         def read(rows: RemoteRows) -> list[Difference | None]:
             found = []
             for shard, reference in items:
@@ -97,7 +99,7 @@ class _Comparison:
                 found.append(difference)
             return found
 
-        return await self._read(read) if items else []
+        return await self._read(read, is_local=is_local) if items else []
 
     async def _delivered(self, items: list[_Item]) -> list[bool]:
         """Waits until the channels of references have delivered what they hold. Returns which still wait."""
@@ -118,11 +120,11 @@ class _Comparison:
             await asyncio.sleep(_POLL_S)
             now = await self._read(read)
 
-    async def _read(self, read: Callable[[RemoteRows], T]) -> T:
+    async def _read(self, read: Callable[[RemoteRows], T], *, is_local: bool = False) -> T:
         """A repair goes on without the cells that are unavailable."""
 
         async def attempt() -> T:
-            rows = RemoteRows(self._host, is_fresh=True)
+            rows = RemoteRows(self._host, is_fresh=is_local)
             return await rows.run(lambda _: read(rows), is_optional=self._is_repair)
 
         return await Retries(self._host).run(attempt)
