@@ -14,6 +14,7 @@ from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import group_rows, keys, outbox
 from kvraft.machine.users.history import conversations, history_rows
 from kvraft.machine.users.queues import queues
+from kvraft.v1 import cell_pb2
 from tests.sim.cells.cluster import Cell, Rows, World
 from tests.sim.cells.mail import Mail
 from tests.sim.cells.ownership import shard_of_row
@@ -57,7 +58,10 @@ def _auth(state: Rows) -> object:
 
 
 def _running(world: World) -> list[Cell]:
-    return [cell for cell in world.cells if not cell.is_removed]
+    """A removal counts even if the operator never got its response."""
+    cells = directory.read(world.cells[0].state).cells
+    removed = {each.cell_id for each in cells if each.state == cell_pb2.CELL_STATE_REMOVED}
+    return [cell for cell in world.cells if not cell.is_removed and cell.cell_id not in removed]
 
 
 def check(world: World, mail: Mail) -> None:

@@ -11,9 +11,10 @@ from types import SimpleNamespace
 from kvraft.api import errors
 from kvraft.api.limits import DAY_MS
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch
-from kvraft.machine import features
+from kvraft.machine import features, leases
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Answer
+from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.work import ENDLESS
 from kvraft.node.cells import leading, router
 from kvraft.node.cells.cells import Cells
@@ -359,6 +360,17 @@ class Node:
         expiry = Expiry(self.now_ms())
         while True:
             await asyncio.sleep(LOOK_INTERVAL_MS / 1_000)
-            self.state.applied.term = self.term
-            before = self._erasures.unanswered(self.state, self.time_ms())
-            expiry.look(self, self.now_ms(), self.time_ms(), leaps=False, answers_before=before)
+            self._look(expiry)
+            while self._has_due_leases():  # a replica looks again as soon as its proposal is applied
+                await asyncio.sleep(0.05)
+                if expiry.due_ms:
+                    break
+                self._look(expiry)
+
+    def _has_due_leases(self) -> bool:
+        return any(any(each.due(self.state, self.time_ms())) for each in (leases, gateway_leases))
+
+    def _look(self, expiry: Expiry) -> None:
+        self.state.applied.term = self.term
+        before = self._erasures.unanswered(self.state, self.time_ms())
+        expiry.look(self, self.now_ms(), self.time_ms(), leaps=False, answers_before=before)
