@@ -193,6 +193,7 @@ class Player:
             case steps.Register():
                 return await self._register(step)
             case steps.Erase():
+                await asyncio.sleep(2 * SKEW_MS_MAX / 1_000)  # for the same reason as in `_register`
                 return await write(admin_pb2.EraseUserRequest(**user))
             case steps.Block(scope=0):
                 return await write(contact_pb2.UnblockUserRequest(blocked_id=step.other, **user))
