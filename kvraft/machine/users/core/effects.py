@@ -124,6 +124,14 @@ class Route:
         """Returns whether a channel is at its limit. A command that can be refused checks this first."""
         return any(outbox.is_full(self._space.state, self._source, shard) for shard in self._remote)
 
+    def omit(self, owners: Sequence[Owner]) -> None:
+        """Removes owners that are not local."""
+        omitted = set(owners)
+        for shard in list(self._remote):
+            self._remote[shard] = [each for each in self._remote[shard] if each not in omitted]
+            if not self._remote[shard]:
+                del self._remote[shard]
+
     def send(self, effect: Effect) -> Iterable[int]:
         """Like `send`, but returns the handler's steps, which the caller must run."""
         if self._remote and not (effect.is_optional and self.is_full()):

@@ -110,6 +110,11 @@ def group_blockers(state: StateReader, message: Outgoing | message_pb2.Message) 
     return [each for each in members if blocks.rejects(state, each, message)]
 
 
+def has_read_blocks(space: UserSpace) -> bool:
+    """Returns whether a group message with a file comes with the blocks of members in other cells."""
+    return space.has_foreign_rows and space.level >= features.CROSS_CELL_MEDIA
+
+
 def _was_member(state: StateReader, share: MediaShareRow, viewer_id: str) -> bool:
     """A membership that has ended is known only from the history, as long as that has the message."""
     member = group_rows.member(state, share.group_id, viewer_id)
@@ -214,7 +219,7 @@ def _share(
     blockers = [user_id for user_id, _, is_blocking in addressed if is_blocking]
     share = MediaShareRow(revision=space.revision, group_id=message.group_id)
     if message.group_id:
-        if space.has_foreign_rows and space.level >= features.CROSS_CELL_MEDIA:
+        if has_read_blocks(space):
             blockers, share.is_unchecked = group_blockers(space.foreign, message), space.lacks_foreign_rows
         share.excluded.extend(_digest(row, user_id) for user_id in blockers)
     is_received = not message.group_id and not blockers

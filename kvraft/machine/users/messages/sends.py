@@ -318,6 +318,9 @@ def _send_to_group(
     if route.is_full():
         return Failed(Reason.OUTBOX_FULL)
     pending = route.remote_count()
+    if pending and message.attachment is not None and media_shares.has_read_blocks(space):
+        # They get no access to the file, so a block that ends in transit must not let the message through.
+        route.omit(media_shares.group_blockers(space.foreign, message))
     if full and not with_room and not pending and not _needs_no_queue(space, message):
         return Failed(Reason.QUEUE_FULL)
     blockers = {user_id for user_id, _, is_blocking in to if is_blocking}
