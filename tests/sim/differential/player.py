@@ -179,9 +179,9 @@ class Player:
 
             await self._until("", is_trimmed, "the histories to be trimmed")
         if not isinstance(step, steps.Upload | steps.Block):
-            await asyncio.gather(
-                checker.check_conversations(account, [getattr(step, "to", "")]), checker.check_queues(account)
-            )
+            # In turn, because a queue can prove an arrival that a concurrent read has missed.
+            await checker.check_conversations(account, [getattr(step, "to", "")])
+            await checker.check_queues(account)
         if isinstance(step, steps.Register | steps.CreateGroup | steps.AddMember | steps.RemoveMember):
             await checker.check_groups(account)
         if file := getattr(step, "file", ""):

@@ -116,7 +116,8 @@ class _Generator:
             if _are_exact(each.payload for each in queue.values()):
                 yield "queue", device
         for name, view in account.views.items():
-            if all(outcome.is_certain for _, outcome in view.entries()):
+            edits = [outcome for each in view.edits.values() for _, outcome in each if outcome.is_possible]
+            if all(each.is_certain for each in (*edits, *(outcome for _, outcome in view.entries()))):
                 yield from (("history", name), ("conversation", name))
         for name in self._model.files:
             if len(self._model.access(name, account)) == 1:
