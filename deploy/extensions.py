@@ -49,7 +49,7 @@ MODULE_DIRECTIVES = (
 QUICK = (
     "-Og -fno-asynchronous-unwind-tables"
     " -DCYTHON_SMALL_CODE=__attribute__((optimize(0)))"  # module initialization, which runs once
-    " -DCYTHON_UNPACK_METHODS=0 -DCYTHON_USE_DICT_VERSIONS=0"  # two fast paths that Cython repeats at every call
+    " -DCYTHON_UNPACK_METHODS=0 -DCYTHON_USE_DICT_VERSIONS=0"  # fast paths, repeated at every call
 )
 """The optimization of `--quick`."""
 COMPILER_HEAP = "--param=ggc-min-heapsize=262144"
