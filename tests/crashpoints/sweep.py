@@ -140,6 +140,8 @@ class Sweep:
         allowed = self._operation.exit_codes(point)
         if fault is Fault.KILL:
             allowed = frozenset({-signal.SIGKILL})
+        elif fault is Fault.ENOSPC and self._has_failed_to_start():
+            allowed = frozenset({exit_codes.STORAGE_FAILURE})
         elif fault is Fault.ENOSPC and point.call not in SYNCS and not point.file.endswith("data.mdb"):
             allowed = frozenset({None})  # it is made again until there is room
         elif fault is Fault.ENOSPC or point.call in DELETIONS:
@@ -149,6 +151,9 @@ class Sweep:
         code = await cluster.ended(victim)
         assert code in allowed, f"the node ended with exit code {code}"
         return code
+
+    def _has_failed_to_start(self) -> bool:
+        return self._scene.has_ended and "] serving " not in self._said().rpartition("] starting ")[2]
 
     def _said(self) -> str:
         return self._scene.cluster.log(self._scene.victim)

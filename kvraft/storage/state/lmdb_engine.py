@@ -154,6 +154,7 @@ class LmdbEngine:
             environment = lmdb.open(
                 str(path),
                 map_size=_map_bytes(file),
+                create=False,
                 mode=0o600,
                 max_dbs=3,
                 max_readers=READERS_MAX,
@@ -470,12 +471,14 @@ def _used_bytes(environment: lmdb.Environment) -> int:
 
 
 def _reserve_readers(file: Path) -> None:
-    """LMDB writes into the table of readers as memory, from the first moment on, where a page for which the
-    disk has no room kills the process. So they are all made before LMDB comes. Raises OSError where they
-    never were, and there is no room."""
+    """Allocates LMDB's reader table, because a write to a mapped page without disk space kills the process.
+    Raises OSError."""
+    size_bytes = _READERS_HEADER_BYTES + READERS_MAX * _READER_BYTES
     descriptor = os.open(file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        reserve(descriptor, 0, _READERS_HEADER_BYTES + READERS_MAX * _READER_BYTES)
+        # On a full disk, some file systems refuse even a range that is already allocated.
+        if os.fstat(descriptor).st_blocks * 512 < size_bytes:
+            reserve(descriptor, 0, size_bytes)
     finally:
         os.close(descriptor)
 
