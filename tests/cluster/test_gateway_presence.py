@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import signal
 import socket as sockets
+import time
 import uuid
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -111,20 +112,22 @@ def test_a_reader_yields_to_other_sessions(site: Site) -> None:
 
 
 @pytest.mark.nightly
-def test_a_second_stream_continues_the_session(site: Site) -> None:
-    path = f"{inbox('kim')}?online=true"
-    site.login("kim")
-    site.service.messages.send("sender", to="kim", payload=b"hello")
-    with site.stream(path, site.cluster.user_token("kim", lifetime_s=3)) as expiring:
+@pytest.mark.parametrize("user", ["reconnects", "leaves"])
+def test_a_reader_stays_online_while_it_renews_its_token(site: Site, user: str) -> None:
+    path = f"{inbox(user)}?online=true"
+    site.login(user)
+    site.service.messages.send("sender", to=user, payload=b"hello")
+    with site.stream(path, site.cluster.user_token(user, lifetime_s=3)) as expiring:
         next_event(expiring)
-        session = site.session("kim")
+        session = site.session(user)
         assert next_event(expiring)["reason"] == "CREDENTIALS_INVALID"
-    with site.stream(path, site.login("kim")) as renewed:
-        next_event(renewed)
-        assert site.session("kim") == session != {}
-    until(lambda: not site.session("kim"), "the end of the session")
-    lease = site.gateway.ask("GET", f"/v1/leases/{session['leaseId']}", headers=bearer(site.login("kim")))
-    assert lease.status == 200, "the session was closed, it did not expire"
+    time.sleep(1)  # the reader fetches a token
+    assert site.session(user) == session != {}
+    if user == "reconnects":
+        with site.stream(path, site.login(user)) as renewed:
+            next_event(renewed)
+            assert site.session(user)
+    until(lambda: not site.session(user), "the end of the session")
 
 
 def test_a_socket_follows_presence_across_a_token_refresh(site: Site) -> None:

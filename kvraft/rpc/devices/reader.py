@@ -45,7 +45,10 @@ class Reader(Device):
             readers[device].discard(self)
             if not readers[device]:
                 del readers[device]
-        super()._forget(closes_session=closes_session)
+        # A stream cannot refresh its token. The gateway's sweep closes the session unless the reader returns.
+        judgement = self.call.judgement
+        has_expired = judgement is not None and self.carrier.host.authority.has_expired(judgement)
+        super()._forget(closes_session=closes_session and not has_expired)
 
     async def _connect(self, *, take_over: bool) -> None:
         self.call.verify()
