@@ -1,4 +1,4 @@
-"""Shards never move to a cell that an interrupted finalization has left at a lower feature level."""
+"""Cells at different feature levels, after an interrupted finalization or while one starts."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.machine.cells import directory
@@ -34,5 +35,18 @@ def test_a_move_to_a_lower_level_is_refused_or_waits() -> None:
         set_levels(3, 3, 3)
         await asyncio.sleep(5)
         assert directory.read(home.state).owners[shard] == 2
+
+    on_three_cells(story)
+
+
+def test_a_new_cell_reports_no_level_before_it_has_one() -> None:
+    """Otherwise `kvctl cell add` just after the cell's first election is refused for good."""
+
+    async def story(site: Site) -> None:
+        node = site.node(2)
+        node.members.level, node.feature_level = 0, 1
+        with pytest.raises(RequestError) as refused:
+            await node.cells.describe_own()
+        assert refused.value.reason is Reason.NO_LEADER
 
     on_three_cells(story)

@@ -8,6 +8,7 @@ from functools import partial
 from itertools import islice
 
 from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_peer_pb2 import (
     DescribeResponse,
     ProposeAllRequest,
@@ -104,8 +105,10 @@ class Endpoint:
         return response
 
     async def describe(self) -> DescribeResponse:
-        """Returns this cell's status."""
+        """Returns this cell's status. Raises RequestError."""
         await self._fresh()
+        if not self._node.members.level:
+            raise RequestError.of(Reason.NO_LEADER, "the new cell has not recorded its feature level yet")
         node, response = self._node, DescribeResponse(joined=self._node.replica.machine.shards is not None)
         status, state = response.status, node.state
         status.cell.cell_id = self._cell_id()

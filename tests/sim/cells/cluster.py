@@ -214,11 +214,11 @@ class Node:
     """What `kvraft.node.cells` uses of a node and of its replica."""
 
     refusal, stopping, leader_id = None, False, None
-    members = SimpleNamespace(records=())
 
     def __init__(self, cell: Cell, node_id: int) -> None:
         self.world, self.cell, self.node_id = cell.world, cell, node_id
         self.feature_level = cell.world.level
+        self.members = SimpleNamespace(records=(), level=self.feature_level)
         self.state = cell.first.view()
         self.index = 0
         self.isolated_until_s = 0.0
