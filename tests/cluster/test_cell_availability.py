@@ -168,7 +168,8 @@ def test_lists_return_what_is_reachable_and_mark_the_rest(site: Site, fault: str
                 audit = site.kvctl("audit", "list", "--timeout=1")
                 assert (audit.exit_code, "cell 1 joined" in audit.stdout) == (3, True)
                 for export in (("msg", "export"), ("user", "export", ann)):
-                    assert site.kvctl(*export, "-f", str(tmp_path / "export"), "--timeout=1").exit_code == 3
+                    failed = site.kvctl(*export, "-f", str(tmp_path / "export"), "--timeout=6")
+                    assert (failed.exit_code, "cell 2 has been unavailable" in failed.stderr) == (3, True)
                     assert not (tmp_path / "export").exists()
         assert presences(next_event(later)) == {cut: (True, False)}
     assert not any(

@@ -454,9 +454,10 @@ async def test_more_calls_are_forwarded_than_one_connection_carries(site: Site) 
         assert not any([(await each.read()).presences[0].online for each in watches])
         await site.open_session(ann)
         for each in watches:
-            while not (changes := (await each.read()).presences):
-                pass
-            assert changes[0].online
+            # Under this load, a watch may first report the user's cell as unavailable, and then as back.
+            async with asyncio.timeout(PATIENCE_S):
+                while not any(change.online for change in (await each.read()).presences):
+                    pass
 
 
 @pytest.mark.nightly

@@ -158,7 +158,7 @@ def stranded() -> Iterator[tuple[Front, int]]:
     with socket.socket() as node:
         node.bind(("127.0.0.1", 0))
         (port,) = free_ports(1)
-        flags = "--timeout=0.2", f"--metrics-address=127.0.0.1:{port}"
+        flags = "--timeout=1", f"--metrics-address=127.0.0.1:{port}"
         with front(f"127.0.0.1:{node.getsockname()[1]}", *flags) as gateway:
             yield gateway, port
 

@@ -7,6 +7,7 @@ import os
 import re
 import shlex
 import sys
+import tempfile
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -112,11 +113,13 @@ async def chat(reader: Reader, browser: Browser, workstation: Workstation, *, is
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8")
 @pytest.mark.parametrize("block", [THREE_MACHINES, ONE_MACHINE], ids=["three machines", "one machine"])
-def test_the_page_leads_to_the_tutorials_chat(tmp_path: Path, block: str) -> None:
+def test_the_page_leads_to_the_tutorials_chat(block: str) -> None:
     async def story() -> None:
         async with AsyncExitStack() as stack:
-            reader = Reader(tmp_path, stack)
-            workstation = Workstation(tmp_path, reader)
+            # `tmp_path` is too long for the paths of the nodes' sockets.
+            directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            reader = Reader(directory, stack)
+            workstation = Workstation(directory, reader)
             await deploy(workstation, localized(block, reader.ports))
             await chat(reader, await Browser.launch(stack), workstation, is_local=block == ONE_MACHINE)
 

@@ -144,7 +144,7 @@ MUTANTS = (
     ),
     _mutant(
         "an inbox accepts any number",
-        _edit(inbox.deliver, " and entry.seq <= at.applied + 1", ""),
+        _edit(inbox.deliver, " and previous <= at.applied:", ":"),
         _edit(Courier._batch, "commands.append(", "commands.insert(0, "),
     ),
     _mutant(
