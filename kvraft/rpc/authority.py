@@ -222,19 +222,18 @@ class Authority:
             if isinstance(found, Refused):
                 return found
             known = self._known[credentials] = found
-        return Refused(Reason.CREDENTIALS_INVALID, EXPIRED) if self.has_expired(known) else known
+        return Refused(Reason.CREDENTIALS_INVALID, EXPIRED) if self._has_expired(known) else known
 
-    def has_expired(self, judgement: Judgement) -> bool:
-        """Returns whether the token behind a judgement has expired."""
+    def _has_expired(self, judgement: Judgement) -> bool:
         return 0 < judgement.expire_ms <= expiry_time_ms(self._node.time_ms())
 
     def _recheck(self, call: Call) -> Refused | None:
         """Returns why a call may not continue. Reads the state only if it changed since the last check."""
         before = call.judgement
-        if call.checked_revision == self._node.revision and (before is None or not self.has_expired(before)):
+        if call.checked_revision == self._node.revision and (before is None or not self._has_expired(before)):
             return None
         self._refresh()
-        if call.checked_version == self._version() and before is not None and not self.has_expired(before):
+        if call.checked_version == self._version() and before is not None and not self._has_expired(before):
             call.checked_revision = self._node.revision
             return None
         if self.is_enabled:

@@ -8,6 +8,7 @@ from kvraft.api.addresses import READER_ADDRESS
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import DEVICE_READERS_MAX
 from kvraft.api.reasons import Reason
+from kvraft.node.leader_clock import SKEW_MS_MAX
 from kvraft.rpc.devices import sessions
 from kvraft.rpc.devices.device import Device
 from kvraft.rpc.devices.output import Event
@@ -45,10 +46,13 @@ class Reader(Device):
             readers[device].discard(self)
             if not readers[device]:
                 del readers[device]
-        # A stream cannot refresh its token. The gateway's sweep closes the session unless the reader returns.
-        judgement = self.call.judgement
-        has_expired = judgement is not None and self.carrier.host.authority.has_expired(judgement)
-        super()._forget(closes_session=closes_session and not has_expired)
+        # A stream cannot refresh its token. Unless the reader returns, a sweep or the lease ends the session.
+        super()._forget(closes_session=closes_session and not self._is_token_expiring())
+
+    def _is_token_expiring(self) -> bool:
+        """The node that serves the stream may see the expiry before this one."""
+        expire_ms = 0 if self.call.judgement is None else self.call.judgement.expire_ms
+        return 0 < expire_ms <= self.carrier.host.node.time_ms() + SKEW_MS_MAX
 
     async def _connect(self, *, take_over: bool) -> None:
         self.call.verify()
