@@ -15,8 +15,6 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import MULTIPLEX_COMMANDS_MAX, MULTIPLEX_OPENING_MAX
 from kvraft.api.reasons import Reason
-from kvraft.machine import features
-from kvraft.node import levels
 from kvraft.node.sharing import CONNECTION
 from kvraft.rpc import sending
 from kvraft.rpc.calls import CALL, DRAIN_S
@@ -67,8 +65,7 @@ class GatewayServicer:
             raise invalid("gateway_key", f"must have {KEY_BYTES} bytes in the first request")
         if node.is_stopping or not node.knows_all_committed:
             raise RequestError.of(Reason.NOT_LEADER)
-        if node.feature_level < features.GATEWAY_LEASES:
-            raise levels.too_low(features.GATEWAY_LEASES, node.feature_level)
+        sessions.check_level(node)
         lease_id = sessions.lease_of(first.gateway_key)
         gateway = self._gateways.setdefault(lease_id, Gateway(node, lease_id))
         gateway.streams += 1

@@ -25,6 +25,12 @@ LEASE_TTL_MS = GATEWAY_LEASE_TTL_MS
 _ID_BITS = 52
 
 
+def check_level(node: Serving) -> None:
+    """Raises RequestError unless the cluster's feature level has gateway leases."""
+    if node.feature_level < features.GATEWAY_LEASES:
+        raise levels.too_low(features.GATEWAY_LEASES, node.members.level)
+
+
 def lease_of(gateway_key: bytes) -> int:
     """Returns a gateway's lease ID, which is the same in every cell and does not reveal the key.
 
@@ -48,8 +54,7 @@ async def connect(
     """Opens a device's session for `CALLER`, in one log entry of the user's cell. Raises RequestError.
 
     The caller has checked the permissions. A registered device can connect even if the disk is full."""
-    if node.feature_level < features.GATEWAY_LEASES:
-        raise levels.too_low(features.GATEWAY_LEASES, node.feature_level)
+    check_level(node)
     command = Command()
     request = command.user_data.connect_device
     request.user_id, request.device_id, request.label, request.info = user_id, device_id, label, info
@@ -95,8 +100,7 @@ async def _open(node: Serving, command: Command) -> session_pb2.Session:
 
 async def renew(node: Serving, lease_id: int) -> bool:
     """Renews a gateway lease in this node's cell. Returns False if it has none. Raises RequestError."""
-    if node.feature_level < features.GATEWAY_LEASES:
-        raise levels.too_low(features.GATEWAY_LEASES, node.feature_level)
+    check_level(node)
     command = Command(user_data={"renew_gateway_lease": {"lease_id": lease_id}})
     caller = CALLER.set(NOBODY)  # revoking one user must not fail the renewal
     try:
