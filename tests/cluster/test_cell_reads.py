@@ -443,6 +443,12 @@ def test_reads_and_streams_survive_a_failover_of_the_owner(tmp_path: Path, trans
 @pytest.mark.nightly
 @on_site
 async def test_more_calls_are_forwarded_than_one_connection_carries(site: Site) -> None:
+    async def is_online(watch: Any) -> bool:
+        """Under this load, a watch may first report the user's cell as unavailable."""
+        while not (changes := (await watch.read()).presences) or changes[0].unavailable:
+            pass
+        return changes[0].online
+
     ann, cell = await site.user(1, "crowded"), site.cells[0]
     credentials, own_connection = CallerCredentials(cell.tls).current, [("grpc.use_local_subchannel_pool", 1)]
     async with AsyncExitStack() as stack:
@@ -451,13 +457,11 @@ async def test_more_calls_are_forwarded_than_one_connection_carries(site: Site) 
             channel = grpc.aio.secure_channel(cell.members[1].client_address, credentials, own_connection)
             caller = Caller(await stack.enter_async_context(channel), cell.user_token(ann))
             watches += [caller("WatchPresence", user_ids=[ann]) for _ in range(STREAMS_MAX * 3 // 5)]
-        assert not any([(await each.read()).presences[0].online for each in watches])
+        for each in watches:
+            assert not await is_online(each)
         await site.open_session(ann)
         for each in watches:
-            # Under this load, a watch may first report the user's cell as unavailable, and then as back.
-            async with asyncio.timeout(PATIENCE_S):
-                while not any(change.online for change in (await each.read()).presences):
-                    pass
+            assert await is_online(each)
 
 
 @pytest.mark.nightly

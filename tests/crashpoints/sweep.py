@@ -28,6 +28,8 @@ LOOKS = 2
 """The very first time is not like the others."""
 ATTEMPTS = 3
 """How often a call that was seen before is tried until it is made again."""
+_NEED_NO_SPACE_AT_START = {*DELETIONS, "mkdir", "mkdirat", "pwrite64"}
+"""The directories exist, and the last record is rewritten in place. `test_full_disk.py` has a real disk."""
 
 
 @dataclass(slots=True)
@@ -140,7 +142,7 @@ class Sweep:
         allowed = self._operation.exit_codes(point)
         if fault is Fault.KILL:
             allowed = frozenset({-signal.SIGKILL})
-        elif fault is Fault.ENOSPC and self._has_failed_to_start():
+        elif fault is Fault.ENOSPC and point.call in _NEED_NO_SPACE_AT_START and self._has_failed_to_start():
             allowed = frozenset({exit_codes.STORAGE_FAILURE})
         elif fault is Fault.ENOSPC and point.call not in SYNCS and not point.file.endswith("data.mdb"):
             allowed = frozenset({None})  # it is made again until there is room
