@@ -185,6 +185,8 @@ def _summary(deployment: Deployment, secrets: Secrets, shown: Path) -> Iterator[
         yield f"Browsers need a publicly trusted certificate: replace {shown / 'gateway'}/server*.pem."
     if count > 1 and not deployment.media_store:
         yield "Media uploads need a shared store: set media_store in each kvraft.toml."
+    if deployment.admin_socket(count) is None:
+        yield "The path is too long for admin sockets: set local_socket in each kvraft.toml."
     if count % 2 == 0:
         yield f"{count} nodes tolerate no more failures than {count - 1}; an odd number is recommended."
 

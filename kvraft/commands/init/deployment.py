@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kvraft.api.addresses import is_loopback, parse_address
+from kvraft.config.values import SOCKET_PATH_BYTES_MAX
 
 CLIENT_PORT = 7001
 HTTPS_PORT = 443
@@ -87,6 +88,11 @@ class Deployment:
     def endpoints(self) -> str:
         """The value of KVRAFT_ENDPOINTS."""
         return ",".join(map(str, self.nodes))
+
+    def admin_socket(self, node_id: int) -> Path | None:
+        """Returns a node's `local_socket`, or None if the path is too long for a Unix socket."""
+        path = Path("/run/kvraft" if self.uses_systemd else self.directory / f"node{node_id}", "admin.sock")
+        return path if len(bytes(path)) <= SOCKET_PATH_BYTES_MAX else None
 
     @property
     def uses_https(self) -> bool:

@@ -12,7 +12,6 @@ from pathlib import Path
 from kvraft.commands.init.deployment import Address, Deployment
 from kvraft.commands.init.secrets import Secrets
 from kvraft.config.settings import environment_variable
-from kvraft.config.values import SOCKET_PATH_BYTES_MAX
 from kvraft.tls.authority import NODE_FILES, Authorities
 
 _ETC = Path("/etc/kvraft")
@@ -64,13 +63,12 @@ def _write_node(deployment: Deployment, directory: Path, node_id: int, address: 
     }
     if address.listen != str(address):
         own |= {"client_address": address.listen, "peer_address": address.peer.listen}
-    socket = Path("/run/kvraft" if installed else directory, "admin.sock")
     settings = {
         "cluster_name": deployment.cluster_name,
         **({} if installed else own),
         "data_dir": "/var/lib/kvraft" if installed else directory / "data",
         "require_auth": True,
-        "local_socket": socket if len(bytes(socket)) <= SOCKET_PATH_BYTES_MAX else None,
+        "local_socket": deployment.admin_socket(node_id),
         **{key: (_ETC / "tls" if installed else directory) / name for key, name in NODE_FILES.items()},
         "media_store": deployment.media_store or None,
         "log_format": "json" if installed else None,

@@ -45,6 +45,13 @@ def test_nodes_on_one_machine_have_a_valid_secured_configuration(tmp_path: Path)
     assert (gateway["listen"], gateway["require_auth"]) == ("localhost:7007", True)
 
 
+def test_a_missing_admin_socket_is_reported(tmp_path: Path) -> None:
+    deep = tmp_path / ("x" * 100)
+    assert "set local_socket" in init(deep / "local", *LOCAL).output
+    installed = init(deep / "installed", "10.0.0.1")
+    assert (installed.exit_code, "local_socket" in installed.output) == (0, False)
+
+
 def test_files_are_private_and_machines_get_no_foreign_secret(tmp_path: Path) -> None:
     result = init(tmp_path, "a.example.org", "10.0.0.2", "fd00::3", "--cluster-name=chat", "--issuer=login")
     assert "a.example.org:7001,10.0.0.2:7001,[fd00::3]:7001" in result.output
