@@ -1,6 +1,6 @@
 """Sessions for devices that read their messages over SSE, so that they count as online.
 
-The session is on the gateway's lease, and is opened with the reader's own token. It replaces only that of
+The session is on the gateway's lease, and is opened with the reader's own token. It continues that of
 another reader, and otherwise waits until the device's session ends. Readers do not know the epoch, so the
 gateway substitutes it in acknowledgements with epoch 0. Any gateway recognizes such a session by its
 `READER_ADDRESS`.

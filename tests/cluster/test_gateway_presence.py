@@ -126,8 +126,23 @@ def test_a_reader_stays_online_while_it_renews_its_token(site: Site, user: str) 
     if user == "reconnects":
         with site.stream(path, site.login(user)) as renewed:
             next_event(renewed)
-            assert site.session(user)
+            assert site.session(user) == session
     until(lambda: not site.session(user), "the end of the session")
+
+
+@pytest.mark.nightly
+def test_a_reader_keeps_its_epoch_at_another_gateway(site: Site) -> None:
+    path, token = f"{inbox('kim')}?online=true", site.login("kim")
+    site.service.messages.send("sender", to="kim", payload=b"hello")
+    with secured_front(site.cluster) as other, site.stream(path, token, other):
+        until(lambda: bool(site.session("kim")), "the reader's session")
+        session = site.session("kim")
+        other.process.send_signal(signal.SIGKILL)
+        with site.stream(path, token):
+            until(lambda: site.session("kim")["leaseId"] != session["leaseId"], "the other gateway's lease")
+            request = {"epoch": session["epoch"], "throughSeq": 1}
+            response = site.gateway.ask("POST", f"{inbox('kim')}:acknowledge", request, bearer(token))
+            assert response.json.get("acknowledged") == 1, response.body
 
 
 def test_a_socket_follows_presence_across_a_token_refresh(site: Site) -> None:

@@ -16,7 +16,7 @@ from kvraft.v1.gateway_pb2 import MultiplexRequest
 
 
 class Reader(Device):
-    """Opens a session whenever its device has none."""
+    """Opens a session whenever its device has none. A device's readers share it, and the last closes it."""
 
     __slots__ = ()
 
@@ -29,12 +29,12 @@ class Reader(Device):
             raise RequestError(Reason.RATE_LIMITED, f"a device may have at most {DEVICE_READERS_MAX} readers")
         readers.add(self)
         found = await self._find_session(is_fresh=True)
-        is_readers = found is not None and found.gateway_address == READER_ADDRESS
-        # Replacing an earlier stream's session avoids a gap when a reader reconnects with a new token.
-        if found is None or (is_readers and not request.is_resumed):
-            await self._connect(take_over=is_readers)
-        elif is_readers and found.lease_id == self.carrier.lease_id:
+        if found is None:
+            await self._connect()
+        elif found.gateway_address == READER_ADDRESS:
             self.epoch = found.epoch
+            if found.lease_id != self.carrier.lease_id and not request.is_resumed:
+                await self._connect()  # the earlier stream's gateway may be gone
         if self._ending is None:
             self.is_open = True
             self.carrier.output.event(Event(handle=self.handle, opened={}))
@@ -46,15 +46,16 @@ class Reader(Device):
             readers[device].discard(self)
             if not readers[device]:
                 del readers[device]
+        is_last = device not in readers
         # A stream cannot refresh its token. Unless the reader returns, a sweep or the lease ends the session.
-        super()._forget(closes_session=closes_session and not self._is_token_expiring())
+        super()._forget(closes_session=closes_session and is_last and not self._is_token_expiring())
 
     def _is_token_expiring(self) -> bool:
         """The node that serves the stream may see the expiry before this one."""
         expire_ms = 0 if self.call.judgement is None else self.call.judgement.expire_ms
         return 0 < expire_ms <= self.carrier.host.node.time_ms() + SKEW_MS_MAX
 
-    async def _connect(self, *, take_over: bool) -> None:
+    async def _connect(self) -> None:
         self.call.verify()
         try:
             session = await sessions.connect(
@@ -66,7 +67,8 @@ class Reader(Device):
                 lease_id=self.carrier.lease_id,
                 gateway_address=READER_ADDRESS,
                 may_register=False,
-                take_over=take_over,
+                take_over=False,
+                continued_epoch=self.epoch,
             )
             self.epoch = session.epoch
         except RequestError as error:
@@ -79,8 +81,10 @@ class Reader(Device):
             with presence.subscribe(self.user_id, [self.user_id], has_changed.set):
                 while True:
                     has_changed.clear()
-                    if await self._find_session(is_fresh=False) is None:
-                        await self._connect(take_over=False)
+                    if (found := await self._find_session(is_fresh=False)) is None:
+                        await self._connect()
+                    elif found.gateway_address == READER_ADDRESS:
+                        self.epoch = found.epoch
                     await has_changed.wait()
         except Exception as error:  # noqa: BLE001 - closes this handle only
             self.end(self.error_of(error))

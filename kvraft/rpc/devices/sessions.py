@@ -50,6 +50,7 @@ async def connect(
     gateway_address: str,
     may_register: bool,
     take_over: bool,
+    continued_epoch: int = 0,
 ) -> session_pb2.Session:
     """Opens a device's session for `CALLER`, in one log entry of the user's cell. Raises RequestError.
 
@@ -59,6 +60,7 @@ async def connect(
     request = command.user_data.connect_device
     request.user_id, request.device_id, request.label, request.info = user_id, device_id, label, info
     request.lease_id, request.gateway_address, request.take_over = lease_id, gateway_address, take_over
+    request.continued_epoch = continued_epoch
     try:
         check_fields(request)
     except RequestError as error:

@@ -189,9 +189,10 @@ class Workload:
         device = self._device()
         if self._chance.random() < 0.4:
             lease_id = self._chance.choice(GATEWAY_LEASE_IDS)
-            return {
-                "connect_device": device | {"lease_id": lease_id, "may_register": True, "take_over": True}
-            }
+            hello = {"lease_id": lease_id, "may_register": True, "take_over": True}
+            if self._count % 2:  # an SSE reader reconnects
+                hello["continued_epoch"] = self._epochs.get(tuple(device.values()), 0)
+            return {"connect_device": device | hello}
         if self._chance.random() < 0.7:
             return {"open_session": device | {"lease_id": self._lease_id}}
         if self._chance.random() < 0.4:

@@ -8,7 +8,9 @@ from typing import Any
 import pytest
 
 from kvraft.api.limits import DEVICE_READERS_MAX
+from kvraft.machine.users.accounts import sessions
 from kvraft.rpc import calls, sending
+from kvraft.rpc.devices.sessions import lease_of
 from kvraft.v1 import history_pb2
 from kvraft.v1.device_pb2 import ConnectDeviceResponse
 from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
@@ -59,6 +61,25 @@ def test_a_device_has_a_limited_number_of_readers_on_all_streams() -> None:
             await first.call.done_writing()
             await first.call.code()
             assert await second.open(104) == ""
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("gateway", [b"k", b"l"], ids=["same gateway", "another gateway"])
+@pytest.mark.parametrize("leaving", [(1, 2), (2, 1)], ids=["older leaves first", "newer leaves first"])
+def test_readers_continue_one_session_until_the_last_leaves(gateway: bytes, leaving: tuple[int, int]) -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            streams = {1: await Stream.to(port), 2: await Stream.to(port, gateway)}
+            assert await streams[1].open(1) == ""
+            expected = sessions.find(port.node.state, "ann", "phone")
+            expected.lease_id = lease_of(gateway * 32)
+            assert await streams[2].open(2) == ""
+            for handle in leaving:
+                assert sessions.find(port.node.state, "ann", "phone") == expected
+                await streams[handle].ask(handle, close={})
+                await streams[handle].open(10 + handle, "laptop", is_reader=False)  # a later write
+            assert sessions.find(port.node.state, "ann", "phone") is None
 
     asyncio.run(story())
 

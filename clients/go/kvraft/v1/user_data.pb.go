@@ -1138,9 +1138,11 @@ type ConnectDeviceCommand struct {
 	// Whether to register the device if it does not exist.
 	MayRegister bool `protobuf:"varint,7,opt,name=may_register,json=mayRegister,proto3" json:"may_register,omitempty"`
 	// Whether to replace an open session.
-	TakeOver      bool `protobuf:"varint,8,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TakeOver bool `protobuf:"varint,8,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
+	// If the open session has this epoch, it moves to the lease and keeps its epoch and open time.
+	ContinuedEpoch uint64 `protobuf:"varint,9,opt,name=continued_epoch,json=continuedEpoch,proto3" json:"continued_epoch,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ConnectDeviceCommand) Reset() {
@@ -1227,6 +1229,13 @@ func (x *ConnectDeviceCommand) GetTakeOver() bool {
 		return x.TakeOver
 	}
 	return false
+}
+
+func (x *ConnectDeviceCommand) GetContinuedEpoch() uint64 {
+	if x != nil {
+		return x.ContinuedEpoch
+	}
+	return 0
 }
 
 // Internal: renews a gateway lease in the cell that applies this command.
@@ -2871,7 +2880,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x13delete_subscription\x18e \x01(\v2$.kvraft.v1.DeleteSubscriptionCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\x12deleteSubscription\x12S\n" +
 	"\rlease_changes\x18f \x01(\v2\x1e.kvraft.v1.LeaseChangesCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\fleaseChanges\x12W\n" +
 	"\x13acknowledge_changes\x18g \x01(\v2$.kvraft.v1.AcknowledgeChangesRequestH\x00R\x12acknowledgeChangesB\t\n" +
-	"\acommand\"\xa1\x02\n" +
+	"\acommand\"\xca\x02\n" +
 	"\x14ConnectDeviceCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x1a\n" +
@@ -2880,7 +2889,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\blease_id\x18\x05 \x01(\x04B\x11ʻ\x18\rmust not be 0R\aleaseId\x12.\n" +
 	"\x0fgateway_address\x18\x06 \x01(\tB\x05\xb0\xbb\x18\xff\x01R\x0egatewayAddress\x12!\n" +
 	"\fmay_register\x18\a \x01(\bR\vmayRegister\x12\x1b\n" +
-	"\ttake_over\x18\b \x01(\bR\btakeOver\"H\n" +
+	"\ttake_over\x18\b \x01(\bR\btakeOver\x12'\n" +
+	"\x0fcontinued_epoch\x18\t \x01(\x04R\x0econtinuedEpoch\"H\n" +
 	"\x18RenewGatewayLeaseCommand\x12,\n" +
 	"\blease_id\x18\x01 \x01(\x04B\x11ʻ\x18\rmust not be 0R\aleaseId\"|\n" +
 	"\x13FailDeliveryCommand\x12\x17\n" +

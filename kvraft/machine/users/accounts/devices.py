@@ -67,7 +67,9 @@ def connect(
         mode=session_pb2.OPEN_MODE_TAKE_OVER if request.take_over else session_pb2.OPEN_MODE_FAIL_IF_OPEN,
         info=request.info,
     )
-    if isinstance(opened := sessions.open_on(space, keys.BY_GATEWAY, session), Failed):
+    if isinstance(
+        opened := sessions.open_on(space, keys.BY_GATEWAY, session, request.continued_epoch), Failed
+    ):
         return opened
     gateway_leases.grant(space, request.lease_id)
     return user_data_pb2.ConnectDeviceResult(session=opened.session)

@@ -101,31 +101,36 @@ def open_session(
 
 
 def open_on(
-    space: UserSpace, index: keys.SessionIndex, request: session_pb2.OpenSessionRequest
+    space: UserSpace,
+    index: keys.SessionIndex,
+    request: session_pb2.OpenSessionRequest,
+    continued_epoch: int = 0,
 ) -> session_pb2.OpenSessionResponse | Failed:
-    """Opens the session of a registered device on a lease of the kind that `index` lists."""
+    """Opens the session of a registered device on a lease of the kind that `index` lists. An open session
+    with `continued_epoch` moves to that lease instead."""
     user_id, device_id, lease_id = request.user_id, request.device_id, request.lease_id
     row_key = keys.session_key(user_id, device_id)
     previous = space.get(row_key)
-    if previous is not None and request.mode == session_pb2.OPEN_MODE_FAIL_IF_OPEN:
+    replaced = session_pb2.Session.FromString(previous or b"")
+    replaced_epoch, replaced_lease_id = replaced.epoch, replaced.lease_id
+    is_continued = previous is not None and replaced_epoch == continued_epoch
+    if previous is not None and not is_continued and request.mode == session_pb2.OPEN_MODE_FAIL_IF_OPEN:
         return Failed(Reason.SESSION_OPEN)
 
     session = session_pb2.Session(
         user_id=user_id,
         device_id=device_id,
-        epoch=space.revision,
+        epoch=replaced_epoch if is_continued else space.revision,
         lease_id=lease_id,
         gateway_address=request.gateway_address,
         info=request.info,
     )
-    session.open_time.FromMilliseconds(space.clock_ms)
+    session.open_time.FromMilliseconds(
+        replaced.open_time.ToMilliseconds() if is_continued else space.clock_ms
+    )
     row = session.SerializeToString(deterministic=True)
     space.put(row_key, row, previous)
     watched = [row_key]
-    replaced_epoch = replaced_lease_id = 0
-    if previous is not None:
-        replaced = session_pb2.Session.FromString(previous)
-        replaced_epoch, replaced_lease_id = replaced.epoch, replaced.lease_id
     if replaced_lease_id != lease_id or index_of(space.state, lease_id, user_id, device_id) is not index:
         if previous is not None:
             _detach(space, replaced_lease_id, user_id, device_id)

@@ -63,6 +63,19 @@ def findings(store: UserStore) -> list[Any]:
     return list(check.findings)
 
 
+def test_only_the_open_session_can_be_continued_on_another_lease(store: UserStore) -> None:
+    first = connect(store, lease_id=LEASE + 1)
+    reconnect = hello(take_over=False, continued_epoch=first.epoch)
+
+    moved = store.do("connect_device", reconnect).session
+
+    assert (moved.epoch, moved.open_time, moved.lease_id) == (first.epoch, first.open_time, LEASE)
+    assert (users(store), list(sessions.of_lease(store.state, LEASE + 1))) == (["alice"], [])
+    assert findings(store) == []
+    connect(store)
+    assert store.refused("connect_device", reconnect) is Reason.SESSION_OPEN
+
+
 def test_connecting_registers_a_device_once_and_keeps_its_label(store: UserStore) -> None:
     first = connect(store, label="Phone")
     second = connect(store, label="Other")
