@@ -131,8 +131,18 @@ def error_from_status(
             code = grpc.StatusCode.UNAVAILABLE
         details = _of_transport(code, text)
         if details.reason == Reason.CONNECT_FAILED.name:
-            text = next((meaning for sign, meaning in _HANDSHAKES.items() if sign in text), text)
+            text = _cause_of_connect_failure(text, endpoint)
     return _error(code, text, details, call=call, writes=writes, endpoint=endpoint, read_first=read_first)
+
+
+def _cause_of_connect_failure(text: str, endpoint: str) -> str:
+    for sign, meaning in _HANDSHAKES.items():
+        if sign in text:
+            return meaning
+    # gRPC reports one error for all addresses of a name, such as ::1 for a node on 127.0.0.1.
+    if "ipv6:" in text and not endpoint.startswith("["):
+        return f"{text}; this can hide a TLS error at the host's IPv4 address, so try that as the endpoint"
+    return text
 
 
 def in_doubt(error: KvraftError, *, maybe_applied: bool) -> KvraftError:

@@ -250,3 +250,11 @@ def test_the_message_says_what_happened_whether_it_was_applied_and_what_to_do() 
         "It may have been applied: read before writing again."
     )
     assert "applied" not in str(error(bare(Code.UNAVAILABLE, "Socket closed"), writes=False))
+
+
+@pytest.mark.parametrize(("endpoint", "has_hint"), [("localhost:7001", True), ("[::1]:7001", False)])
+def test_a_refusal_at_one_address_of_a_name_may_hide_a_tls_error(endpoint: str, has_hint: bool) -> None:
+    text = "failed to connect to all addresses; last error: UNKNOWN: ipv6:%5B::1%5D:7001: Connection refused"
+    failure = error_from_status(bare(Code.UNAVAILABLE, text), call="Get", writes=False, endpoint=endpoint)
+    assert "Connection refused" in str(failure)
+    assert ("TLS error" in str(failure)) == has_hint
