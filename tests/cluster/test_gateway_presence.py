@@ -137,8 +137,8 @@ def test_a_reader_keeps_its_epoch_at_another_gateway(site: Site) -> None:
     with secured_front(site.cluster) as other, site.stream(path, token, other):
         until(lambda: bool(site.session("kim")), "the reader's session")
         session = site.session("kim")
-        other.process.send_signal(signal.SIGKILL)
         with site.stream(path, token):
+            other.process.send_signal(signal.SIGKILL)
             until(lambda: site.session("kim")["leaseId"] != session["leaseId"], "the other gateway's lease")
             request = {"epoch": session["epoch"], "throughSeq": 1}
             response = site.gateway.ask("POST", f"{inbox('kim')}:acknowledge", request, bearer(token))

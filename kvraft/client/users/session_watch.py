@@ -28,7 +28,8 @@ class SessionEventKind(StrEnum):
     OPENED = "OPENED"
     """A session was opened for a device that had none."""
     REPLACED = "REPLACED"
-    """A new session replaced another, possibly under a different lease."""
+    """A new session replaced another, possibly under a different lease. With equal epochs, an SSE reader's
+    session changed its lease."""
     CLOSED = "CLOSED"
     """The gateway closed the session, or the device was removed."""
     REVOKED = "REVOKED"

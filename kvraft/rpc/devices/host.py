@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from typing import NamedTuple
 
@@ -20,5 +21,5 @@ class DeviceHost(NamedTuple):
     authority: Authority
     servicers: Mapping[str, object]
     """By service name, as in `kvraft.rpc.registry`."""
-    readers: dict[tuple[str, str], set[object]]
-    """The handles of SSE readers on all streams, by user and device ID."""
+    readers: dict[tuple[str, str], dict[asyncio.Event, int]]
+    """The SSE readers on all streams, by user and device ID: each one's wake-up event and gateway lease."""

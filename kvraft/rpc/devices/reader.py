@@ -10,7 +10,7 @@ from kvraft.api.limits import DEVICE_READERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.node.leader_clock import SKEW_MS_MAX
 from kvraft.rpc.devices import sessions
-from kvraft.rpc.devices.device import Device
+from kvraft.rpc.devices.device import Carrier, Device
 from kvraft.rpc.devices.output import Event
 from kvraft.v1.gateway_pb2 import MultiplexRequest
 
@@ -18,23 +18,21 @@ from kvraft.v1.gateway_pb2 import MultiplexRequest
 class Reader(Device):
     """Opens a session whenever its device has none. A device's readers share it, and the last closes it."""
 
-    __slots__ = ()
+    __slots__ = ("_has_changed",)
 
-    async def _start(self, request: MultiplexRequest.Open) -> None:
+    def __init__(self, carrier: Carrier, handle: int, token: str) -> None:
+        super().__init__(carrier, handle, token)
+        self._has_changed = asyncio.Event()
+
+    async def _start(self, _request: MultiplexRequest.Open) -> None:
         if self._ending is not None:
             return
-        readers = self.carrier.host.readers.setdefault((self.user_id, self.device_id), set())
+        readers = self.carrier.host.readers.setdefault((self.user_id, self.device_id), {})
         if len(readers) >= DEVICE_READERS_MAX:
             # After OVERLOADED, a gateway would open the handle again at once.
             raise RequestError(Reason.RATE_LIMITED, f"a device may have at most {DEVICE_READERS_MAX} readers")
-        readers.add(self)
-        found = await self._find_session(is_fresh=True)
-        if found is None:
-            await self._connect()
-        elif found.gateway_address == READER_ADDRESS:
-            self.epoch = found.epoch
-            if found.lease_id != self.carrier.lease_id and not request.is_resumed:
-                await self._connect()  # the earlier stream's gateway may be gone
+        readers[self._has_changed] = self.carrier.lease_id
+        await self._ensure_session(is_fresh=True)
         if self._ending is None:
             self.is_open = True
             self.carrier.output.event(Event(handle=self.handle, opened={}))
@@ -42,18 +40,29 @@ class Reader(Device):
 
     def _forget(self, *, closes_session: bool) -> None:
         readers, device = self.carrier.host.readers, (self.user_id, self.device_id)
-        if device in readers:
-            readers[device].discard(self)
-            if not readers[device]:
-                del readers[device]
-        is_last = device not in readers
+        others = readers.get(device, {})
+        others.pop(self._has_changed, None)
+        for has_changed in others:
+            has_changed.set()
+        if not others:
+            readers.pop(device, None)
         # A stream cannot refresh its token. Unless the reader returns, a sweep or the lease ends the session.
-        super()._forget(closes_session=closes_session and is_last and not self._is_token_expiring())
+        super()._forget(closes_session=closes_session and not others and not self._is_token_expiring())
 
     def _is_token_expiring(self) -> bool:
         """The node that serves the stream may see the expiry before this one."""
         expire_ms = 0 if self.call.judgement is None else self.call.judgement.expire_ms
         return 0 < expire_ms <= self.carrier.host.node.time_ms() + SKEW_MS_MAX
+
+    async def _ensure_session(self, *, is_fresh: bool) -> None:
+        """Opens a session, or moves the readers' session here from a gateway that has none of them left."""
+        if (found := await self._find_session(is_fresh=is_fresh)) is None:
+            await self._connect()
+        elif found.gateway_address == READER_ADDRESS:
+            self.epoch = found.epoch
+            readers = self.carrier.host.readers.get((self.user_id, self.device_id), {})
+            if found.lease_id not in readers.values():
+                await self._connect()
 
     async def _connect(self) -> None:
         self.call.verify()
@@ -76,15 +85,12 @@ class Reader(Device):
                 raise
 
     async def _keep_session(self) -> None:
-        has_changed, presence = asyncio.Event(), self.carrier.host.node.watches.presence
+        has_changed, presence = self._has_changed, self.carrier.host.node.watches.presence
         try:
             with presence.subscribe(self.user_id, [self.user_id], has_changed.set):
                 while True:
                     has_changed.clear()
-                    if (found := await self._find_session(is_fresh=False)) is None:
-                        await self._connect()
-                    elif found.gateway_address == READER_ADDRESS:
-                        self.epoch = found.epoch
+                    await self._ensure_session(is_fresh=False)
                     await has_changed.wait()
         except Exception as error:  # noqa: BLE001 - closes this handle only
             self.end(self.error_of(error))

@@ -66,20 +66,22 @@ def test_a_device_has_a_limited_number_of_readers_on_all_streams() -> None:
 
 
 @pytest.mark.parametrize("gateway", [b"k", b"l"], ids=["same gateway", "another gateway"])
-@pytest.mark.parametrize("leaving", [(1, 2), (2, 1)], ids=["older leaves first", "newer leaves first"])
-def test_readers_continue_one_session_until_the_last_leaves(gateway: bytes, leaving: tuple[int, int]) -> None:
+@pytest.mark.parametrize(("leaving", "staying"), [(1, 2), (2, 1)], ids=["older leaves", "newer leaves"])
+def test_readers_continue_one_session_until_the_last_leaves(
+    gateway: bytes, leaving: int, staying: int
+) -> None:
     async def story() -> None:
         async with secured_port() as port:
-            streams = {1: await Stream.to(port), 2: await Stream.to(port, gateway)}
+            keys = {1: b"k", 2: gateway}
+            streams = {handle: await Stream.to(port, key) for handle, key in keys.items()}
             assert await streams[1].open(1) == ""
-            expected = sessions.find(port.node.state, "ann", "phone")
-            expected.lease_id = lease_of(gateway * 32)
+            continued = sessions.find(port.node.state, "ann", "phone")
+            continued.lease_id = lease_of(keys[staying] * 32)
             assert await streams[2].open(2) == ""
-            for handle in leaving:
-                assert sessions.find(port.node.state, "ann", "phone") == expected
+            for handle, expected in ((leaving, continued), (staying, None)):
                 await streams[handle].ask(handle, close={})
                 await streams[handle].open(10 + handle, "laptop", is_reader=False)  # a later write
-            assert sessions.find(port.node.state, "ann", "phone") is None
+                assert sessions.find(port.node.state, "ann", "phone") == expected
 
     asyncio.run(story())
 

@@ -90,7 +90,7 @@ const (
 	SessionEvent_KIND_UNSPECIFIED SessionEvent_Kind = 0
 	// A session was opened for a device that had none.
 	SessionEvent_KIND_OPENED SessionEvent_Kind = 1
-	// A new session replaced an existing one.
+	// A new session replaced an existing one. With equal epochs, an SSE reader's session changed its lease.
 	SessionEvent_KIND_REPLACED SessionEvent_Kind = 2
 	// The session was closed by its gateway, or its device was removed.
 	SessionEvent_KIND_CLOSED SessionEvent_Kind = 3
