@@ -220,7 +220,7 @@ class SimulatedDisk:
         self._run(self._state_queue, "flush", lambda: self._flush(state), "upkeep.state_flushed")
 
     def _flush(self, state: StateStore) -> None:
-        engine = self.generations[self.generation]
+        engine = self._engine(self.generation)
         engine.is_full = self.state_is_full
         try:
             state.flush()
@@ -282,9 +282,12 @@ class SimulatedDisk:
         )
 
     def _open(self, generation: int) -> LayeredState:
+        return LayeredState(self._engine(generation), configuration=self._members)
+
+    def _engine(self, generation: int) -> _Engine:
         if generation not in self.generations:
             raise StorageError(f"{self.name}: the log names generation {generation}, but it is not there")
-        return LayeredState(self.generations[generation], configuration=self._members)
+        return self.generations[generation]
 
     def delete_superseded(self, generation: int) -> None:
         """While the process runs a newer one may be what is just being received."""

@@ -645,8 +645,13 @@ def main(arguments: list[str]) -> int:
     print(f"{'mutant':<48} {'seeds':>5}  found by")
     with multiprocessing.Pool() as pool:
         catches = pool.imap(partial(_hunt_by_name, only_clients=options.only_clients), names)
-        for name, catch in zip(names, catches, strict=True):
-            seed, checker = (catch.seed, catch.checker) if catch else ("-", "NOT CAUGHT")
+        for name in names:
+            try:
+                catch = next(catches)
+                seed, checker = (catch.seed, catch.checker) if catch else ("-", "NOT CAUGHT")
+            except Exception:  # noqa: BLE001 - the other mutants still run
+                traceback.print_exc()
+                catch, seed, checker = None, "-", "BROKEN"
             print(f"{name:<48} {seed:>5}  {checker}", flush=True)
             missed += catch is None
     return 1 if missed else 0

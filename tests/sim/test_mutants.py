@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from multiprocessing.pool import ThreadPool
 from types import SimpleNamespace
 
 import pytest
 
 from kvraft.raft import membership
 from kvraft.raft.state import State
+from tests.sim import mutants
 from tests.sim.__main__ import shortened
 from tests.sim.mutants import MUTANTS, Mutant, checker_of, hunt
 from tests.sim.simulation import HEALED_S, REST_S, Result, run
@@ -45,6 +47,16 @@ def test_a_patch_that_no_longer_fits_is_not_a_catch() -> None:
     stale = Mutant("stale", lambda patch: patch.setattr(State, "send", lambda: None))
     with pytest.raises(TypeError):
         hunt(stale, only_clients=True, seeds_max=1)
+
+
+def test_a_broken_mutant_does_not_hide_the_next(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    stale = [Mutant(name, lambda patch: patch.setattr(State, "removed", None)) for name in ("one", "two")]
+    monkeypatch.setattr(mutants, "MUTANTS", stale)
+    monkeypatch.setattr("multiprocessing.Pool", ThreadPool)
+    assert mutants.main([]) == 1
+    assert capsys.readouterr().out.count("BROKEN") == 2
 
 
 @pytest.mark.slow
