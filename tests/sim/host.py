@@ -109,6 +109,9 @@ class World:
         """How likely a snapshot's transfer breaks at each of its steps."""
         self.contended: random.Random | None = None
         """The nodes' chance, where elections are to collide."""
+        self.new_build = NEW
+        """The version that an upgrade installs."""
+        self.command_work_max = COMMAND_WORK_MAX
         self.work_us = 0
         """What a unit of work takes a node."""
         self.machines: dict[NodeId, Host] = {}
@@ -183,7 +186,7 @@ class Host:
             replica = self._replica(log, state)
         except FeatureLevelError:
             world.report.events["too old a program refused to start"] += 1
-            self.build = NEW
+            self.build = self.world.new_build
             replica = self._replica(log, state)
         replica.raft = WatchedRaft(replica.raft, world.journal, world.laws, world.holders)
         self.replica = replica
@@ -213,7 +216,7 @@ class Host:
 
     def is_too_old(self) -> None:
         """The program stops, and somebody starts the new one."""
-        self.build = NEW
+        self.build = self.world.new_build
         self.crash("of too old a program")
         self.world.timeline.after(100 * MS_US, lambda: self.is_up or self.boot())
 
@@ -312,7 +315,7 @@ class Host:
             self.is_too_old()
             return
         work = self.world.settings.turn_work_max - replica.machine.allowance
-        assert work <= self.world.settings.turn_work_max + COMMAND_WORK_MAX, (
+        assert work <= self.world.settings.turn_work_max + self.world.command_work_max, (
             f"a turn was {work} units of work"
         )
         self._busy_until_us = self.world.timeline.now_us + work * self.world.work_us

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine import features
 from kvraft.node import levels
 from kvraft.raft.configuration import Build, Configuration
 from kvraft.raft.types import EntryKind, NodeId
@@ -29,6 +30,8 @@ SHARE = 0.2
 """Of the runs of keys whose members stay the same. Every messaging run has an upgrade."""
 OLD = Build("old", 1, 1)
 NEW = Build("new", 1, 2)
+NEWEST = Build("new", 1, features.LATEST)
+"""Replaces `NEW` in three of four messaging runs."""
 BROUGHT_BY_2 = mark(command_pb2.Command(unregister_client={"client_id": (1 << 64) - 2}), NO_OPERATION)
 """Stands for a command that old nodes do not know; it changes nothing."""
 
@@ -99,7 +102,7 @@ class Upgrade:
             leader.post(leader.life, lambda leader=leader: self._finalize(leader))
 
     def _replace(self, host: Host) -> None:
-        build = OLD if self._chance.random() < self._rollback_share else NEW
+        build = OLD if self._chance.random() < self._rollback_share else self._world.new_build
         if host.is_up and build != host.build:
             host.build = build
             host.crash(f"to run the {build.version} program")

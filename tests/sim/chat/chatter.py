@@ -92,10 +92,13 @@ class Chatter:
 
 def _replay(machine: Machine, journal: Journal):
     """Applies the commands of a log one at a time, and yields those that may concern user data."""
-    level = 1
+    level, recorded = 1, 0
     for _, entry in sorted(journal.items()):
         if entry.kind is EntryKind.CONFIGURATION:
-            level = Configuration.decode(entry.data).level or 1
+            previous, recorded = recorded, Configuration.decode(entry.data).level
+            if recorded and not previous:
+                machine.initialize(recorded)
+            level = recorded or 1
         batch = _decode_batch(entry.data) if entry.kind is EntryKind.COMMAND else None
         if batch is None:
             continue

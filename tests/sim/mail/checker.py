@@ -154,6 +154,8 @@ def check_owed(story: Story, dead: Mapping[Device, set[str]]) -> None:
         if answer.duplicate and sending.request.message.group_id:
             continue  # which queues were full is not known any more
         for device in _owed(sending, answer):
+            if _may_be_canceled(story, sending, answer):
+                continue
             was_given = (device, sending.message_id) in given
             if not was_given and device not in story.purged and sending.message_id not in dead[device]:
                 raise Violation(f"{device} was never given {sending.message_id}: {answer}")
@@ -162,6 +164,15 @@ def check_owed(story: Story, dead: Mapping[Device, set[str]]) -> None:
             number = (user_id, result.device_id), sending.message_id, result.seq
             if result.seq and number[:2] in given and number not in numbers:
                 raise Violation(f"nobody was given {sending.message_id} as number {result.seq}: {answer}")
+
+
+def _may_be_canceled(story: Story, sending: Sending, answer: message_pb2.SendMessageResponse) -> bool:
+    """From feature level 3, a block removes its sender's scheduled messages."""
+    message = sending.request.message
+    return answer.outcome == message_pb2.SEND_OUTCOME_SCHEDULED and any(
+        (each.user_id, each.other) == (message.user_id, message.sender_id) and sending.invoked < each.returned
+        for each in story.blockings
+    )
 
 
 def _owed(sending: Sending, answer: message_pb2.SendMessageResponse) -> Iterable[Device]:

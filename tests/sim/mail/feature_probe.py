@@ -76,7 +76,7 @@ class FeatureProbe:
             for command, observed in self._observed.items():
                 if command in entry.data:
                     self._world.report.events[f"probe at feature level {level}"] += 1
-                    if observed != EXPECTED[level]:
+                    if observed != EXPECTED[min(level, 2)]:
                         raise Violation(f"entry {index} at feature level {level} resulted in {observed}")
 
     def _step(self) -> None:
