@@ -50,7 +50,7 @@ NEVER_US = 1 << 62
 GATHER_US = 2 * MS_US
 """How long a process lets things gather before it takes a turn."""
 COMMAND_WORK_MAX = 250
-"""What the last command of a turn may cost: more than any in these runs does."""
+"""What the last command of a turn may cost, unless the run sets `World.command_work_max`."""
 EPOCH_MS = 1_700_000_000_000
 CLOCKS_AHEAD_MS_MAX = 200_000
 """Further than most clocks are ever set, and than quick ones come in a run."""

@@ -21,6 +21,8 @@ from tests.sim.mail.story import Device, Given, Sending, Story
 DEVICES: tuple[Device, ...] = tuple((user, device) for user, devices in USERS.items() for device in devices)
 STEADY = ("bob", "phone"), ("bob", "laptop")
 """Devices of a member who is in the group all the time and blocks nobody."""
+LATE_MS_MAX = 10_000
+"""How long after its due time a scheduled message may still wait to be queued."""
 
 
 def check_story(story: Story, dead: Mapping[Device, set[str]]) -> None:
@@ -167,10 +169,19 @@ def check_owed(story: Story, dead: Mapping[Device, set[str]]) -> None:
 
 
 def _may_be_canceled(story: Story, sending: Sending, answer: message_pb2.SendMessageResponse) -> bool:
-    """From feature level 3, a block removes its sender's scheduled messages."""
-    message = sending.request.message
-    return answer.outcome == message_pb2.SEND_OUTCOME_SCHEDULED and any(
-        (each.user_id, each.other) == (message.user_id, message.sender_id) and sending.invoked < each.returned
+    """From feature level 3, a block removes its sender's scheduled messages that are not yet queued."""
+    if answer.outcome != message_pb2.SEND_OUTCOME_SCHEDULED:
+        return False
+    message, overdue_ms = sending.request.message, sending.request.deliver_time.ToMilliseconds() + LATE_MS_MAX
+    later = [
+        each.returned
+        for each in story.sendings.values()
+        if each.answers and each.answers[0].accept_time.ToMilliseconds() > overdue_ms
+    ]
+    return any(
+        (each.user_id, each.other) == (message.user_id, message.sender_id)
+        and sending.invoked < each.returned
+        and all(each.invoked < moment for moment in later)
         for each in story.blockings
     )
 
