@@ -97,7 +97,7 @@ class _Reader(Handle):
 
     def open_command(self) -> MultiplexRequest.Open:
         hello = {"token": self.token, "user_id": self.user_id, "device_id": self._device_id}
-        return MultiplexRequest.Open(hello=hello, is_resumed=not self.is_new, is_reader=True)
+        return MultiplexRequest.Open(hello=hello, is_reader=True)
 
     def on_opened(self, _ready: ConnectDeviceResponse.Ready) -> None:
         self.has_changed.set()
