@@ -13,6 +13,15 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class LifetimePolicy(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    LIFETIME_POLICY_UNSPECIFIED: _ClassVar[LifetimePolicy]
+    LIFETIME_POLICY_STANDARD: _ClassVar[LifetimePolicy]
+    LIFETIME_POLICY_LEGACY: _ClassVar[LifetimePolicy]
+LIFETIME_POLICY_UNSPECIFIED: LifetimePolicy
+LIFETIME_POLICY_STANDARD: LifetimePolicy
+LIFETIME_POLICY_LEGACY: LifetimePolicy
+
 class Quotas(_message.Message):
     __slots__ = ("queue_share_percent", "user_history_bytes", "group_history_bytes", "user_daily_bytes")
     QUEUE_SHARE_PERCENT_FIELD_NUMBER: _ClassVar[int]
@@ -56,6 +65,54 @@ class UpdateQuotasResponse(_message.Message):
     header: _common_pb2.ResponseHeader
     quotas: Quotas
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ...) -> None: ...
+
+class GetLifetimePolicyRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class GetLifetimePolicyResponse(_message.Message):
+    __slots__ = ("header", "policy")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    POLICY_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    policy: LifetimePolicy
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., policy: _Optional[_Union[LifetimePolicy, str]] = ...) -> None: ...
+
+class PreviewLifetimePolicyRequest(_message.Message):
+    __slots__ = ("page_token",)
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    page_token: str
+    def __init__(self, page_token: _Optional[str] = ...) -> None: ...
+
+class PreviewLifetimePolicyResponse(_message.Message):
+    __slots__ = ("header", "expired_dead_letters", "other_dead_letters", "attached_files", "attached_file_bytes", "next_page_token")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    OTHER_DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    ATTACHED_FILES_FIELD_NUMBER: _ClassVar[int]
+    ATTACHED_FILE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    expired_dead_letters: int
+    other_dead_letters: int
+    attached_files: int
+    attached_file_bytes: int
+    next_page_token: str
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., expired_dead_letters: _Optional[int] = ..., other_dead_letters: _Optional[int] = ..., attached_files: _Optional[int] = ..., attached_file_bytes: _Optional[int] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+
+class UpdateLifetimePolicyRequest(_message.Message):
+    __slots__ = ("policy", "request_id")
+    POLICY_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    policy: LifetimePolicy
+    request_id: _common_pb2.RequestId
+    def __init__(self, policy: _Optional[_Union[LifetimePolicy, str]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class UpdateLifetimePolicyResponse(_message.Message):
+    __slots__ = ("header",)
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class SuspendUserRequest(_message.Message):
     __slots__ = ("user_id", "end_time", "note", "request_id")

@@ -76,6 +76,21 @@ class AdminServiceStub:
                 request_serializer=kvraft_dot_v1_dot_admin__pb2.UpdateQuotasRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_admin__pb2.UpdateQuotasResponse.FromString,
                 _registered_method=True)
+        self.GetLifetimePolicy = channel.unary_unary(
+                '/kvraft.v1.AdminService/GetLifetimePolicy',
+                request_serializer=kvraft_dot_v1_dot_admin__pb2.GetLifetimePolicyRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_admin__pb2.GetLifetimePolicyResponse.FromString,
+                _registered_method=True)
+        self.PreviewLifetimePolicy = channel.unary_unary(
+                '/kvraft.v1.AdminService/PreviewLifetimePolicy',
+                request_serializer=kvraft_dot_v1_dot_admin__pb2.PreviewLifetimePolicyRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_admin__pb2.PreviewLifetimePolicyResponse.FromString,
+                _registered_method=True)
+        self.UpdateLifetimePolicy = channel.unary_unary(
+                '/kvraft.v1.AdminService/UpdateLifetimePolicy',
+                request_serializer=kvraft_dot_v1_dot_admin__pb2.UpdateLifetimePolicyRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_admin__pb2.UpdateLifetimePolicyResponse.FromString,
+                _registered_method=True)
         self.CheckState = channel.unary_stream(
                 '/kvraft.v1.AdminService/CheckState',
                 request_serializer=kvraft_dot_v1_dot_admin__pb2.CheckStateRequest.SerializeToString,
@@ -162,6 +177,29 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetLifetimePolicy(self, request, context):
+        """Returns the cluster's lifetime policy.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PreviewLifetimePolicy(self, request, context):
+        """Counts the data that the legacy policy keeps and the standard policy deletes. Add up the pages.
+        On a sharded cluster, it covers the cell of the responding node.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def UpdateLifetimePolicy(self, request, context):
+        """Changes the cluster's lifetime policy. Changing to the standard policy deletes data; see
+        PreviewLifetimePolicy. Writes an audit entry.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CheckState(self, request, context):
         """Scans all user data at one revision for invariant violations. These include incorrect queue
         counters, dangling references and orphaned message bodies.
@@ -220,6 +258,21 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.UpdateQuotas,
                     request_deserializer=kvraft_dot_v1_dot_admin__pb2.UpdateQuotasRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_admin__pb2.UpdateQuotasResponse.SerializeToString,
+            ),
+            'GetLifetimePolicy': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetLifetimePolicy,
+                    request_deserializer=kvraft_dot_v1_dot_admin__pb2.GetLifetimePolicyRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_admin__pb2.GetLifetimePolicyResponse.SerializeToString,
+            ),
+            'PreviewLifetimePolicy': grpc.unary_unary_rpc_method_handler(
+                    servicer.PreviewLifetimePolicy,
+                    request_deserializer=kvraft_dot_v1_dot_admin__pb2.PreviewLifetimePolicyRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_admin__pb2.PreviewLifetimePolicyResponse.SerializeToString,
+            ),
+            'UpdateLifetimePolicy': grpc.unary_unary_rpc_method_handler(
+                    servicer.UpdateLifetimePolicy,
+                    request_deserializer=kvraft_dot_v1_dot_admin__pb2.UpdateLifetimePolicyRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_admin__pb2.UpdateLifetimePolicyResponse.SerializeToString,
             ),
             'CheckState': grpc.unary_stream_rpc_method_handler(
                     servicer.CheckState,
@@ -450,6 +503,87 @@ class AdminService:
             '/kvraft.v1.AdminService/UpdateQuotas',
             kvraft_dot_v1_dot_admin__pb2.UpdateQuotasRequest.SerializeToString,
             kvraft_dot_v1_dot_admin__pb2.UpdateQuotasResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetLifetimePolicy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.AdminService/GetLifetimePolicy',
+            kvraft_dot_v1_dot_admin__pb2.GetLifetimePolicyRequest.SerializeToString,
+            kvraft_dot_v1_dot_admin__pb2.GetLifetimePolicyResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PreviewLifetimePolicy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.AdminService/PreviewLifetimePolicy',
+            kvraft_dot_v1_dot_admin__pb2.PreviewLifetimePolicyRequest.SerializeToString,
+            kvraft_dot_v1_dot_admin__pb2.PreviewLifetimePolicyResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def UpdateLifetimePolicy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.AdminService/UpdateLifetimePolicy',
+            kvraft_dot_v1_dot_admin__pb2.UpdateLifetimePolicyRequest.SerializeToString,
+            kvraft_dot_v1_dot_admin__pb2.UpdateLifetimePolicyResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -15,7 +15,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 class ConnectDeviceRequest(_message.Message):
     __slots__ = ("hello", "refresh_token", "acknowledge_through_seq", "calls", "watch_presence", "ping")
     class Hello(_message.Message):
-        __slots__ = ("token", "user_id", "device_id", "label", "info", "processed_through_seq", "device_revision", "window_messages")
+        __slots__ = ("token", "user_id", "device_id", "label", "info", "processed_through_seq", "device_revision", "window_messages", "ephemeral_read_receipts")
         TOKEN_FIELD_NUMBER: _ClassVar[int]
         USER_ID_FIELD_NUMBER: _ClassVar[int]
         DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -24,6 +24,7 @@ class ConnectDeviceRequest(_message.Message):
         PROCESSED_THROUGH_SEQ_FIELD_NUMBER: _ClassVar[int]
         DEVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
         WINDOW_MESSAGES_FIELD_NUMBER: _ClassVar[int]
+        EPHEMERAL_READ_RECEIPTS_FIELD_NUMBER: _ClassVar[int]
         token: str
         user_id: str
         device_id: str
@@ -32,7 +33,8 @@ class ConnectDeviceRequest(_message.Message):
         processed_through_seq: int
         device_revision: int
         window_messages: int
-        def __init__(self, token: _Optional[str] = ..., user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., label: _Optional[str] = ..., info: _Optional[bytes] = ..., processed_through_seq: _Optional[int] = ..., device_revision: _Optional[int] = ..., window_messages: _Optional[int] = ...) -> None: ...
+        ephemeral_read_receipts: bool
+        def __init__(self, token: _Optional[str] = ..., user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., label: _Optional[str] = ..., info: _Optional[bytes] = ..., processed_through_seq: _Optional[int] = ..., device_revision: _Optional[int] = ..., window_messages: _Optional[int] = ..., ephemeral_read_receipts: _Optional[bool] = ...) -> None: ...
     class Call(_message.Message):
         __slots__ = ("id", "method", "request")
         ID_FIELD_NUMBER: _ClassVar[int]

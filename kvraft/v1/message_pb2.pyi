@@ -460,20 +460,22 @@ class ReceiveMessagesRequest(_message.Message):
 class ReceiveCommand(_message.Message):
     __slots__ = ("attach", "acknowledge", "detach")
     class Attach(_message.Message):
-        __slots__ = ("attachment_id", "user_id", "device_id", "epoch", "window_messages", "window_bytes")
+        __slots__ = ("attachment_id", "user_id", "device_id", "epoch", "window_messages", "window_bytes", "fail_on_disconnect")
         ATTACHMENT_ID_FIELD_NUMBER: _ClassVar[int]
         USER_ID_FIELD_NUMBER: _ClassVar[int]
         DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
         EPOCH_FIELD_NUMBER: _ClassVar[int]
         WINDOW_MESSAGES_FIELD_NUMBER: _ClassVar[int]
         WINDOW_BYTES_FIELD_NUMBER: _ClassVar[int]
+        FAIL_ON_DISCONNECT_FIELD_NUMBER: _ClassVar[int]
         attachment_id: int
         user_id: str
         device_id: str
         epoch: int
         window_messages: int
         window_bytes: int
-        def __init__(self, attachment_id: _Optional[int] = ..., user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., epoch: _Optional[int] = ..., window_messages: _Optional[int] = ..., window_bytes: _Optional[int] = ...) -> None: ...
+        fail_on_disconnect: bool
+        def __init__(self, attachment_id: _Optional[int] = ..., user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., epoch: _Optional[int] = ..., window_messages: _Optional[int] = ..., window_bytes: _Optional[int] = ..., fail_on_disconnect: _Optional[bool] = ...) -> None: ...
     class Acknowledge(_message.Message):
         __slots__ = ("attachment_id", "through_seq", "seqs", "nacks")
         ATTACHMENT_ID_FIELD_NUMBER: _ClassVar[int]
@@ -1057,14 +1059,16 @@ class Media(_message.Message):
     def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., ref: _Optional[_Union[MediaRef, _Mapping]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., references: _Optional[int] = ..., file_name: _Optional[str] = ...) -> None: ...
 
 class DeleteMediaRequest(_message.Message):
-    __slots__ = ("user_id", "media_id", "request_id")
+    __slots__ = ("user_id", "media_id", "request_id", "whole_file")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     MEDIA_ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    WHOLE_FILE_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     media_id: str
     request_id: _common_pb2.RequestId
-    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    whole_file: bool
+    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., whole_file: _Optional[bool] = ...) -> None: ...
 
 class DeleteMediaResponse(_message.Message):
     __slots__ = ("header", "deleted")

@@ -398,7 +398,7 @@ class OutboxEntry(_message.Message):
     def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ..., is_urgent: _Optional[bool] = ..., previous_seq: _Optional[int] = ...) -> None: ...
 
 class Effect(_message.Message):
-    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "erasure", "erased_user", "log_floor_request", "log_floor", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens", "group_changed", "membership", "flush")
+    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "has_copy", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "erasure", "erased_user", "log_floor_request", "log_floor", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "media_deletion", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens", "group_changed", "membership", "flush")
     class Membership(_message.Message):
         __slots__ = ("group_id", "join_revision", "joined", "last", "read", "floor_revision")
         class Position(_message.Message):
@@ -565,6 +565,7 @@ class Effect(_message.Message):
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     BODY_ID_FIELD_NUMBER: _ClassVar[int]
     INCARNATIONS_FIELD_NUMBER: _ClassVar[int]
+    HAS_COPY_FIELD_NUMBER: _ClassVar[int]
     ENQUEUE_FIELD_NUMBER: _ClassVar[int]
     KEEP_FOR_SENDER_FIELD_NUMBER: _ClassVar[int]
     MARKER_FIELD_NUMBER: _ClassVar[int]
@@ -589,6 +590,7 @@ class Effect(_message.Message):
     MEDIA_PROBE_FIELD_NUMBER: _ClassVar[int]
     MEDIA_RELEASE_FIELD_NUMBER: _ClassVar[int]
     MEDIA_REVOCATION_FIELD_NUMBER: _ClassVar[int]
+    MEDIA_DELETION_FIELD_NUMBER: _ClassVar[int]
     DISAPPEARANCE_FIELD_NUMBER: _ClassVar[int]
     CLAIM_TOKEN_FIELD_NUMBER: _ClassVar[int]
     UNCLAIM_TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -603,6 +605,7 @@ class Effect(_message.Message):
     message: bytes
     body_id: int
     incarnations: _containers.RepeatedScalarFieldContainer[int]
+    has_copy: bool
     enqueue: Effect.Enqueue
     keep_for_sender: bool
     marker: Effect.Marker
@@ -627,6 +630,7 @@ class Effect(_message.Message):
     media_probe: Effect.MediaCopies
     media_release: Effect.MediaCopies
     media_revocation: Effect.MediaCopies
+    media_deletion: Effect.MediaShare
     disappearance: Effect.Disappearance
     claim_token: Effect.TokenClaim
     unclaim_token: Effect.TokenClaim
@@ -635,4 +639,4 @@ class Effect(_message.Message):
     group_changed: str
     membership: Effect.Membership
     flush: bool
-    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., erasure: _Optional[bool] = ..., erased_user: _Optional[_Union[ErasedUser, _Mapping]] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ..., group_changed: _Optional[str] = ..., membership: _Optional[_Union[Effect.Membership, _Mapping]] = ..., flush: _Optional[bool] = ...) -> None: ...
+    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., has_copy: _Optional[bool] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., erasure: _Optional[bool] = ..., erased_user: _Optional[_Union[ErasedUser, _Mapping]] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_deletion: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ..., group_changed: _Optional[str] = ..., membership: _Optional[_Union[Effect.Membership, _Mapping]] = ..., flush: _Optional[bool] = ...) -> None: ...

@@ -154,6 +154,40 @@ class ReadRowsResponse(_message.Message):
     revision: int
     def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., rows: _Optional[_Iterable[_Union[_cell_pb2.StateRow, _Mapping]]] = ..., pages: _Optional[_Iterable[_Union[ReadRowsResponse.Page, _Mapping]]] = ..., revision: _Optional[int] = ...) -> None: ...
 
+class ExchangeRequest(_message.Message):
+    __slots__ = ("calls",)
+    class Call(_message.Message):
+        __slots__ = ("id", "propose", "propose_all", "read_rows")
+        ID_FIELD_NUMBER: _ClassVar[int]
+        PROPOSE_FIELD_NUMBER: _ClassVar[int]
+        PROPOSE_ALL_FIELD_NUMBER: _ClassVar[int]
+        READ_ROWS_FIELD_NUMBER: _ClassVar[int]
+        id: int
+        propose: ProposeRequest
+        propose_all: ProposeAllRequest
+        read_rows: ReadRowsRequest
+        def __init__(self, id: _Optional[int] = ..., propose: _Optional[_Union[ProposeRequest, _Mapping]] = ..., propose_all: _Optional[_Union[ProposeAllRequest, _Mapping]] = ..., read_rows: _Optional[_Union[ReadRowsRequest, _Mapping]] = ...) -> None: ...
+    CALLS_FIELD_NUMBER: _ClassVar[int]
+    calls: _containers.RepeatedCompositeFieldContainer[ExchangeRequest.Call]
+    def __init__(self, calls: _Optional[_Iterable[_Union[ExchangeRequest.Call, _Mapping]]] = ...) -> None: ...
+
+class ExchangeResponse(_message.Message):
+    __slots__ = ("results",)
+    class Result(_message.Message):
+        __slots__ = ("id", "propose", "propose_all", "read_rows")
+        ID_FIELD_NUMBER: _ClassVar[int]
+        PROPOSE_FIELD_NUMBER: _ClassVar[int]
+        PROPOSE_ALL_FIELD_NUMBER: _ClassVar[int]
+        READ_ROWS_FIELD_NUMBER: _ClassVar[int]
+        id: int
+        propose: ProposeResponse
+        propose_all: ProposeAllResponse
+        read_rows: ReadRowsResponse
+        def __init__(self, id: _Optional[int] = ..., propose: _Optional[_Union[ProposeResponse, _Mapping]] = ..., propose_all: _Optional[_Union[ProposeAllResponse, _Mapping]] = ..., read_rows: _Optional[_Union[ReadRowsResponse, _Mapping]] = ...) -> None: ...
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    results: _containers.RepeatedCompositeFieldContainer[ExchangeResponse.Result]
+    def __init__(self, results: _Optional[_Iterable[_Union[ExchangeResponse.Result, _Mapping]]] = ...) -> None: ...
+
 class DescribeRequest(_message.Message):
     __slots__ = ("envelope",)
     ENVELOPE_FIELD_NUMBER: _ClassVar[int]

@@ -50,6 +50,11 @@ class CellPeerServiceStub:
                 request_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ReadRowsRequest.SerializeToString,
                 response_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ReadRowsResponse.FromString,
                 _registered_method=True)
+        self.Exchange = channel.stream_stream(
+                '/kvraft.internal.v1.CellPeerService/Exchange',
+                request_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ExchangeRequest.SerializeToString,
+                response_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ExchangeResponse.FromString,
+                _registered_method=True)
         self.Describe = channel.unary_unary(
                 '/kvraft.internal.v1.CellPeerService/Describe',
                 request_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.DescribeRequest.SerializeToString,
@@ -97,6 +102,14 @@ class CellPeerServiceServicer:
 
     def ReadRows(self, request, context):
         """Reads rows linearizably, from one revision.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Exchange(self, request_iterator, context):
+        """Carries calls of Propose, ProposeAll and ReadRows, and their results in any order. Not served by 0.4.0
+        and earlier.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -154,6 +167,11 @@ def add_CellPeerServiceServicer_to_server(servicer, server):
                     servicer.ReadRows,
                     request_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ReadRowsRequest.FromString,
                     response_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ReadRowsResponse.SerializeToString,
+            ),
+            'Exchange': grpc.stream_stream_rpc_method_handler(
+                    servicer.Exchange,
+                    request_deserializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ExchangeRequest.FromString,
+                    response_serializer=kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ExchangeResponse.SerializeToString,
             ),
             'Describe': grpc.unary_unary_rpc_method_handler(
                     servicer.Describe,
@@ -263,6 +281,33 @@ class CellPeerService:
             '/kvraft.internal.v1.CellPeerService/ReadRows',
             kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ReadRowsRequest.SerializeToString,
             kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ReadRowsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Exchange(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/kvraft.internal.v1.CellPeerService/Exchange',
+            kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ExchangeRequest.SerializeToString,
+            kvraft_dot_internal_dot_v1_dot_cell__peer__pb2.ExchangeResponse.FromString,
             options,
             channel_credentials,
             insecure,

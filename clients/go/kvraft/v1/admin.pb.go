@@ -26,6 +26,60 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// How long files, queued messages and dead letters are kept. See docs/operating/upgrades.md.
+type LifetimePolicy int32
+
+const (
+	// Not a policy.
+	LifetimePolicy_LIFETIME_POLICY_UNSPECIFIED LifetimePolicy = 0
+	// Files, queued copies and dead letters end with their message. The policy of a new cluster.
+	LifetimePolicy_LIFETIME_POLICY_STANDARD LifetimePolicy = 1
+	// The results of release 0.3.0. The policy of a cluster that was upgraded or restored from it, or
+	// from an earlier release.
+	LifetimePolicy_LIFETIME_POLICY_LEGACY LifetimePolicy = 2
+)
+
+// Enum value maps for LifetimePolicy.
+var (
+	LifetimePolicy_name = map[int32]string{
+		0: "LIFETIME_POLICY_UNSPECIFIED",
+		1: "LIFETIME_POLICY_STANDARD",
+		2: "LIFETIME_POLICY_LEGACY",
+	}
+	LifetimePolicy_value = map[string]int32{
+		"LIFETIME_POLICY_UNSPECIFIED": 0,
+		"LIFETIME_POLICY_STANDARD":    1,
+		"LIFETIME_POLICY_LEGACY":      2,
+	}
+)
+
+func (x LifetimePolicy) Enum() *LifetimePolicy {
+	p := new(LifetimePolicy)
+	*p = x
+	return p
+}
+
+func (x LifetimePolicy) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (LifetimePolicy) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvraft_v1_admin_proto_enumTypes[0].Descriptor()
+}
+
+func (LifetimePolicy) Type() protoreflect.EnumType {
+	return &file_kvraft_v1_admin_proto_enumTypes[0]
+}
+
+func (x LifetimePolicy) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use LifetimePolicy.Descriptor instead.
+func (LifetimePolicy) EnumDescriptor() ([]byte, []int) {
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{0}
+}
+
 // Type of audited action.
 type AuditEntry_Action int32
 
@@ -116,11 +170,11 @@ func (x AuditEntry_Action) String() string {
 }
 
 func (AuditEntry_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvraft_v1_admin_proto_enumTypes[0].Descriptor()
+	return file_kvraft_v1_admin_proto_enumTypes[1].Descriptor()
 }
 
 func (AuditEntry_Action) Type() protoreflect.EnumType {
-	return &file_kvraft_v1_admin_proto_enumTypes[0]
+	return &file_kvraft_v1_admin_proto_enumTypes[1]
 }
 
 func (x AuditEntry_Action) Number() protoreflect.EnumNumber {
@@ -129,7 +183,7 @@ func (x AuditEntry_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AuditEntry_Action.Descriptor instead.
 func (AuditEntry_Action) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{21, 0}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{27, 0}
 }
 
 // The cluster's limits on what users can store for one another. 0 disables a limit. A new cluster
@@ -429,6 +483,337 @@ func (x *UpdateQuotasResponse) GetQuotas() *Quotas {
 	return nil
 }
 
+// Request for GetLifetimePolicy.
+type GetLifetimePolicyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetLifetimePolicyRequest) Reset() {
+	*x = GetLifetimePolicyRequest{}
+	mi := &file_kvraft_v1_admin_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetLifetimePolicyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetLifetimePolicyRequest) ProtoMessage() {}
+
+func (x *GetLifetimePolicyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_admin_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetLifetimePolicyRequest.ProtoReflect.Descriptor instead.
+func (*GetLifetimePolicyRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{5}
+}
+
+// Response from GetLifetimePolicy.
+type GetLifetimePolicyResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the state read.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The policy in effect.
+	Policy        LifetimePolicy `protobuf:"varint,2,opt,name=policy,proto3,enum=kvraft.v1.LifetimePolicy" json:"policy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetLifetimePolicyResponse) Reset() {
+	*x = GetLifetimePolicyResponse{}
+	mi := &file_kvraft_v1_admin_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetLifetimePolicyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetLifetimePolicyResponse) ProtoMessage() {}
+
+func (x *GetLifetimePolicyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_admin_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetLifetimePolicyResponse.ProtoReflect.Descriptor instead.
+func (*GetLifetimePolicyResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *GetLifetimePolicyResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *GetLifetimePolicyResponse) GetPolicy() LifetimePolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return LifetimePolicy_LIFETIME_POLICY_UNSPECIFIED
+}
+
+// Request for PreviewLifetimePolicy.
+type PreviewLifetimePolicyRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `next_page_token` of the previous response, or empty for the first page.
+	PageToken     string `protobuf:"bytes,1,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreviewLifetimePolicyRequest) Reset() {
+	*x = PreviewLifetimePolicyRequest{}
+	mi := &file_kvraft_v1_admin_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreviewLifetimePolicyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreviewLifetimePolicyRequest) ProtoMessage() {}
+
+func (x *PreviewLifetimePolicyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_admin_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreviewLifetimePolicyRequest.ProtoReflect.Descriptor instead.
+func (*PreviewLifetimePolicyRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *PreviewLifetimePolicyRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+// Response from PreviewLifetimePolicy.
+type PreviewLifetimePolicyResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the state read.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Dead letters whose message has expired. The standard policy deletes them.
+	ExpiredDeadLetters uint64 `protobuf:"varint,2,opt,name=expired_dead_letters,json=expiredDeadLetters,proto3" json:"expired_dead_letters,omitempty"`
+	// Other dead letters. The standard policy deletes each when its message expires.
+	OtherDeadLetters uint64 `protobuf:"varint,3,opt,name=other_dead_letters,json=otherDeadLetters,proto3" json:"other_dead_letters,omitempty"`
+	// Files that messages reference. The standard policy deletes each when the last of those messages
+	// leaves the history.
+	AttachedFiles uint64 `protobuf:"varint,4,opt,name=attached_files,json=attachedFiles,proto3" json:"attached_files,omitempty"`
+	// Total size of those files.
+	AttachedFileBytes uint64 `protobuf:"varint,5,opt,name=attached_file_bytes,json=attachedFileBytes,proto3" json:"attached_file_bytes,omitempty"`
+	// Token for the next page, or empty after the last.
+	NextPageToken string `protobuf:"bytes,6,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreviewLifetimePolicyResponse) Reset() {
+	*x = PreviewLifetimePolicyResponse{}
+	mi := &file_kvraft_v1_admin_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreviewLifetimePolicyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreviewLifetimePolicyResponse) ProtoMessage() {}
+
+func (x *PreviewLifetimePolicyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_admin_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreviewLifetimePolicyResponse.ProtoReflect.Descriptor instead.
+func (*PreviewLifetimePolicyResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *PreviewLifetimePolicyResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *PreviewLifetimePolicyResponse) GetExpiredDeadLetters() uint64 {
+	if x != nil {
+		return x.ExpiredDeadLetters
+	}
+	return 0
+}
+
+func (x *PreviewLifetimePolicyResponse) GetOtherDeadLetters() uint64 {
+	if x != nil {
+		return x.OtherDeadLetters
+	}
+	return 0
+}
+
+func (x *PreviewLifetimePolicyResponse) GetAttachedFiles() uint64 {
+	if x != nil {
+		return x.AttachedFiles
+	}
+	return 0
+}
+
+func (x *PreviewLifetimePolicyResponse) GetAttachedFileBytes() uint64 {
+	if x != nil {
+		return x.AttachedFileBytes
+	}
+	return 0
+}
+
+func (x *PreviewLifetimePolicyResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+// Request for UpdateLifetimePolicy.
+type UpdateLifetimePolicyRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The new policy. Required.
+	Policy LifetimePolicy `protobuf:"varint,1,opt,name=policy,proto3,enum=kvraft.v1.LifetimePolicy" json:"policy,omitempty"`
+	// Optional. Deduplicates retries of this write.
+	RequestId     *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateLifetimePolicyRequest) Reset() {
+	*x = UpdateLifetimePolicyRequest{}
+	mi := &file_kvraft_v1_admin_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateLifetimePolicyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateLifetimePolicyRequest) ProtoMessage() {}
+
+func (x *UpdateLifetimePolicyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_admin_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateLifetimePolicyRequest.ProtoReflect.Descriptor instead.
+func (*UpdateLifetimePolicyRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *UpdateLifetimePolicyRequest) GetPolicy() LifetimePolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return LifetimePolicy_LIFETIME_POLICY_UNSPECIFIED
+}
+
+func (x *UpdateLifetimePolicyRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+// Response from UpdateLifetimePolicy.
+type UpdateLifetimePolicyResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the revision of the write.
+	Header        *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateLifetimePolicyResponse) Reset() {
+	*x = UpdateLifetimePolicyResponse{}
+	mi := &file_kvraft_v1_admin_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateLifetimePolicyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateLifetimePolicyResponse) ProtoMessage() {}
+
+func (x *UpdateLifetimePolicyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_admin_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateLifetimePolicyResponse.ProtoReflect.Descriptor instead.
+func (*UpdateLifetimePolicyResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *UpdateLifetimePolicyResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
 // Request for SuspendUser.
 type SuspendUserRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -447,7 +832,7 @@ type SuspendUserRequest struct {
 
 func (x *SuspendUserRequest) Reset() {
 	*x = SuspendUserRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[5]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -459,7 +844,7 @@ func (x *SuspendUserRequest) String() string {
 func (*SuspendUserRequest) ProtoMessage() {}
 
 func (x *SuspendUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[5]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -472,7 +857,7 @@ func (x *SuspendUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspendUserRequest.ProtoReflect.Descriptor instead.
 func (*SuspendUserRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SuspendUserRequest) GetUserId() string {
@@ -516,7 +901,7 @@ type SuspendUserResponse struct {
 
 func (x *SuspendUserResponse) Reset() {
 	*x = SuspendUserResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[6]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -528,7 +913,7 @@ func (x *SuspendUserResponse) String() string {
 func (*SuspendUserResponse) ProtoMessage() {}
 
 func (x *SuspendUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[6]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -541,7 +926,7 @@ func (x *SuspendUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspendUserResponse.ProtoReflect.Descriptor instead.
 func (*SuspendUserResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SuspendUserResponse) GetHeader() *ResponseHeader {
@@ -573,7 +958,7 @@ type GetUserStatusRequest struct {
 
 func (x *GetUserStatusRequest) Reset() {
 	*x = GetUserStatusRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[7]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -585,7 +970,7 @@ func (x *GetUserStatusRequest) String() string {
 func (*GetUserStatusRequest) ProtoMessage() {}
 
 func (x *GetUserStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[7]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -598,7 +983,7 @@ func (x *GetUserStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetUserStatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GetUserStatusRequest) GetUserId() string {
@@ -639,7 +1024,7 @@ type GetUserStatusResponse struct {
 
 func (x *GetUserStatusResponse) Reset() {
 	*x = GetUserStatusResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[8]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -651,7 +1036,7 @@ func (x *GetUserStatusResponse) String() string {
 func (*GetUserStatusResponse) ProtoMessage() {}
 
 func (x *GetUserStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[8]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -664,7 +1049,7 @@ func (x *GetUserStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetUserStatusResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetUserStatusResponse) GetHeader() *ResponseHeader {
@@ -708,7 +1093,7 @@ type ExportUserRequest struct {
 
 func (x *ExportUserRequest) Reset() {
 	*x = ExportUserRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[9]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -720,7 +1105,7 @@ func (x *ExportUserRequest) String() string {
 func (*ExportUserRequest) ProtoMessage() {}
 
 func (x *ExportUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[9]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -733,7 +1118,7 @@ func (x *ExportUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportUserRequest.ProtoReflect.Descriptor instead.
 func (*ExportUserRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExportUserRequest) GetUserId() string {
@@ -764,7 +1149,7 @@ type ExportUserResponse struct {
 
 func (x *ExportUserResponse) Reset() {
 	*x = ExportUserResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[10]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +1161,7 @@ func (x *ExportUserResponse) String() string {
 func (*ExportUserResponse) ProtoMessage() {}
 
 func (x *ExportUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[10]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +1174,7 @@ func (x *ExportUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportUserResponse.ProtoReflect.Descriptor instead.
 func (*ExportUserResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExportUserResponse) GetHeader() *ResponseHeader {
@@ -821,7 +1206,7 @@ type EraseUserRequest struct {
 
 func (x *EraseUserRequest) Reset() {
 	*x = EraseUserRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[11]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -833,7 +1218,7 @@ func (x *EraseUserRequest) String() string {
 func (*EraseUserRequest) ProtoMessage() {}
 
 func (x *EraseUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[11]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -846,7 +1231,7 @@ func (x *EraseUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseUserRequest.ProtoReflect.Descriptor instead.
 func (*EraseUserRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EraseUserRequest) GetUserId() string {
@@ -890,7 +1275,7 @@ type EraseUserResponse struct {
 
 func (x *EraseUserResponse) Reset() {
 	*x = EraseUserResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[12]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -902,7 +1287,7 @@ func (x *EraseUserResponse) String() string {
 func (*EraseUserResponse) ProtoMessage() {}
 
 func (x *EraseUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[12]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -915,7 +1300,7 @@ func (x *EraseUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseUserResponse.ProtoReflect.Descriptor instead.
 func (*EraseUserResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *EraseUserResponse) GetHeader() *ResponseHeader {
@@ -967,7 +1352,7 @@ type GetErasureRequest struct {
 
 func (x *GetErasureRequest) Reset() {
 	*x = GetErasureRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[13]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -979,7 +1364,7 @@ func (x *GetErasureRequest) String() string {
 func (*GetErasureRequest) ProtoMessage() {}
 
 func (x *GetErasureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[13]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -992,7 +1377,7 @@ func (x *GetErasureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetErasureRequest.ProtoReflect.Descriptor instead.
 func (*GetErasureRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetErasureRequest) GetErasureId() uint64 {
@@ -1043,7 +1428,7 @@ type GetErasureResponse struct {
 
 func (x *GetErasureResponse) Reset() {
 	*x = GetErasureResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[14]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1055,7 +1440,7 @@ func (x *GetErasureResponse) String() string {
 func (*GetErasureResponse) ProtoMessage() {}
 
 func (x *GetErasureResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[14]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1068,7 +1453,7 @@ func (x *GetErasureResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetErasureResponse.ProtoReflect.Descriptor instead.
 func (*GetErasureResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetErasureResponse) GetHeader() *ResponseHeader {
@@ -1150,7 +1535,7 @@ type ForceRewriteRequest struct {
 
 func (x *ForceRewriteRequest) Reset() {
 	*x = ForceRewriteRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[15]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1162,7 +1547,7 @@ func (x *ForceRewriteRequest) String() string {
 func (*ForceRewriteRequest) ProtoMessage() {}
 
 func (x *ForceRewriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[15]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1175,7 +1560,7 @@ func (x *ForceRewriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRewriteRequest.ProtoReflect.Descriptor instead.
 func (*ForceRewriteRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 // Response from ForceRewrite.
@@ -1189,7 +1574,7 @@ type ForceRewriteResponse struct {
 
 func (x *ForceRewriteResponse) Reset() {
 	*x = ForceRewriteResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[16]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1201,7 +1586,7 @@ func (x *ForceRewriteResponse) String() string {
 func (*ForceRewriteResponse) ProtoMessage() {}
 
 func (x *ForceRewriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[16]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1214,7 +1599,7 @@ func (x *ForceRewriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRewriteResponse.ProtoReflect.Descriptor instead.
 func (*ForceRewriteResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ForceRewriteResponse) GetHeader() *ResponseHeader {
@@ -1238,7 +1623,7 @@ type CheckStateRequest struct {
 
 func (x *CheckStateRequest) Reset() {
 	*x = CheckStateRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[17]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1250,7 +1635,7 @@ func (x *CheckStateRequest) String() string {
 func (*CheckStateRequest) ProtoMessage() {}
 
 func (x *CheckStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[17]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1263,7 +1648,7 @@ func (x *CheckStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStateRequest.ProtoReflect.Descriptor instead.
 func (*CheckStateRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CheckStateRequest) GetMaxFindings() uint32 {
@@ -1299,7 +1684,7 @@ type CheckStateResponse struct {
 
 func (x *CheckStateResponse) Reset() {
 	*x = CheckStateResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[18]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1311,7 +1696,7 @@ func (x *CheckStateResponse) String() string {
 func (*CheckStateResponse) ProtoMessage() {}
 
 func (x *CheckStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[18]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1324,7 +1709,7 @@ func (x *CheckStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStateResponse.ProtoReflect.Descriptor instead.
 func (*CheckStateResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CheckStateResponse) GetHeader() *ResponseHeader {
@@ -1379,7 +1764,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[19]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1391,7 +1776,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[19]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1404,7 +1789,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() uint32 {
@@ -1450,7 +1835,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[20]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1462,7 +1847,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[20]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1475,7 +1860,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListAuditEntriesResponse) GetHeader() *ResponseHeader {
@@ -1525,7 +1910,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[21]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1537,7 +1922,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[21]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1550,7 +1935,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AuditEntry) GetRevision() uint64 {
@@ -1625,7 +2010,7 @@ type CheckStateResponse_Finding struct {
 
 func (x *CheckStateResponse_Finding) Reset() {
 	*x = CheckStateResponse_Finding{}
-	mi := &file_kvraft_v1_admin_proto_msgTypes[22]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1637,7 +2022,7 @@ func (x *CheckStateResponse_Finding) String() string {
 func (*CheckStateResponse_Finding) ProtoMessage() {}
 
 func (x *CheckStateResponse_Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_admin_proto_msgTypes[22]
+	mi := &file_kvraft_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1650,7 +2035,7 @@ func (x *CheckStateResponse_Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStateResponse_Finding.ProtoReflect.Descriptor instead.
 func (*CheckStateResponse_Finding) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{18, 0}
+	return file_kvraft_v1_admin_proto_rawDescGZIP(), []int{24, 0}
 }
 
 func (x *CheckStateResponse_Finding) GetLaw() string {
@@ -1697,7 +2082,27 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"t\n" +
 	"\x14UpdateQuotasResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
-	"\x06quotas\x18\x02 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\"\xb4\x01\n" +
+	"\x06quotas\x18\x02 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\"\x1a\n" +
+	"\x18GetLifetimePolicyRequest\"\x81\x01\n" +
+	"\x19GetLifetimePolicyResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x121\n" +
+	"\x06policy\x18\x02 \x01(\x0e2\x19.kvraft.v1.LifetimePolicyR\x06policy\"=\n" +
+	"\x1cPreviewLifetimePolicyRequest\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x01 \x01(\tR\tpageToken\"\xb1\x02\n" +
+	"\x1dPreviewLifetimePolicyResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
+	"\x14expired_dead_letters\x18\x02 \x01(\x04R\x12expiredDeadLetters\x12,\n" +
+	"\x12other_dead_letters\x18\x03 \x01(\x04R\x10otherDeadLetters\x12%\n" +
+	"\x0eattached_files\x18\x04 \x01(\x04R\rattachedFiles\x12.\n" +
+	"\x13attached_file_bytes\x18\x05 \x01(\x04R\x11attachedFileBytes\x12&\n" +
+	"\x0fnext_page_token\x18\x06 \x01(\tR\rnextPageToken\"\x85\x01\n" +
+	"\x1bUpdateLifetimePolicyRequest\x121\n" +
+	"\x06policy\x18\x01 \x01(\x0e2\x19.kvraft.v1.LifetimePolicyR\x06policy\x123\n" +
+	"\n" +
+	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"Q\n" +
+	"\x1cUpdateLifetimePolicyResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xb4\x01\n" +
 	"\x12SuspendUserRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x125\n" +
 	"\bend_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12\x19\n" +
@@ -1809,7 +2214,12 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x14ACTION_DELETE_ISSUER\x10\f\x12\x12\n" +
 	"\x0eACTION_OPERATE\x10\r\x12\x17\n" +
 	"\x13ACTION_SUSPEND_USER\x10\x0e\x12\x18\n" +
-	"\x14ACTION_UPDATE_QUOTAS\x10\x0f2\xcd\a\n" +
+	"\x14ACTION_UPDATE_QUOTAS\x10\x0f*k\n" +
+	"\x0eLifetimePolicy\x12\x1f\n" +
+	"\x1bLIFETIME_POLICY_UNSPECIFIED\x10\x00\x12\x1c\n" +
+	"\x18LIFETIME_POLICY_STANDARD\x10\x01\x12\x1a\n" +
+	"\x16LIFETIME_POLICY_LEGACY\x10\x022\xaa\n" +
+	"\n" +
 	"\fAdminService\x12a\n" +
 	"\n" +
 	"ExportUser\x12\x1c.kvraft.v1.ExportUserRequest\x1a\x1d.kvraft.v1.ExportUserResponse\"\x14\xaa\xbb\x18\r\n" +
@@ -1824,7 +2234,10 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\rGetUserStatus\x12\x1f.kvraft.v1.GetUserStatusRequest\x1a .kvraft.v1.GetUserStatusResponse\"\x14\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x01(\x03\x90\x02\x01\x12U\n" +
 	"\tGetQuotas\x12\x1b.kvraft.v1.GetQuotasRequest\x1a\x1c.kvraft.v1.GetQuotasResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x01(\x03\x90\x02\x01\x12]\n" +
-	"\fUpdateQuotas\x12\x1e.kvraft.v1.UpdateQuotasRequest\x1a\x1f.kvraft.v1.UpdateQuotasResponse\"\f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x03\x12X\n" +
+	"\fUpdateQuotas\x12\x1e.kvraft.v1.UpdateQuotasRequest\x1a\x1f.kvraft.v1.UpdateQuotasResponse\"\f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x03\x12k\n" +
+	"\x11GetLifetimePolicy\x12#.kvraft.v1.GetLifetimePolicyRequest\x1a$.kvraft.v1.GetLifetimePolicyResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x01\x90\x02\x01\x12w\n" +
+	"\x15PreviewLifetimePolicy\x12'.kvraft.v1.PreviewLifetimePolicyRequest\x1a(.kvraft.v1.PreviewLifetimePolicyResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x01\x12u\n" +
+	"\x14UpdateLifetimePolicy\x12&.kvraft.v1.UpdateLifetimePolicyRequest\x1a'.kvraft.v1.UpdateLifetimePolicyResponse\"\f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x04\x12X\n" +
 	"\n" +
 	"CheckState\x12\x1c.kvraft.v1.CheckStateRequest\x1a\x1d.kvraft.v1.CheckStateResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x010\x01\x12h\n" +
 	"\x10ListAuditEntries\x12\".kvraft.v1.ListAuditEntriesRequest\x1a#.kvraft.v1.ListAuditEntriesResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x01B3\n" +
@@ -1842,98 +2255,117 @@ func file_kvraft_v1_admin_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_admin_proto_rawDescData
 }
 
-var file_kvraft_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_kvraft_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_kvraft_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_kvraft_v1_admin_proto_goTypes = []any{
-	(AuditEntry_Action)(0),             // 0: kvraft.v1.AuditEntry.Action
-	(*Quotas)(nil),                     // 1: kvraft.v1.Quotas
-	(*GetQuotasRequest)(nil),           // 2: kvraft.v1.GetQuotasRequest
-	(*GetQuotasResponse)(nil),          // 3: kvraft.v1.GetQuotasResponse
-	(*UpdateQuotasRequest)(nil),        // 4: kvraft.v1.UpdateQuotasRequest
-	(*UpdateQuotasResponse)(nil),       // 5: kvraft.v1.UpdateQuotasResponse
-	(*SuspendUserRequest)(nil),         // 6: kvraft.v1.SuspendUserRequest
-	(*SuspendUserResponse)(nil),        // 7: kvraft.v1.SuspendUserResponse
-	(*GetUserStatusRequest)(nil),       // 8: kvraft.v1.GetUserStatusRequest
-	(*GetUserStatusResponse)(nil),      // 9: kvraft.v1.GetUserStatusResponse
-	(*ExportUserRequest)(nil),          // 10: kvraft.v1.ExportUserRequest
-	(*ExportUserResponse)(nil),         // 11: kvraft.v1.ExportUserResponse
-	(*EraseUserRequest)(nil),           // 12: kvraft.v1.EraseUserRequest
-	(*EraseUserResponse)(nil),          // 13: kvraft.v1.EraseUserResponse
-	(*GetErasureRequest)(nil),          // 14: kvraft.v1.GetErasureRequest
-	(*GetErasureResponse)(nil),         // 15: kvraft.v1.GetErasureResponse
-	(*ForceRewriteRequest)(nil),        // 16: kvraft.v1.ForceRewriteRequest
-	(*ForceRewriteResponse)(nil),       // 17: kvraft.v1.ForceRewriteResponse
-	(*CheckStateRequest)(nil),          // 18: kvraft.v1.CheckStateRequest
-	(*CheckStateResponse)(nil),         // 19: kvraft.v1.CheckStateResponse
-	(*ListAuditEntriesRequest)(nil),    // 20: kvraft.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),   // 21: kvraft.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                 // 22: kvraft.v1.AuditEntry
-	(*CheckStateResponse_Finding)(nil), // 23: kvraft.v1.CheckStateResponse.Finding
-	(*ResponseHeader)(nil),             // 24: kvraft.v1.ResponseHeader
-	(*fieldmaskpb.FieldMask)(nil),      // 25: google.protobuf.FieldMask
-	(*RequestId)(nil),                  // 26: kvraft.v1.RequestId
-	(*timestamppb.Timestamp)(nil),      // 27: google.protobuf.Timestamp
-	(Consistency)(0),                   // 28: kvraft.v1.Consistency
+	(LifetimePolicy)(0),                   // 0: kvraft.v1.LifetimePolicy
+	(AuditEntry_Action)(0),                // 1: kvraft.v1.AuditEntry.Action
+	(*Quotas)(nil),                        // 2: kvraft.v1.Quotas
+	(*GetQuotasRequest)(nil),              // 3: kvraft.v1.GetQuotasRequest
+	(*GetQuotasResponse)(nil),             // 4: kvraft.v1.GetQuotasResponse
+	(*UpdateQuotasRequest)(nil),           // 5: kvraft.v1.UpdateQuotasRequest
+	(*UpdateQuotasResponse)(nil),          // 6: kvraft.v1.UpdateQuotasResponse
+	(*GetLifetimePolicyRequest)(nil),      // 7: kvraft.v1.GetLifetimePolicyRequest
+	(*GetLifetimePolicyResponse)(nil),     // 8: kvraft.v1.GetLifetimePolicyResponse
+	(*PreviewLifetimePolicyRequest)(nil),  // 9: kvraft.v1.PreviewLifetimePolicyRequest
+	(*PreviewLifetimePolicyResponse)(nil), // 10: kvraft.v1.PreviewLifetimePolicyResponse
+	(*UpdateLifetimePolicyRequest)(nil),   // 11: kvraft.v1.UpdateLifetimePolicyRequest
+	(*UpdateLifetimePolicyResponse)(nil),  // 12: kvraft.v1.UpdateLifetimePolicyResponse
+	(*SuspendUserRequest)(nil),            // 13: kvraft.v1.SuspendUserRequest
+	(*SuspendUserResponse)(nil),           // 14: kvraft.v1.SuspendUserResponse
+	(*GetUserStatusRequest)(nil),          // 15: kvraft.v1.GetUserStatusRequest
+	(*GetUserStatusResponse)(nil),         // 16: kvraft.v1.GetUserStatusResponse
+	(*ExportUserRequest)(nil),             // 17: kvraft.v1.ExportUserRequest
+	(*ExportUserResponse)(nil),            // 18: kvraft.v1.ExportUserResponse
+	(*EraseUserRequest)(nil),              // 19: kvraft.v1.EraseUserRequest
+	(*EraseUserResponse)(nil),             // 20: kvraft.v1.EraseUserResponse
+	(*GetErasureRequest)(nil),             // 21: kvraft.v1.GetErasureRequest
+	(*GetErasureResponse)(nil),            // 22: kvraft.v1.GetErasureResponse
+	(*ForceRewriteRequest)(nil),           // 23: kvraft.v1.ForceRewriteRequest
+	(*ForceRewriteResponse)(nil),          // 24: kvraft.v1.ForceRewriteResponse
+	(*CheckStateRequest)(nil),             // 25: kvraft.v1.CheckStateRequest
+	(*CheckStateResponse)(nil),            // 26: kvraft.v1.CheckStateResponse
+	(*ListAuditEntriesRequest)(nil),       // 27: kvraft.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),      // 28: kvraft.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                    // 29: kvraft.v1.AuditEntry
+	(*CheckStateResponse_Finding)(nil),    // 30: kvraft.v1.CheckStateResponse.Finding
+	(*ResponseHeader)(nil),                // 31: kvraft.v1.ResponseHeader
+	(*fieldmaskpb.FieldMask)(nil),         // 32: google.protobuf.FieldMask
+	(*RequestId)(nil),                     // 33: kvraft.v1.RequestId
+	(*timestamppb.Timestamp)(nil),         // 34: google.protobuf.Timestamp
+	(Consistency)(0),                      // 35: kvraft.v1.Consistency
 }
 var file_kvraft_v1_admin_proto_depIdxs = []int32{
-	24, // 0: kvraft.v1.GetQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 1: kvraft.v1.GetQuotasResponse.quotas:type_name -> kvraft.v1.Quotas
-	1,  // 2: kvraft.v1.GetQuotasResponse.defaults:type_name -> kvraft.v1.Quotas
-	1,  // 3: kvraft.v1.UpdateQuotasRequest.quotas:type_name -> kvraft.v1.Quotas
-	25, // 4: kvraft.v1.UpdateQuotasRequest.update_mask:type_name -> google.protobuf.FieldMask
-	26, // 5: kvraft.v1.UpdateQuotasRequest.request_id:type_name -> kvraft.v1.RequestId
-	24, // 6: kvraft.v1.UpdateQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
-	1,  // 7: kvraft.v1.UpdateQuotasResponse.quotas:type_name -> kvraft.v1.Quotas
-	27, // 8: kvraft.v1.SuspendUserRequest.end_time:type_name -> google.protobuf.Timestamp
-	26, // 9: kvraft.v1.SuspendUserRequest.request_id:type_name -> kvraft.v1.RequestId
-	24, // 10: kvraft.v1.SuspendUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	28, // 11: kvraft.v1.GetUserStatusRequest.consistency:type_name -> kvraft.v1.Consistency
-	24, // 12: kvraft.v1.GetUserStatusResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27, // 13: kvraft.v1.GetUserStatusResponse.suspension_end_time:type_name -> google.protobuf.Timestamp
-	1,  // 14: kvraft.v1.GetUserStatusResponse.quotas:type_name -> kvraft.v1.Quotas
-	24, // 15: kvraft.v1.ExportUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	26, // 16: kvraft.v1.EraseUserRequest.request_id:type_name -> kvraft.v1.RequestId
-	24, // 17: kvraft.v1.EraseUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27, // 18: kvraft.v1.EraseUserResponse.revoke_time:type_name -> google.protobuf.Timestamp
-	27, // 19: kvraft.v1.GetErasureRequest.remote_erase_time:type_name -> google.protobuf.Timestamp
-	24, // 20: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27, // 21: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
-	27, // 22: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
-	27, // 23: kvraft.v1.GetErasureResponse.erase_time:type_name -> google.protobuf.Timestamp
-	27, // 24: kvraft.v1.GetErasureResponse.rewrite_time:type_name -> google.protobuf.Timestamp
-	24, // 25: kvraft.v1.ForceRewriteResponse.header:type_name -> kvraft.v1.ResponseHeader
-	24, // 26: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
-	23, // 27: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
-	28, // 28: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
-	24, // 29: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	22, // 30: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
-	27, // 31: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
-	0,  // 32: kvraft.v1.AuditEntry.action:type_name -> kvraft.v1.AuditEntry.Action
-	10, // 33: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
-	12, // 34: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
-	14, // 35: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
-	16, // 36: kvraft.v1.AdminService.ForceRewrite:input_type -> kvraft.v1.ForceRewriteRequest
-	6,  // 37: kvraft.v1.AdminService.SuspendUser:input_type -> kvraft.v1.SuspendUserRequest
-	8,  // 38: kvraft.v1.AdminService.GetUserStatus:input_type -> kvraft.v1.GetUserStatusRequest
-	2,  // 39: kvraft.v1.AdminService.GetQuotas:input_type -> kvraft.v1.GetQuotasRequest
-	4,  // 40: kvraft.v1.AdminService.UpdateQuotas:input_type -> kvraft.v1.UpdateQuotasRequest
-	18, // 41: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
-	20, // 42: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
-	11, // 43: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
-	13, // 44: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
-	15, // 45: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
-	17, // 46: kvraft.v1.AdminService.ForceRewrite:output_type -> kvraft.v1.ForceRewriteResponse
-	7,  // 47: kvraft.v1.AdminService.SuspendUser:output_type -> kvraft.v1.SuspendUserResponse
-	9,  // 48: kvraft.v1.AdminService.GetUserStatus:output_type -> kvraft.v1.GetUserStatusResponse
-	3,  // 49: kvraft.v1.AdminService.GetQuotas:output_type -> kvraft.v1.GetQuotasResponse
-	5,  // 50: kvraft.v1.AdminService.UpdateQuotas:output_type -> kvraft.v1.UpdateQuotasResponse
-	19, // 51: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
-	21, // 52: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
-	43, // [43:53] is the sub-list for method output_type
-	33, // [33:43] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	31, // 0: kvraft.v1.GetQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 1: kvraft.v1.GetQuotasResponse.quotas:type_name -> kvraft.v1.Quotas
+	2,  // 2: kvraft.v1.GetQuotasResponse.defaults:type_name -> kvraft.v1.Quotas
+	2,  // 3: kvraft.v1.UpdateQuotasRequest.quotas:type_name -> kvraft.v1.Quotas
+	32, // 4: kvraft.v1.UpdateQuotasRequest.update_mask:type_name -> google.protobuf.FieldMask
+	33, // 5: kvraft.v1.UpdateQuotasRequest.request_id:type_name -> kvraft.v1.RequestId
+	31, // 6: kvraft.v1.UpdateQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 7: kvraft.v1.UpdateQuotasResponse.quotas:type_name -> kvraft.v1.Quotas
+	31, // 8: kvraft.v1.GetLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 9: kvraft.v1.GetLifetimePolicyResponse.policy:type_name -> kvraft.v1.LifetimePolicy
+	31, // 10: kvraft.v1.PreviewLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 11: kvraft.v1.UpdateLifetimePolicyRequest.policy:type_name -> kvraft.v1.LifetimePolicy
+	33, // 12: kvraft.v1.UpdateLifetimePolicyRequest.request_id:type_name -> kvraft.v1.RequestId
+	31, // 13: kvraft.v1.UpdateLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 14: kvraft.v1.SuspendUserRequest.end_time:type_name -> google.protobuf.Timestamp
+	33, // 15: kvraft.v1.SuspendUserRequest.request_id:type_name -> kvraft.v1.RequestId
+	31, // 16: kvraft.v1.SuspendUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 17: kvraft.v1.GetUserStatusRequest.consistency:type_name -> kvraft.v1.Consistency
+	31, // 18: kvraft.v1.GetUserStatusResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 19: kvraft.v1.GetUserStatusResponse.suspension_end_time:type_name -> google.protobuf.Timestamp
+	2,  // 20: kvraft.v1.GetUserStatusResponse.quotas:type_name -> kvraft.v1.Quotas
+	31, // 21: kvraft.v1.ExportUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	33, // 22: kvraft.v1.EraseUserRequest.request_id:type_name -> kvraft.v1.RequestId
+	31, // 23: kvraft.v1.EraseUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 24: kvraft.v1.EraseUserResponse.revoke_time:type_name -> google.protobuf.Timestamp
+	34, // 25: kvraft.v1.GetErasureRequest.remote_erase_time:type_name -> google.protobuf.Timestamp
+	31, // 26: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 27: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
+	34, // 28: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
+	34, // 29: kvraft.v1.GetErasureResponse.erase_time:type_name -> google.protobuf.Timestamp
+	34, // 30: kvraft.v1.GetErasureResponse.rewrite_time:type_name -> google.protobuf.Timestamp
+	31, // 31: kvraft.v1.ForceRewriteResponse.header:type_name -> kvraft.v1.ResponseHeader
+	31, // 32: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
+	30, // 33: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
+	35, // 34: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
+	31, // 35: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	29, // 36: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
+	34, // 37: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
+	1,  // 38: kvraft.v1.AuditEntry.action:type_name -> kvraft.v1.AuditEntry.Action
+	17, // 39: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
+	19, // 40: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
+	21, // 41: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
+	23, // 42: kvraft.v1.AdminService.ForceRewrite:input_type -> kvraft.v1.ForceRewriteRequest
+	13, // 43: kvraft.v1.AdminService.SuspendUser:input_type -> kvraft.v1.SuspendUserRequest
+	15, // 44: kvraft.v1.AdminService.GetUserStatus:input_type -> kvraft.v1.GetUserStatusRequest
+	3,  // 45: kvraft.v1.AdminService.GetQuotas:input_type -> kvraft.v1.GetQuotasRequest
+	5,  // 46: kvraft.v1.AdminService.UpdateQuotas:input_type -> kvraft.v1.UpdateQuotasRequest
+	7,  // 47: kvraft.v1.AdminService.GetLifetimePolicy:input_type -> kvraft.v1.GetLifetimePolicyRequest
+	9,  // 48: kvraft.v1.AdminService.PreviewLifetimePolicy:input_type -> kvraft.v1.PreviewLifetimePolicyRequest
+	11, // 49: kvraft.v1.AdminService.UpdateLifetimePolicy:input_type -> kvraft.v1.UpdateLifetimePolicyRequest
+	25, // 50: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
+	27, // 51: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
+	18, // 52: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
+	20, // 53: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
+	22, // 54: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
+	24, // 55: kvraft.v1.AdminService.ForceRewrite:output_type -> kvraft.v1.ForceRewriteResponse
+	14, // 56: kvraft.v1.AdminService.SuspendUser:output_type -> kvraft.v1.SuspendUserResponse
+	16, // 57: kvraft.v1.AdminService.GetUserStatus:output_type -> kvraft.v1.GetUserStatusResponse
+	4,  // 58: kvraft.v1.AdminService.GetQuotas:output_type -> kvraft.v1.GetQuotasResponse
+	6,  // 59: kvraft.v1.AdminService.UpdateQuotas:output_type -> kvraft.v1.UpdateQuotasResponse
+	8,  // 60: kvraft.v1.AdminService.GetLifetimePolicy:output_type -> kvraft.v1.GetLifetimePolicyResponse
+	10, // 61: kvraft.v1.AdminService.PreviewLifetimePolicy:output_type -> kvraft.v1.PreviewLifetimePolicyResponse
+	12, // 62: kvraft.v1.AdminService.UpdateLifetimePolicy:output_type -> kvraft.v1.UpdateLifetimePolicyResponse
+	26, // 63: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
+	28, // 64: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
+	52, // [52:65] is the sub-list for method output_type
+	39, // [39:52] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_admin_proto_init() }
@@ -1948,8 +2380,8 @@ func file_kvraft_v1_admin_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_admin_proto_rawDesc), len(file_kvraft_v1_admin_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   23,
+			NumEnums:      2,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

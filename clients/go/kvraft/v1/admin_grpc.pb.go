@@ -22,16 +22,19 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	AdminService_ExportUser_FullMethodName       = "/kvraft.v1.AdminService/ExportUser"
-	AdminService_EraseUser_FullMethodName        = "/kvraft.v1.AdminService/EraseUser"
-	AdminService_GetErasure_FullMethodName       = "/kvraft.v1.AdminService/GetErasure"
-	AdminService_ForceRewrite_FullMethodName     = "/kvraft.v1.AdminService/ForceRewrite"
-	AdminService_SuspendUser_FullMethodName      = "/kvraft.v1.AdminService/SuspendUser"
-	AdminService_GetUserStatus_FullMethodName    = "/kvraft.v1.AdminService/GetUserStatus"
-	AdminService_GetQuotas_FullMethodName        = "/kvraft.v1.AdminService/GetQuotas"
-	AdminService_UpdateQuotas_FullMethodName     = "/kvraft.v1.AdminService/UpdateQuotas"
-	AdminService_CheckState_FullMethodName       = "/kvraft.v1.AdminService/CheckState"
-	AdminService_ListAuditEntries_FullMethodName = "/kvraft.v1.AdminService/ListAuditEntries"
+	AdminService_ExportUser_FullMethodName            = "/kvraft.v1.AdminService/ExportUser"
+	AdminService_EraseUser_FullMethodName             = "/kvraft.v1.AdminService/EraseUser"
+	AdminService_GetErasure_FullMethodName            = "/kvraft.v1.AdminService/GetErasure"
+	AdminService_ForceRewrite_FullMethodName          = "/kvraft.v1.AdminService/ForceRewrite"
+	AdminService_SuspendUser_FullMethodName           = "/kvraft.v1.AdminService/SuspendUser"
+	AdminService_GetUserStatus_FullMethodName         = "/kvraft.v1.AdminService/GetUserStatus"
+	AdminService_GetQuotas_FullMethodName             = "/kvraft.v1.AdminService/GetQuotas"
+	AdminService_UpdateQuotas_FullMethodName          = "/kvraft.v1.AdminService/UpdateQuotas"
+	AdminService_GetLifetimePolicy_FullMethodName     = "/kvraft.v1.AdminService/GetLifetimePolicy"
+	AdminService_PreviewLifetimePolicy_FullMethodName = "/kvraft.v1.AdminService/PreviewLifetimePolicy"
+	AdminService_UpdateLifetimePolicy_FullMethodName  = "/kvraft.v1.AdminService/UpdateLifetimePolicy"
+	AdminService_CheckState_FullMethodName            = "/kvraft.v1.AdminService/CheckState"
+	AdminService_ListAuditEntries_FullMethodName      = "/kvraft.v1.AdminService/ListAuditEntries"
 )
 
 // AdminServiceClient is the client API for AdminService service.
@@ -70,6 +73,14 @@ type AdminServiceClient interface {
 	// Changes the cluster's quotas. Setting or lowering a history quota deletes the entries that exceed
 	// it. Writes an audit entry.
 	UpdateQuotas(ctx context.Context, in *UpdateQuotasRequest, opts ...grpc.CallOption) (*UpdateQuotasResponse, error)
+	// Returns the cluster's lifetime policy.
+	GetLifetimePolicy(ctx context.Context, in *GetLifetimePolicyRequest, opts ...grpc.CallOption) (*GetLifetimePolicyResponse, error)
+	// Counts the data that the legacy policy keeps and the standard policy deletes. Add up the pages.
+	// On a sharded cluster, it covers the cell of the responding node.
+	PreviewLifetimePolicy(ctx context.Context, in *PreviewLifetimePolicyRequest, opts ...grpc.CallOption) (*PreviewLifetimePolicyResponse, error)
+	// Changes the cluster's lifetime policy. Changing to the standard policy deletes data; see
+	// PreviewLifetimePolicy. Writes an audit entry.
+	UpdateLifetimePolicy(ctx context.Context, in *UpdateLifetimePolicyRequest, opts ...grpc.CallOption) (*UpdateLifetimePolicyResponse, error)
 	// Scans all user data at one revision for invariant violations. These include incorrect queue
 	// counters, dangling references and orphaned message bodies.
 	CheckState(ctx context.Context, in *CheckStateRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CheckStateResponse], error)
@@ -175,6 +186,36 @@ func (c *adminServiceClient) UpdateQuotas(ctx context.Context, in *UpdateQuotasR
 	return out, nil
 }
 
+func (c *adminServiceClient) GetLifetimePolicy(ctx context.Context, in *GetLifetimePolicyRequest, opts ...grpc.CallOption) (*GetLifetimePolicyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetLifetimePolicyResponse)
+	err := c.cc.Invoke(ctx, AdminService_GetLifetimePolicy_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) PreviewLifetimePolicy(ctx context.Context, in *PreviewLifetimePolicyRequest, opts ...grpc.CallOption) (*PreviewLifetimePolicyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PreviewLifetimePolicyResponse)
+	err := c.cc.Invoke(ctx, AdminService_PreviewLifetimePolicy_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) UpdateLifetimePolicy(ctx context.Context, in *UpdateLifetimePolicyRequest, opts ...grpc.CallOption) (*UpdateLifetimePolicyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpdateLifetimePolicyResponse)
+	err := c.cc.Invoke(ctx, AdminService_UpdateLifetimePolicy_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminServiceClient) CheckState(ctx context.Context, in *CheckStateRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CheckStateResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &AdminService_ServiceDesc.Streams[1], AdminService_CheckState_FullMethodName, cOpts...)
@@ -240,6 +281,14 @@ type AdminServiceServer interface {
 	// Changes the cluster's quotas. Setting or lowering a history quota deletes the entries that exceed
 	// it. Writes an audit entry.
 	UpdateQuotas(context.Context, *UpdateQuotasRequest) (*UpdateQuotasResponse, error)
+	// Returns the cluster's lifetime policy.
+	GetLifetimePolicy(context.Context, *GetLifetimePolicyRequest) (*GetLifetimePolicyResponse, error)
+	// Counts the data that the legacy policy keeps and the standard policy deletes. Add up the pages.
+	// On a sharded cluster, it covers the cell of the responding node.
+	PreviewLifetimePolicy(context.Context, *PreviewLifetimePolicyRequest) (*PreviewLifetimePolicyResponse, error)
+	// Changes the cluster's lifetime policy. Changing to the standard policy deletes data; see
+	// PreviewLifetimePolicy. Writes an audit entry.
+	UpdateLifetimePolicy(context.Context, *UpdateLifetimePolicyRequest) (*UpdateLifetimePolicyResponse, error)
 	// Scans all user data at one revision for invariant violations. These include incorrect queue
 	// counters, dangling references and orphaned message bodies.
 	CheckState(*CheckStateRequest, grpc.ServerStreamingServer[CheckStateResponse]) error
@@ -279,6 +328,15 @@ func (UnimplementedAdminServiceServer) GetQuotas(context.Context, *GetQuotasRequ
 }
 func (UnimplementedAdminServiceServer) UpdateQuotas(context.Context, *UpdateQuotasRequest) (*UpdateQuotasResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateQuotas not implemented")
+}
+func (UnimplementedAdminServiceServer) GetLifetimePolicy(context.Context, *GetLifetimePolicyRequest) (*GetLifetimePolicyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetLifetimePolicy not implemented")
+}
+func (UnimplementedAdminServiceServer) PreviewLifetimePolicy(context.Context, *PreviewLifetimePolicyRequest) (*PreviewLifetimePolicyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PreviewLifetimePolicy not implemented")
+}
+func (UnimplementedAdminServiceServer) UpdateLifetimePolicy(context.Context, *UpdateLifetimePolicyRequest) (*UpdateLifetimePolicyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UpdateLifetimePolicy not implemented")
 }
 func (UnimplementedAdminServiceServer) CheckState(*CheckStateRequest, grpc.ServerStreamingServer[CheckStateResponse]) error {
 	return status.Error(codes.Unimplemented, "method CheckState not implemented")
@@ -444,6 +502,60 @@ func _AdminService_UpdateQuotas_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_GetLifetimePolicy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetLifetimePolicyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).GetLifetimePolicy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_GetLifetimePolicy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).GetLifetimePolicy(ctx, req.(*GetLifetimePolicyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_PreviewLifetimePolicy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PreviewLifetimePolicyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).PreviewLifetimePolicy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_PreviewLifetimePolicy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).PreviewLifetimePolicy(ctx, req.(*PreviewLifetimePolicyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_UpdateLifetimePolicy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpdateLifetimePolicyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).UpdateLifetimePolicy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_UpdateLifetimePolicy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).UpdateLifetimePolicy(ctx, req.(*UpdateLifetimePolicyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AdminService_CheckState_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(CheckStateRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -507,6 +619,18 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UpdateQuotas",
 			Handler:    _AdminService_UpdateQuotas_Handler,
+		},
+		{
+			MethodName: "GetLifetimePolicy",
+			Handler:    _AdminService_GetLifetimePolicy_Handler,
+		},
+		{
+			MethodName: "PreviewLifetimePolicy",
+			Handler:    _AdminService_PreviewLifetimePolicy_Handler,
+		},
+		{
+			MethodName: "UpdateLifetimePolicy",
+			Handler:    _AdminService_UpdateLifetimePolicy_Handler,
 		},
 		{
 			MethodName: "ListAuditEntries",

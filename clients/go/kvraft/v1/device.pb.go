@@ -365,8 +365,13 @@ type ConnectDeviceRequest_Hello struct {
 	DeviceRevision uint64 `protobuf:"varint,7,opt,name=device_revision,json=deviceRevision,proto3" json:"device_revision,omitempty"`
 	// Maximum unacknowledged deliveries, 1 to 256 (default 100).
 	WindowMessages uint32 `protobuf:"varint,8,opt,name=window_messages,json=windowMessages,proto3" json:"window_messages,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Whether other users' `read` events are delivered as ephemeral messages, from feature level 4,
+	// instead of being queued. Synchronize returns the read markers that the device missed while it
+	// was offline. If it may have missed any while connected, it receives an ephemeral
+	// `synchronize` event. The choice holds until the device opens its next session.
+	EphemeralReadReceipts bool `protobuf:"varint,9,opt,name=ephemeral_read_receipts,json=ephemeralReadReceipts,proto3" json:"ephemeral_read_receipts,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *ConnectDeviceRequest_Hello) Reset() {
@@ -453,6 +458,13 @@ func (x *ConnectDeviceRequest_Hello) GetWindowMessages() uint32 {
 		return x.WindowMessages
 	}
 	return 0
+}
+
+func (x *ConnectDeviceRequest_Hello) GetEphemeralReadReceipts() bool {
+	if x != nil {
+		return x.EphemeralReadReceipts
+	}
+	return false
 }
 
 // A call of any unary RPC, with the connection's credentials. A long poll (`wait`) is not
@@ -796,14 +808,14 @@ var File_kvraft_v1_device_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xd0\x05\n" +
+	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\x88\x06\n" +
 	"\x14ConnectDeviceRequest\x12;\n" +
 	"\x05hello\x18\x01 \x01(\v2%.kvraft.v1.ConnectDeviceRequest.HelloR\x05hello\x12#\n" +
 	"\rrefresh_token\x18\x02 \x01(\tR\frefreshToken\x126\n" +
 	"\x17acknowledge_through_seq\x18\x03 \x01(\x04R\x15acknowledgeThroughSeq\x12:\n" +
 	"\x05calls\x18\x04 \x03(\v2$.kvraft.v1.ConnectDeviceRequest.CallR\x05calls\x12S\n" +
 	"\x0ewatch_presence\x18\x05 \x01(\v2,.kvraft.v1.ConnectDeviceRequest.SubscriptionR\rwatchPresence\x12\x12\n" +
-	"\x04ping\x18\x06 \x01(\x04R\x04ping\x1a\x83\x02\n" +
+	"\x04ping\x18\x06 \x01(\x04R\x04ping\x1a\xbb\x02\n" +
 	"\x05Hello\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x17\n" +
 	"\auser_id\x18\x02 \x01(\tR\x06userId\x12\x1b\n" +
@@ -812,7 +824,8 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x04info\x18\x05 \x01(\fR\x04info\x122\n" +
 	"\x15processed_through_seq\x18\x06 \x01(\x04R\x13processedThroughSeq\x12'\n" +
 	"\x0fdevice_revision\x18\a \x01(\x04R\x0edeviceRevision\x12'\n" +
-	"\x0fwindow_messages\x18\b \x01(\rR\x0ewindowMessages\x1aH\n" +
+	"\x0fwindow_messages\x18\b \x01(\rR\x0ewindowMessages\x126\n" +
+	"\x17ephemeral_read_receipts\x18\t \x01(\bR\x15ephemeralReadReceipts\x1aH\n" +
 	"\x04Call\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +

@@ -5719,7 +5719,11 @@ type DeleteMediaRequest struct {
 	// ID of the file or unfinished upload.
 	MediaId string `protobuf:"bytes,2,opt,name=media_id,json=mediaId,proto3" json:"media_id,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// If the IDs are those of a forward's URI, deletes the file for all readers, not only the access
+	// that the forward gave. Needs write permission on the file's owner too. Under the legacy lifetime
+	// policy, it is implied for every caller but an end user.
+	WholeFile     bool `protobuf:"varint,4,opt,name=whole_file,json=wholeFile,proto3" json:"whole_file,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5773,6 +5777,13 @@ func (x *DeleteMediaRequest) GetRequestId() *RequestId {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *DeleteMediaRequest) GetWholeFile() bool {
+	if x != nil {
+		return x.WholeFile
+	}
+	return false
 }
 
 // Response from DeleteMedia.
@@ -7603,9 +7614,13 @@ type ReceiveCommand_Attach struct {
 	WindowMessages uint32 `protobuf:"varint,5,opt,name=window_messages,json=windowMessages,proto3" json:"window_messages,omitempty"`
 	// Backpressure window: maximum unacknowledged bytes (default and maximum 4 MiB). At least one
 	// message is always sent.
-	WindowBytes   uint32 `protobuf:"varint,6,opt,name=window_bytes,json=windowBytes,proto3" json:"window_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	WindowBytes uint32 `protobuf:"varint,6,opt,name=window_bytes,json=windowBytes,proto3" json:"window_bytes,omitempty"`
+	// Counts a failed delivery of the oldest unanswered message if the attachment ends by a detach, a
+	// lost connection, SLOW_CONSUMER, a takeover or the expiry of its session. A message on which a worker
+	// keeps crashing then becomes a dead letter. The legacy lifetime policy implies this, except for a detach.
+	FailOnDisconnect bool `protobuf:"varint,7,opt,name=fail_on_disconnect,json=failOnDisconnect,proto3" json:"fail_on_disconnect,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ReceiveCommand_Attach) Reset() {
@@ -7678,6 +7693,13 @@ func (x *ReceiveCommand_Attach) GetWindowBytes() uint32 {
 		return x.WindowBytes
 	}
 	return 0
+}
+
+func (x *ReceiveCommand_Attach) GetFailOnDisconnect() bool {
+	if x != nil {
+		return x.FailOnDisconnect
+	}
+	return false
 }
 
 // Acknowledges messages, which deletes them, or rejects them for redelivery.
@@ -8382,21 +8404,22 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\bR\adeleted\"O\n" +
 	"\x16ReceiveMessagesRequest\x125\n" +
-	"\bcommands\x18\x01 \x03(\v2\x19.kvraft.v1.ReceiveCommandR\bcommands\"\x91\x05\n" +
+	"\bcommands\x18\x01 \x03(\v2\x19.kvraft.v1.ReceiveCommandR\bcommands\"\xbf\x05\n" +
 	"\x0eReceiveCommand\x12M\n" +
 	"\x06attach\x18\x01 \x01(\v2 .kvraft.v1.ReceiveCommand.AttachB\x11\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x02 \x02H\x00R\x06attach\x12U\n" +
 	"\vacknowledge\x18\x02 \x01(\v2%.kvraft.v1.ReceiveCommand.AcknowledgeB\n" +
 	"\xaa\xbb\x18\x06\x10\x03\x18\x02 \x02H\x00R\vacknowledge\x12F\n" +
 	"\x06detach\x18\x03 \x01(\v2 .kvraft.v1.ReceiveCommand.DetachB\n" +
-	"\xaa\xbb\x18\x06\x10\x03\x18\x02 \x02H\x00R\x06detach\x1a\xc5\x01\n" +
+	"\xaa\xbb\x18\x06\x10\x03\x18\x02 \x02H\x00R\x06detach\x1a\xf3\x01\n" +
 	"\x06Attach\x12#\n" +
 	"\rattachment_id\x18\x01 \x01(\x04R\fattachmentId\x12\x17\n" +
 	"\auser_id\x18\x02 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x03 \x01(\tR\bdeviceId\x12\x14\n" +
 	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12'\n" +
 	"\x0fwindow_messages\x18\x05 \x01(\rR\x0ewindowMessages\x12!\n" +
-	"\fwindow_bytes\x18\x06 \x01(\rR\vwindowBytes\x1a\x8e\x01\n" +
+	"\fwindow_bytes\x18\x06 \x01(\rR\vwindowBytes\x12,\n" +
+	"\x12fail_on_disconnect\x18\a \x01(\bR\x10failOnDisconnect\x1a\x8e\x01\n" +
 	"\vAcknowledge\x12#\n" +
 	"\rattachment_id\x18\x01 \x01(\x04R\fattachmentId\x12\x1f\n" +
 	"\vthrough_seq\x18\x02 \x01(\x04R\n" +
@@ -8679,12 +8702,14 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"references\x18\x06 \x01(\rR\n" +
 	"references\x12\x1b\n" +
-	"\tfile_name\x18\a \x01(\tR\bfileName\"}\n" +
+	"\tfile_name\x18\a \x01(\tR\bfileName\"\x9c\x01\n" +
 	"\x12DeleteMediaRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"b\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1d\n" +
+	"\n" +
+	"whole_file\x18\x04 \x01(\bR\twholeFile\"b\n" +
 	"\x13DeleteMediaResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\bR\adeleted\"\x9b\x02\n" +

@@ -68,6 +68,7 @@ type UserDataCommand struct {
 	//	*UserDataCommand_RecordOperation
 	//	*UserDataCommand_SuspendUser
 	//	*UserDataCommand_UpdateQuotas
+	//	*UserDataCommand_UpdateLifetimePolicy
 	//	*UserDataCommand_ForceRewrite
 	//	*UserDataCommand_UpdateRole
 	//	*UserDataCommand_DeleteRole
@@ -414,6 +415,15 @@ func (x *UserDataCommand) GetUpdateQuotas() *UpdateQuotasRequest {
 	if x != nil {
 		if x, ok := x.Command.(*UserDataCommand_UpdateQuotas); ok {
 			return x.UpdateQuotas
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetUpdateLifetimePolicy() *UpdateLifetimePolicyRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_UpdateLifetimePolicy); ok {
+			return x.UpdateLifetimePolicy
 		}
 	}
 	return nil
@@ -848,6 +858,11 @@ type UserDataCommand_UpdateQuotas struct {
 	UpdateQuotas *UpdateQuotasRequest `protobuf:"bytes,44,opt,name=update_quotas,json=updateQuotas,proto3,oneof"`
 }
 
+type UserDataCommand_UpdateLifetimePolicy struct {
+	// Runs AdminService.UpdateLifetimePolicy.
+	UpdateLifetimePolicy *UpdateLifetimePolicyRequest `protobuf:"bytes,110,opt,name=update_lifetime_policy,json=updateLifetimePolicy,proto3,oneof"`
+}
+
 type UserDataCommand_ForceRewrite struct {
 	// Internal: makes the pending file rewrites due, for AdminService.ForceRewrite.
 	ForceRewrite *ForceRewriteCommand `protobuf:"bytes,45,opt,name=force_rewrite,json=forceRewrite,proto3,oneof"`
@@ -1060,6 +1075,8 @@ func (*UserDataCommand_SuspendUser) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_UpdateQuotas) isUserDataCommand_Command() {}
 
+func (*UserDataCommand_UpdateLifetimePolicy) isUserDataCommand_Command() {}
+
 func (*UserDataCommand_ForceRewrite) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_UpdateRole) isUserDataCommand_Command() {}
@@ -1141,8 +1158,10 @@ type ConnectDeviceCommand struct {
 	TakeOver bool `protobuf:"varint,8,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
 	// If the open session has this epoch, it moves to the lease and keeps its epoch and open time.
 	ContinuedEpoch uint64 `protobuf:"varint,9,opt,name=continued_epoch,json=continuedEpoch,proto3" json:"continued_epoch,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// As in the hello. Set only from feature level 4.
+	EphemeralReadReceipts bool `protobuf:"varint,10,opt,name=ephemeral_read_receipts,json=ephemeralReadReceipts,proto3" json:"ephemeral_read_receipts,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *ConnectDeviceCommand) Reset() {
@@ -1236,6 +1255,13 @@ func (x *ConnectDeviceCommand) GetContinuedEpoch() uint64 {
 		return x.ContinuedEpoch
 	}
 	return 0
+}
+
+func (x *ConnectDeviceCommand) GetEphemeralReadReceipts() bool {
+	if x != nil {
+		return x.EphemeralReadReceipts
+	}
+	return false
 }
 
 // Internal: renews a gateway lease in the cell that applies this command.
@@ -1535,6 +1561,7 @@ type UserDataResponse struct {
 	//	*UserDataResponse_RecordOperation
 	//	*UserDataResponse_SuspendUser
 	//	*UserDataResponse_UpdateQuotas
+	//	*UserDataResponse_UpdateLifetimePolicy
 	//	*UserDataResponse_ForceRewrite
 	//	*UserDataResponse_UpdateRole
 	//	*UserDataResponse_DeleteRole
@@ -1881,6 +1908,15 @@ func (x *UserDataResponse) GetUpdateQuotas() *UpdateQuotasResponse {
 	if x != nil {
 		if x, ok := x.Response.(*UserDataResponse_UpdateQuotas); ok {
 			return x.UpdateQuotas
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetUpdateLifetimePolicy() *UpdateLifetimePolicyResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_UpdateLifetimePolicy); ok {
+			return x.UpdateLifetimePolicy
 		}
 	}
 	return nil
@@ -2316,6 +2352,11 @@ type UserDataResponse_UpdateQuotas struct {
 	UpdateQuotas *UpdateQuotasResponse `protobuf:"bytes,44,opt,name=update_quotas,json=updateQuotas,proto3,oneof"`
 }
 
+type UserDataResponse_UpdateLifetimePolicy struct {
+	// Result of AdminService.UpdateLifetimePolicy.
+	UpdateLifetimePolicy *UpdateLifetimePolicyResponse `protobuf:"bytes,110,opt,name=update_lifetime_policy,json=updateLifetimePolicy,proto3,oneof"`
+}
+
 type UserDataResponse_ForceRewrite struct {
 	// Internal: empty result of ForceRewriteCommand.
 	ForceRewrite *ForceRewriteResponse `protobuf:"bytes,45,opt,name=force_rewrite,json=forceRewrite,proto3,oneof"`
@@ -2527,6 +2568,8 @@ func (*UserDataResponse_RecordOperation) isUserDataResponse_Response() {}
 func (*UserDataResponse_SuspendUser) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_UpdateQuotas) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_UpdateLifetimePolicy) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_ForceRewrite) isUserDataResponse_Response() {}
 
@@ -2804,7 +2847,7 @@ var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\x80&\n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\xe0&\n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -2844,7 +2887,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x10record_operation\x18* \x01(\v2!.kvraft.v1.RecordOperationCommandB\n" +
 	"\xaa\xbb\x18\x06\x10\x01\x18\x04 \x02H\x00R\x0frecordOperation\x12B\n" +
 	"\fsuspend_user\x18+ \x01(\v2\x1d.kvraft.v1.SuspendUserRequestH\x00R\vsuspendUser\x12E\n" +
-	"\rupdate_quotas\x18, \x01(\v2\x1e.kvraft.v1.UpdateQuotasRequestH\x00R\fupdateQuotas\x12S\n" +
+	"\rupdate_quotas\x18, \x01(\v2\x1e.kvraft.v1.UpdateQuotasRequestH\x00R\fupdateQuotas\x12^\n" +
+	"\x16update_lifetime_policy\x18n \x01(\v2&.kvraft.v1.UpdateLifetimePolicyRequestH\x00R\x14updateLifetimePolicy\x12S\n" +
 	"\rforce_rewrite\x18- \x01(\v2\x1e.kvraft.v1.ForceRewriteCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x03H\x00R\fforceRewrite\x12?\n" +
 	"\vupdate_role\x182 \x01(\v2\x1c.kvraft.v1.UpdateRoleRequestH\x00R\n" +
 	"updateRole\x12?\n" +
@@ -2880,7 +2924,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x13delete_subscription\x18e \x01(\v2$.kvraft.v1.DeleteSubscriptionCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\x12deleteSubscription\x12S\n" +
 	"\rlease_changes\x18f \x01(\v2\x1e.kvraft.v1.LeaseChangesCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\fleaseChanges\x12W\n" +
 	"\x13acknowledge_changes\x18g \x01(\v2$.kvraft.v1.AcknowledgeChangesRequestH\x00R\x12acknowledgeChangesB\t\n" +
-	"\acommand\"\xca\x02\n" +
+	"\acommand\"\x82\x03\n" +
 	"\x14ConnectDeviceCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x1a\n" +
@@ -2890,7 +2934,9 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x0fgateway_address\x18\x06 \x01(\tB\x05\xb0\xbb\x18\xff\x01R\x0egatewayAddress\x12!\n" +
 	"\fmay_register\x18\a \x01(\bR\vmayRegister\x12\x1b\n" +
 	"\ttake_over\x18\b \x01(\bR\btakeOver\x12'\n" +
-	"\x0fcontinued_epoch\x18\t \x01(\x04R\x0econtinuedEpoch\"H\n" +
+	"\x0fcontinued_epoch\x18\t \x01(\x04R\x0econtinuedEpoch\x126\n" +
+	"\x17ephemeral_read_receipts\x18\n" +
+	" \x01(\bR\x15ephemeralReadReceipts\"H\n" +
 	"\x18RenewGatewayLeaseCommand\x12,\n" +
 	"\blease_id\x18\x01 \x01(\x04B\x11ʻ\x18\rmust not be 0R\aleaseId\"|\n" +
 	"\x13FailDeliveryCommand\x12\x17\n" +
@@ -2903,7 +2949,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
 	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\x15\n" +
-	"\x13ForceRewriteCommand\"\xe4$\n" +
+	"\x13ForceRewriteCommand\"\xc5%\n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -2939,7 +2985,8 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\rrecord_export\x18) \x01(\v2\x1f.kvraft.v1.RecordExportResponseH\x00R\frecordExport\x12O\n" +
 	"\x10record_operation\x18* \x01(\v2\".kvraft.v1.RecordOperationResponseH\x00R\x0frecordOperation\x12C\n" +
 	"\fsuspend_user\x18+ \x01(\v2\x1e.kvraft.v1.SuspendUserResponseH\x00R\vsuspendUser\x12F\n" +
-	"\rupdate_quotas\x18, \x01(\v2\x1f.kvraft.v1.UpdateQuotasResponseH\x00R\fupdateQuotas\x12F\n" +
+	"\rupdate_quotas\x18, \x01(\v2\x1f.kvraft.v1.UpdateQuotasResponseH\x00R\fupdateQuotas\x12_\n" +
+	"\x16update_lifetime_policy\x18n \x01(\v2'.kvraft.v1.UpdateLifetimePolicyResponseH\x00R\x14updateLifetimePolicy\x12F\n" +
 	"\rforce_rewrite\x18- \x01(\v2\x1f.kvraft.v1.ForceRewriteResponseH\x00R\fforceRewrite\x12@\n" +
 	"\vupdate_role\x182 \x01(\v2\x1d.kvraft.v1.UpdateRoleResponseH\x00R\n" +
 	"updateRole\x12@\n" +
@@ -3038,92 +3085,94 @@ var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*EraseUserRequest)(nil),                   // 36: kvraft.v1.EraseUserRequest
 	(*SuspendUserRequest)(nil),                 // 37: kvraft.v1.SuspendUserRequest
 	(*UpdateQuotasRequest)(nil),                // 38: kvraft.v1.UpdateQuotasRequest
-	(*UpdateRoleRequest)(nil),                  // 39: kvraft.v1.UpdateRoleRequest
-	(*DeleteRoleRequest)(nil),                  // 40: kvraft.v1.DeleteRoleRequest
-	(*UpdatePrincipalRequest)(nil),             // 41: kvraft.v1.UpdatePrincipalRequest
-	(*DeletePrincipalRequest)(nil),             // 42: kvraft.v1.DeletePrincipalRequest
-	(*CreateTokenRequest)(nil),                 // 43: kvraft.v1.CreateTokenRequest
-	(*DeleteTokenRequest)(nil),                 // 44: kvraft.v1.DeleteTokenRequest
-	(*EnableAuthRequest)(nil),                  // 45: kvraft.v1.EnableAuthRequest
-	(*DisableAuthRequest)(nil),                 // 46: kvraft.v1.DisableAuthRequest
-	(*UpdateIssuerRequest)(nil),                // 47: kvraft.v1.UpdateIssuerRequest
-	(*DeleteIssuerRequest)(nil),                // 48: kvraft.v1.DeleteIssuerRequest
-	(*UpdateUserSettingsRequest)(nil),          // 49: kvraft.v1.UpdateUserSettingsRequest
-	(*EditMessageRequest)(nil),                 // 50: kvraft.v1.EditMessageRequest
-	(*DeleteMessageRequest)(nil),               // 51: kvraft.v1.DeleteMessageRequest
-	(*MarkReadRequest)(nil),                    // 52: kvraft.v1.MarkReadRequest
-	(*SetPushTokenRequest)(nil),                // 53: kvraft.v1.SetPushTokenRequest
-	(*DeletePushTokenRequest)(nil),             // 54: kvraft.v1.DeletePushTokenRequest
-	(*LeasePushEntriesRequest)(nil),            // 55: kvraft.v1.LeasePushEntriesRequest
-	(*AcknowledgePushEntriesRequest)(nil),      // 56: kvraft.v1.AcknowledgePushEntriesRequest
-	(*UpdateConversationSettingsRequest)(nil),  // 57: kvraft.v1.UpdateConversationSettingsRequest
-	(*ClearConversationRequest)(nil),           // 58: kvraft.v1.ClearConversationRequest
-	(*DeleteMediaRequest)(nil),                 // 59: kvraft.v1.DeleteMediaRequest
-	(*ReserveMediaCommand)(nil),                // 60: kvraft.v1.ReserveMediaCommand
-	(*UpdateUploadCommand)(nil),                // 61: kvraft.v1.UpdateUploadCommand
-	(*BindMediaStoreCommand)(nil),              // 62: kvraft.v1.BindMediaStoreCommand
-	(*ForgetMediaCommand)(nil),                 // 63: kvraft.v1.ForgetMediaCommand
-	(*UpdateSubscriptionCommand)(nil),          // 64: kvraft.v1.UpdateSubscriptionCommand
-	(*DeleteSubscriptionCommand)(nil),          // 65: kvraft.v1.DeleteSubscriptionCommand
-	(*LeaseChangesCommand)(nil),                // 66: kvraft.v1.LeaseChangesCommand
-	(*AcknowledgeChangesRequest)(nil),          // 67: kvraft.v1.AcknowledgeChangesRequest
-	(*RegisterDeviceResponse)(nil),             // 68: kvraft.v1.RegisterDeviceResponse
-	(*RemoveDeviceResponse)(nil),               // 69: kvraft.v1.RemoveDeviceResponse
-	(*OpenSessionResponse)(nil),                // 70: kvraft.v1.OpenSessionResponse
-	(*CloseSessionResponse)(nil),               // 71: kvraft.v1.CloseSessionResponse
-	(*RevokeSessionsResponse)(nil),             // 72: kvraft.v1.RevokeSessionsResponse
-	(*UploadPrekeysResponse)(nil),              // 73: kvraft.v1.UploadPrekeysResponse
-	(*TakePrekeysResponse)(nil),                // 74: kvraft.v1.TakePrekeysResponse
-	(*UpdateContactResponse)(nil),              // 75: kvraft.v1.UpdateContactResponse
-	(*BatchUpdateContactsResponse)(nil),        // 76: kvraft.v1.BatchUpdateContactsResponse
-	(*DeleteContactResponse)(nil),              // 77: kvraft.v1.DeleteContactResponse
-	(*BlockUserResponse)(nil),                  // 78: kvraft.v1.BlockUserResponse
-	(*UnblockUserResponse)(nil),                // 79: kvraft.v1.UnblockUserResponse
-	(*CreateGroupResponse)(nil),                // 80: kvraft.v1.CreateGroupResponse
-	(*UpdateGroupResponse)(nil),                // 81: kvraft.v1.UpdateGroupResponse
-	(*DeleteGroupResponse)(nil),                // 82: kvraft.v1.DeleteGroupResponse
-	(*AddGroupMembersResponse)(nil),            // 83: kvraft.v1.AddGroupMembersResponse
-	(*RemoveGroupMembersResponse)(nil),         // 84: kvraft.v1.RemoveGroupMembersResponse
-	(*SetGroupMemberRoleResponse)(nil),         // 85: kvraft.v1.SetGroupMemberRoleResponse
-	(*SendMessageResponse)(nil),                // 86: kvraft.v1.SendMessageResponse
-	(*AcknowledgeMessagesResponse)(nil),        // 87: kvraft.v1.AcknowledgeMessagesResponse
-	(*PurgeQueueResponse)(nil),                 // 88: kvraft.v1.PurgeQueueResponse
-	(*RedriveDeadLettersResponse)(nil),         // 89: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersResponse)(nil),          // 90: kvraft.v1.DeleteDeadLettersResponse
-	(*EraseUserResponse)(nil),                  // 91: kvraft.v1.EraseUserResponse
-	(*SuspendUserResponse)(nil),                // 92: kvraft.v1.SuspendUserResponse
-	(*UpdateQuotasResponse)(nil),               // 93: kvraft.v1.UpdateQuotasResponse
-	(*ForceRewriteResponse)(nil),               // 94: kvraft.v1.ForceRewriteResponse
-	(*UpdateRoleResponse)(nil),                 // 95: kvraft.v1.UpdateRoleResponse
-	(*DeleteRoleResponse)(nil),                 // 96: kvraft.v1.DeleteRoleResponse
-	(*UpdatePrincipalResponse)(nil),            // 97: kvraft.v1.UpdatePrincipalResponse
-	(*DeletePrincipalResponse)(nil),            // 98: kvraft.v1.DeletePrincipalResponse
-	(*CreateTokenResponse)(nil),                // 99: kvraft.v1.CreateTokenResponse
-	(*DeleteTokenResponse)(nil),                // 100: kvraft.v1.DeleteTokenResponse
-	(*EnableAuthResponse)(nil),                 // 101: kvraft.v1.EnableAuthResponse
-	(*DisableAuthResponse)(nil),                // 102: kvraft.v1.DisableAuthResponse
-	(*UpdateIssuerResponse)(nil),               // 103: kvraft.v1.UpdateIssuerResponse
-	(*DeleteIssuerResponse)(nil),               // 104: kvraft.v1.DeleteIssuerResponse
-	(*UpdateUserSettingsResponse)(nil),         // 105: kvraft.v1.UpdateUserSettingsResponse
-	(*EditMessageResponse)(nil),                // 106: kvraft.v1.EditMessageResponse
-	(*DeleteMessageResponse)(nil),              // 107: kvraft.v1.DeleteMessageResponse
-	(*MarkReadResponse)(nil),                   // 108: kvraft.v1.MarkReadResponse
-	(*SetPushTokenResponse)(nil),               // 109: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenResponse)(nil),            // 110: kvraft.v1.DeletePushTokenResponse
-	(*LeasePushEntriesResponse)(nil),           // 111: kvraft.v1.LeasePushEntriesResponse
-	(*AcknowledgePushEntriesResponse)(nil),     // 112: kvraft.v1.AcknowledgePushEntriesResponse
-	(*UpdateConversationSettingsResponse)(nil), // 113: kvraft.v1.UpdateConversationSettingsResponse
-	(*ClearConversationResponse)(nil),          // 114: kvraft.v1.ClearConversationResponse
-	(*DeleteMediaResponse)(nil),                // 115: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaResponse)(nil),               // 116: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadResponse)(nil),               // 117: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreResponse)(nil),             // 118: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaResponse)(nil),                // 119: kvraft.v1.ForgetMediaResponse
-	(*UpdateSubscriptionResult)(nil),           // 120: kvraft.v1.UpdateSubscriptionResult
-	(*DeleteSubscriptionResult)(nil),           // 121: kvraft.v1.DeleteSubscriptionResult
-	(*LeaseChangesResult)(nil),                 // 122: kvraft.v1.LeaseChangesResult
-	(*AcknowledgeChangesResponse)(nil),         // 123: kvraft.v1.AcknowledgeChangesResponse
-	(*Session)(nil),                            // 124: kvraft.v1.Session
+	(*UpdateLifetimePolicyRequest)(nil),        // 39: kvraft.v1.UpdateLifetimePolicyRequest
+	(*UpdateRoleRequest)(nil),                  // 40: kvraft.v1.UpdateRoleRequest
+	(*DeleteRoleRequest)(nil),                  // 41: kvraft.v1.DeleteRoleRequest
+	(*UpdatePrincipalRequest)(nil),             // 42: kvraft.v1.UpdatePrincipalRequest
+	(*DeletePrincipalRequest)(nil),             // 43: kvraft.v1.DeletePrincipalRequest
+	(*CreateTokenRequest)(nil),                 // 44: kvraft.v1.CreateTokenRequest
+	(*DeleteTokenRequest)(nil),                 // 45: kvraft.v1.DeleteTokenRequest
+	(*EnableAuthRequest)(nil),                  // 46: kvraft.v1.EnableAuthRequest
+	(*DisableAuthRequest)(nil),                 // 47: kvraft.v1.DisableAuthRequest
+	(*UpdateIssuerRequest)(nil),                // 48: kvraft.v1.UpdateIssuerRequest
+	(*DeleteIssuerRequest)(nil),                // 49: kvraft.v1.DeleteIssuerRequest
+	(*UpdateUserSettingsRequest)(nil),          // 50: kvraft.v1.UpdateUserSettingsRequest
+	(*EditMessageRequest)(nil),                 // 51: kvraft.v1.EditMessageRequest
+	(*DeleteMessageRequest)(nil),               // 52: kvraft.v1.DeleteMessageRequest
+	(*MarkReadRequest)(nil),                    // 53: kvraft.v1.MarkReadRequest
+	(*SetPushTokenRequest)(nil),                // 54: kvraft.v1.SetPushTokenRequest
+	(*DeletePushTokenRequest)(nil),             // 55: kvraft.v1.DeletePushTokenRequest
+	(*LeasePushEntriesRequest)(nil),            // 56: kvraft.v1.LeasePushEntriesRequest
+	(*AcknowledgePushEntriesRequest)(nil),      // 57: kvraft.v1.AcknowledgePushEntriesRequest
+	(*UpdateConversationSettingsRequest)(nil),  // 58: kvraft.v1.UpdateConversationSettingsRequest
+	(*ClearConversationRequest)(nil),           // 59: kvraft.v1.ClearConversationRequest
+	(*DeleteMediaRequest)(nil),                 // 60: kvraft.v1.DeleteMediaRequest
+	(*ReserveMediaCommand)(nil),                // 61: kvraft.v1.ReserveMediaCommand
+	(*UpdateUploadCommand)(nil),                // 62: kvraft.v1.UpdateUploadCommand
+	(*BindMediaStoreCommand)(nil),              // 63: kvraft.v1.BindMediaStoreCommand
+	(*ForgetMediaCommand)(nil),                 // 64: kvraft.v1.ForgetMediaCommand
+	(*UpdateSubscriptionCommand)(nil),          // 65: kvraft.v1.UpdateSubscriptionCommand
+	(*DeleteSubscriptionCommand)(nil),          // 66: kvraft.v1.DeleteSubscriptionCommand
+	(*LeaseChangesCommand)(nil),                // 67: kvraft.v1.LeaseChangesCommand
+	(*AcknowledgeChangesRequest)(nil),          // 68: kvraft.v1.AcknowledgeChangesRequest
+	(*RegisterDeviceResponse)(nil),             // 69: kvraft.v1.RegisterDeviceResponse
+	(*RemoveDeviceResponse)(nil),               // 70: kvraft.v1.RemoveDeviceResponse
+	(*OpenSessionResponse)(nil),                // 71: kvraft.v1.OpenSessionResponse
+	(*CloseSessionResponse)(nil),               // 72: kvraft.v1.CloseSessionResponse
+	(*RevokeSessionsResponse)(nil),             // 73: kvraft.v1.RevokeSessionsResponse
+	(*UploadPrekeysResponse)(nil),              // 74: kvraft.v1.UploadPrekeysResponse
+	(*TakePrekeysResponse)(nil),                // 75: kvraft.v1.TakePrekeysResponse
+	(*UpdateContactResponse)(nil),              // 76: kvraft.v1.UpdateContactResponse
+	(*BatchUpdateContactsResponse)(nil),        // 77: kvraft.v1.BatchUpdateContactsResponse
+	(*DeleteContactResponse)(nil),              // 78: kvraft.v1.DeleteContactResponse
+	(*BlockUserResponse)(nil),                  // 79: kvraft.v1.BlockUserResponse
+	(*UnblockUserResponse)(nil),                // 80: kvraft.v1.UnblockUserResponse
+	(*CreateGroupResponse)(nil),                // 81: kvraft.v1.CreateGroupResponse
+	(*UpdateGroupResponse)(nil),                // 82: kvraft.v1.UpdateGroupResponse
+	(*DeleteGroupResponse)(nil),                // 83: kvraft.v1.DeleteGroupResponse
+	(*AddGroupMembersResponse)(nil),            // 84: kvraft.v1.AddGroupMembersResponse
+	(*RemoveGroupMembersResponse)(nil),         // 85: kvraft.v1.RemoveGroupMembersResponse
+	(*SetGroupMemberRoleResponse)(nil),         // 86: kvraft.v1.SetGroupMemberRoleResponse
+	(*SendMessageResponse)(nil),                // 87: kvraft.v1.SendMessageResponse
+	(*AcknowledgeMessagesResponse)(nil),        // 88: kvraft.v1.AcknowledgeMessagesResponse
+	(*PurgeQueueResponse)(nil),                 // 89: kvraft.v1.PurgeQueueResponse
+	(*RedriveDeadLettersResponse)(nil),         // 90: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersResponse)(nil),          // 91: kvraft.v1.DeleteDeadLettersResponse
+	(*EraseUserResponse)(nil),                  // 92: kvraft.v1.EraseUserResponse
+	(*SuspendUserResponse)(nil),                // 93: kvraft.v1.SuspendUserResponse
+	(*UpdateQuotasResponse)(nil),               // 94: kvraft.v1.UpdateQuotasResponse
+	(*UpdateLifetimePolicyResponse)(nil),       // 95: kvraft.v1.UpdateLifetimePolicyResponse
+	(*ForceRewriteResponse)(nil),               // 96: kvraft.v1.ForceRewriteResponse
+	(*UpdateRoleResponse)(nil),                 // 97: kvraft.v1.UpdateRoleResponse
+	(*DeleteRoleResponse)(nil),                 // 98: kvraft.v1.DeleteRoleResponse
+	(*UpdatePrincipalResponse)(nil),            // 99: kvraft.v1.UpdatePrincipalResponse
+	(*DeletePrincipalResponse)(nil),            // 100: kvraft.v1.DeletePrincipalResponse
+	(*CreateTokenResponse)(nil),                // 101: kvraft.v1.CreateTokenResponse
+	(*DeleteTokenResponse)(nil),                // 102: kvraft.v1.DeleteTokenResponse
+	(*EnableAuthResponse)(nil),                 // 103: kvraft.v1.EnableAuthResponse
+	(*DisableAuthResponse)(nil),                // 104: kvraft.v1.DisableAuthResponse
+	(*UpdateIssuerResponse)(nil),               // 105: kvraft.v1.UpdateIssuerResponse
+	(*DeleteIssuerResponse)(nil),               // 106: kvraft.v1.DeleteIssuerResponse
+	(*UpdateUserSettingsResponse)(nil),         // 107: kvraft.v1.UpdateUserSettingsResponse
+	(*EditMessageResponse)(nil),                // 108: kvraft.v1.EditMessageResponse
+	(*DeleteMessageResponse)(nil),              // 109: kvraft.v1.DeleteMessageResponse
+	(*MarkReadResponse)(nil),                   // 110: kvraft.v1.MarkReadResponse
+	(*SetPushTokenResponse)(nil),               // 111: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),            // 112: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),           // 113: kvraft.v1.LeasePushEntriesResponse
+	(*AcknowledgePushEntriesResponse)(nil),     // 114: kvraft.v1.AcknowledgePushEntriesResponse
+	(*UpdateConversationSettingsResponse)(nil), // 115: kvraft.v1.UpdateConversationSettingsResponse
+	(*ClearConversationResponse)(nil),          // 116: kvraft.v1.ClearConversationResponse
+	(*DeleteMediaResponse)(nil),                // 117: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaResponse)(nil),               // 118: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadResponse)(nil),               // 119: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreResponse)(nil),             // 120: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaResponse)(nil),                // 121: kvraft.v1.ForgetMediaResponse
+	(*UpdateSubscriptionResult)(nil),           // 122: kvraft.v1.UpdateSubscriptionResult
+	(*DeleteSubscriptionResult)(nil),           // 123: kvraft.v1.DeleteSubscriptionResult
+	(*LeaseChangesResult)(nil),                 // 124: kvraft.v1.LeaseChangesResult
+	(*AcknowledgeChangesResponse)(nil),         // 125: kvraft.v1.AcknowledgeChangesResponse
+	(*Session)(nil),                            // 126: kvraft.v1.Session
 }
 var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	13,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
@@ -3157,103 +3206,105 @@ var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	5,   // 28: kvraft.v1.UserDataCommand.record_operation:type_name -> kvraft.v1.RecordOperationCommand
 	37,  // 29: kvraft.v1.UserDataCommand.suspend_user:type_name -> kvraft.v1.SuspendUserRequest
 	38,  // 30: kvraft.v1.UserDataCommand.update_quotas:type_name -> kvraft.v1.UpdateQuotasRequest
-	6,   // 31: kvraft.v1.UserDataCommand.force_rewrite:type_name -> kvraft.v1.ForceRewriteCommand
-	39,  // 32: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
-	40,  // 33: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
-	41,  // 34: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
-	42,  // 35: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
-	43,  // 36: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
-	44,  // 37: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
-	45,  // 38: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
-	46,  // 39: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
-	47,  // 40: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
-	48,  // 41: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
-	49,  // 42: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
-	50,  // 43: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
-	51,  // 44: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
-	52,  // 45: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
-	53,  // 46: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
-	54,  // 47: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
-	55,  // 48: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
-	56,  // 49: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
-	57,  // 50: kvraft.v1.UserDataCommand.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsRequest
-	58,  // 51: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
-	59,  // 52: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
-	60,  // 53: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
-	61,  // 54: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
-	62,  // 55: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
-	63,  // 56: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
-	64,  // 57: kvraft.v1.UserDataCommand.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionCommand
-	65,  // 58: kvraft.v1.UserDataCommand.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionCommand
-	66,  // 59: kvraft.v1.UserDataCommand.lease_changes:type_name -> kvraft.v1.LeaseChangesCommand
-	67,  // 60: kvraft.v1.UserDataCommand.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesRequest
-	68,  // 61: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
-	69,  // 62: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
-	70,  // 63: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
-	71,  // 64: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
-	72,  // 65: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
-	73,  // 66: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
-	74,  // 67: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
-	8,   // 68: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
-	9,   // 69: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
-	75,  // 70: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
-	76,  // 71: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
-	77,  // 72: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
-	78,  // 73: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
-	79,  // 74: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
-	80,  // 75: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
-	81,  // 76: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
-	82,  // 77: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
-	83,  // 78: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
-	84,  // 79: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
-	85,  // 80: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
-	86,  // 81: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
-	87,  // 82: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
-	88,  // 83: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
-	89,  // 84: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
-	90,  // 85: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
-	10,  // 86: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
-	91,  // 87: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
-	11,  // 88: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
-	12,  // 89: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
-	92,  // 90: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
-	93,  // 91: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
-	94,  // 92: kvraft.v1.UserDataResponse.force_rewrite:type_name -> kvraft.v1.ForceRewriteResponse
-	95,  // 93: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
-	96,  // 94: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
-	97,  // 95: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
-	98,  // 96: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
-	99,  // 97: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
-	100, // 98: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
-	101, // 99: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
-	102, // 100: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
-	103, // 101: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
-	104, // 102: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
-	105, // 103: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
-	106, // 104: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
-	107, // 105: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
-	108, // 106: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
-	109, // 107: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
-	110, // 108: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
-	111, // 109: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
-	112, // 110: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
-	113, // 111: kvraft.v1.UserDataResponse.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsResponse
-	114, // 112: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
-	115, // 113: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
-	116, // 114: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
-	117, // 115: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
-	118, // 116: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
-	119, // 117: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
-	120, // 118: kvraft.v1.UserDataResponse.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionResult
-	121, // 119: kvraft.v1.UserDataResponse.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionResult
-	122, // 120: kvraft.v1.UserDataResponse.lease_changes:type_name -> kvraft.v1.LeaseChangesResult
-	123, // 121: kvraft.v1.UserDataResponse.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesResponse
-	124, // 122: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
-	123, // [123:123] is the sub-list for method output_type
-	123, // [123:123] is the sub-list for method input_type
-	123, // [123:123] is the sub-list for extension type_name
-	123, // [123:123] is the sub-list for extension extendee
-	0,   // [0:123] is the sub-list for field type_name
+	39,  // 31: kvraft.v1.UserDataCommand.update_lifetime_policy:type_name -> kvraft.v1.UpdateLifetimePolicyRequest
+	6,   // 32: kvraft.v1.UserDataCommand.force_rewrite:type_name -> kvraft.v1.ForceRewriteCommand
+	40,  // 33: kvraft.v1.UserDataCommand.update_role:type_name -> kvraft.v1.UpdateRoleRequest
+	41,  // 34: kvraft.v1.UserDataCommand.delete_role:type_name -> kvraft.v1.DeleteRoleRequest
+	42,  // 35: kvraft.v1.UserDataCommand.update_principal:type_name -> kvraft.v1.UpdatePrincipalRequest
+	43,  // 36: kvraft.v1.UserDataCommand.delete_principal:type_name -> kvraft.v1.DeletePrincipalRequest
+	44,  // 37: kvraft.v1.UserDataCommand.create_token:type_name -> kvraft.v1.CreateTokenRequest
+	45,  // 38: kvraft.v1.UserDataCommand.delete_token:type_name -> kvraft.v1.DeleteTokenRequest
+	46,  // 39: kvraft.v1.UserDataCommand.enable_auth:type_name -> kvraft.v1.EnableAuthRequest
+	47,  // 40: kvraft.v1.UserDataCommand.disable_auth:type_name -> kvraft.v1.DisableAuthRequest
+	48,  // 41: kvraft.v1.UserDataCommand.update_issuer:type_name -> kvraft.v1.UpdateIssuerRequest
+	49,  // 42: kvraft.v1.UserDataCommand.delete_issuer:type_name -> kvraft.v1.DeleteIssuerRequest
+	50,  // 43: kvraft.v1.UserDataCommand.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsRequest
+	51,  // 44: kvraft.v1.UserDataCommand.edit_message:type_name -> kvraft.v1.EditMessageRequest
+	52,  // 45: kvraft.v1.UserDataCommand.delete_message:type_name -> kvraft.v1.DeleteMessageRequest
+	53,  // 46: kvraft.v1.UserDataCommand.mark_read:type_name -> kvraft.v1.MarkReadRequest
+	54,  // 47: kvraft.v1.UserDataCommand.set_push_token:type_name -> kvraft.v1.SetPushTokenRequest
+	55,  // 48: kvraft.v1.UserDataCommand.delete_push_token:type_name -> kvraft.v1.DeletePushTokenRequest
+	56,  // 49: kvraft.v1.UserDataCommand.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesRequest
+	57,  // 50: kvraft.v1.UserDataCommand.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesRequest
+	58,  // 51: kvraft.v1.UserDataCommand.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsRequest
+	59,  // 52: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
+	60,  // 53: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
+	61,  // 54: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
+	62,  // 55: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
+	63,  // 56: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
+	64,  // 57: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
+	65,  // 58: kvraft.v1.UserDataCommand.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionCommand
+	66,  // 59: kvraft.v1.UserDataCommand.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionCommand
+	67,  // 60: kvraft.v1.UserDataCommand.lease_changes:type_name -> kvraft.v1.LeaseChangesCommand
+	68,  // 61: kvraft.v1.UserDataCommand.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesRequest
+	69,  // 62: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
+	70,  // 63: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
+	71,  // 64: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
+	72,  // 65: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
+	73,  // 66: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
+	74,  // 67: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
+	75,  // 68: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
+	8,   // 69: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
+	9,   // 70: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
+	76,  // 71: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
+	77,  // 72: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
+	78,  // 73: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
+	79,  // 74: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
+	80,  // 75: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
+	81,  // 76: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
+	82,  // 77: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
+	83,  // 78: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
+	84,  // 79: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
+	85,  // 80: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
+	86,  // 81: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
+	87,  // 82: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
+	88,  // 83: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
+	89,  // 84: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
+	90,  // 85: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
+	91,  // 86: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
+	10,  // 87: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
+	92,  // 88: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
+	11,  // 89: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
+	12,  // 90: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
+	93,  // 91: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
+	94,  // 92: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
+	95,  // 93: kvraft.v1.UserDataResponse.update_lifetime_policy:type_name -> kvraft.v1.UpdateLifetimePolicyResponse
+	96,  // 94: kvraft.v1.UserDataResponse.force_rewrite:type_name -> kvraft.v1.ForceRewriteResponse
+	97,  // 95: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
+	98,  // 96: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
+	99,  // 97: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
+	100, // 98: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
+	101, // 99: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
+	102, // 100: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
+	103, // 101: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
+	104, // 102: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
+	105, // 103: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
+	106, // 104: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
+	107, // 105: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
+	108, // 106: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
+	109, // 107: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
+	110, // 108: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
+	111, // 109: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
+	112, // 110: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
+	113, // 111: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
+	114, // 112: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
+	115, // 113: kvraft.v1.UserDataResponse.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsResponse
+	116, // 114: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
+	117, // 115: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
+	118, // 116: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
+	119, // 117: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
+	120, // 118: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
+	121, // 119: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
+	122, // 120: kvraft.v1.UserDataResponse.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionResult
+	123, // 121: kvraft.v1.UserDataResponse.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionResult
+	124, // 122: kvraft.v1.UserDataResponse.lease_changes:type_name -> kvraft.v1.LeaseChangesResult
+	125, // 123: kvraft.v1.UserDataResponse.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesResponse
+	126, // 124: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
+	125, // [125:125] is the sub-list for method output_type
+	125, // [125:125] is the sub-list for method input_type
+	125, // [125:125] is the sub-list for extension type_name
+	125, // [125:125] is the sub-list for extension extendee
+	0,   // [0:125] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_user_data_proto_init() }
@@ -3302,6 +3353,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_RecordOperation)(nil),
 		(*UserDataCommand_SuspendUser)(nil),
 		(*UserDataCommand_UpdateQuotas)(nil),
+		(*UserDataCommand_UpdateLifetimePolicy)(nil),
 		(*UserDataCommand_ForceRewrite)(nil),
 		(*UserDataCommand_UpdateRole)(nil),
 		(*UserDataCommand_DeleteRole)(nil),
@@ -3365,6 +3417,7 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataResponse_RecordOperation)(nil),
 		(*UserDataResponse_SuspendUser)(nil),
 		(*UserDataResponse_UpdateQuotas)(nil),
+		(*UserDataResponse_UpdateLifetimePolicy)(nil),
 		(*UserDataResponse_ForceRewrite)(nil),
 		(*UserDataResponse_UpdateRole)(nil),
 		(*UserDataResponse_DeleteRole)(nil),
