@@ -41,6 +41,7 @@ LIBRARIES = {"kvraft.transport.nghttp2": ["-l:libnghttp2.so.14"]}
 """Linker arguments of the bindings. The versioned name needs only the library's runtime package."""
 MODULE_DIRECTIVES = (
     "annotation_typing=False",  # C types come only from the .pxd files
+    "infer_types=True",  # a local variable has the C type of the values that it is assigned
     "overflowcheck=True",  # C arithmetic raises instead of wrapping around
     "nonecheck=True",  # using None as an object raises instead of crashing
     "auto_pickle=False",
@@ -74,9 +75,14 @@ class Extension:
         return ".".join(self.source.with_suffix("").parts)
 
     @property
+    def is_native(self) -> bool:
+        """Whether the source is Cython, not Python."""
+        return self.source.suffix == ".pyx"
+
+    @property
     def is_binding(self) -> bool:
         """Whether the module has no interpreted form."""
-        return self.source.suffix == ".pyx"
+        return not (ROOT / self.source.with_suffix(".py")).exists()
 
     def hashes(self) -> list[str]:
         """Returns `path=SHA-256` for the source and every declaration file that it depends on."""
@@ -91,7 +97,7 @@ class Extension:
 
     def cython(self) -> list[str]:
         """Returns Cython's arguments."""
-        directives = () if self.is_binding else MODULE_DIRECTIVES
+        directives = () if self.is_native else MODULE_DIRECTIVES
         return ["-3", "-I.", f"--module-name={self.name}", *(f"-X{each}" for each in directives)]
 
     def c_file(self) -> str:
@@ -133,11 +139,13 @@ def _cython_version() -> str:
 def extensions() -> list[Extension]:
     """Returns the extensions for this platform, largest first."""
     package = ROOT / "kvraft"
-    sources = [path.with_suffix(".py") for path in package.rglob("*.pxd") if path.with_suffix(".py").exists()]
-    if sys.platform == "linux":
-        sources += package.rglob("*.pyx")
-    sources.sort(key=lambda path: (-path.stat().st_size, path))
-    return [Extension(path.relative_to(ROOT)) for path in sources]
+    sources = set(package.rglob("*.pyx") if sys.platform == "linux" else ())
+    for declarations in package.rglob("*.pxd"):
+        native, python = declarations.with_suffix(".pyx"), declarations.with_suffix(".py")
+        if python.exists():
+            sources.add(native if native.exists() else python)
+    largest_first = sorted(sources, key=lambda path: (-path.stat().st_size, path))
+    return [Extension(path.relative_to(ROOT)) for path in largest_first]
 
 
 def compiler(optimization: str) -> list[str]:

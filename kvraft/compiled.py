@@ -5,8 +5,9 @@ They are in `directory()`, with a manifest that records the hashes of their sour
 them only while those hashes match. There are two kinds:
 
 - *Modules* are Python files with a `.pxd` file that declares C types. They call each other through C, so a
-  process uses either all of them or none. `KVRAFT_PURE_PYTHON=1` selects none.
-- *Bindings* are `.pyx` files that wrap a C library. Importing a missing or stale one raises ImportError.
+  process uses either all of them or none. `KVRAFT_PURE_PYTHON=1` selects none. If a `.pyx` file lies beside
+  the two, it is compiled instead of the Python file, and implements the same interface.
+- *Bindings* are lone `.pyx` files that wrap a C library. Importing a missing or stale one raises ImportError.
 """
 
 from __future__ import annotations
@@ -84,7 +85,7 @@ def _manifest() -> dict[str, list[str]]:
 
 @cache
 def _modules() -> list[str]:
-    return [name for name, words in _manifest().items() if not any(".pyx=" in word for word in words)]
+    return [name for name, words in _manifest().items() if any(".pxd=" in word for word in words)]
 
 
 def _is_current(name: str) -> bool:

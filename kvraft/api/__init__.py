@@ -14,6 +14,8 @@ Modules:
     addresses      parsing and checking network addresses
     invitation     the value with which a new node joins a cluster
     media_uris     the URIs of media files
+    receipts       the event that replaces missed read receipts
+    binary         keys and fixed-layout rows
     digest         row hashes and the state digest
     text_files     encodings, line endings and letter case of users' files
     units          sizes and durations with units

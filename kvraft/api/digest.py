@@ -1,4 +1,7 @@
-"""Hashes of rows: for the checksum beside each stored value and the digest of the whole state."""
+"""Hashes of rows: for the checksum beside each stored value and the digest of the whole state.
+
+`digest.pyx` is the native form of this module.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +17,17 @@ def row_hash(key: bytes, value: bytes) -> int:
     return xxh3_64_intdigest(value, xxh3_64_intdigest(key))
 
 
-def row_change(key: bytes, value: bytes, previous: bytes | None) -> int:
-    """Returns the change in the digest (the sum of all row hashes) when `value` replaces `previous`, which
-    is None for a new row."""
+def after_change(digest: int, key: bytes, value: bytes | None, previous: bytes | None) -> int:
+    """Returns the digest, which is the sum of all row hashes modulo 2**64, once `value` has replaced
+    `previous`. None stands for no row."""
     seed = xxh3_64_intdigest(key)
-    added = xxh3_64_intdigest(value, seed)
-    return added if previous is None else added - xxh3_64_intdigest(previous, seed)
+    if value is not None:
+        digest += xxh3_64_intdigest(value, seed)
+    if previous is not None:
+        digest -= xxh3_64_intdigest(previous, seed)
+    return digest & MASK
 
 
 def row_checksum(key: bytes, value: bytes) -> bytes:
-    """The same hash as 8 bytes, big-endian."""
+    """Returns `row_hash` as 8 bytes, big-endian."""
     return xxh3_64_digest(value, xxh3_64_intdigest(key))

@@ -10,12 +10,14 @@ from kvraft.api import limits
 from kvraft.api.reason_rows import Action, Applied, ReasonRow, Row
 from kvraft.api.reason_rows import row as _row
 
-__all__ = ["DOMAIN", "UNREAD", "Action", "Applied", "Reason", "Row", "stored_reason"]
+__all__ = ["DOMAIN", "LAST_TAG", "UNREAD", "Action", "Applied", "Reason", "Row", "stored_reason"]
 
 DOMAIN = "kvraft"
 """The domain of `google.rpc.ErrorInfo`."""
 UNREAD = "unread"
 """`ErrorInfo` metadata key, set when a stream was rejected before any of its requests was processed."""
+LAST_TAG = "last_tag"
+"""`ErrorInfo` metadata key: the tag of the last request that a Pipeline started before it failed, or 0."""
 
 
 class Reason(ReasonRow):

@@ -18,6 +18,7 @@ METHODS = frozenset(
         "/kvraft.v1.AdminService/ListAuditEntries",
         "/kvraft.v1.AdminService/GetErasure",
         "/kvraft.v1.AdminService/ForceRewrite",
+        "/kvraft.v1.AdminService/PreviewLifetimePolicy",
     }
 )
 """The methods that kvctl must call in each cell. None of them changes keys, users, permissions or members. An

@@ -23,7 +23,7 @@ Modules:
     caller                  caller identity and ownership checks
     results, answers        command results and their encoding
     send_result             the pre-encoded result of a send
-    plain, protowire        decodes and encodes the most frequent messages without protobuf objects
+    plain, protowire        the typed forms of the most frequent commands, and their encoding
     features                the feature level of each behavior change
     work                    deterministic cost accounting
     new_beginning           prepares the state of a restored or recovered cluster

@@ -59,7 +59,7 @@ def _encode_user_data(revision: int, result: SendResult | UserDataResult) -> byt
     if isinstance(result, SendResult):
         writer.data(_SEND, result.packed)
     else:
-        response = result.response.SerializeToString(deterministic=True)
+        response = result.encoded()
         start = writer.begin(_USER_DATA)
         writer.header(_RESPONSES[result.kind], len(response))
         writer.fields(response)

@@ -7,7 +7,7 @@ return and cost exactly what earlier releases did. Released values never change.
 
 from __future__ import annotations
 
-LATEST = 3
+LATEST = 4
 """The highest level that this state machine implements."""
 
 DURABLE_REVOCATION = 2
@@ -74,3 +74,13 @@ REGIONS = 3
 """Cells and shard ranges have region labels."""
 LARGE_KEY_SETS = 3
 """An issuer may have more than 10 keys, keys with the same `kid`, and several audiences."""
+LIFETIME_POLICY = 4
+"""A cluster records its `LifetimePolicy`."""
+FORWARDED_FILE_DELETION = 4
+"""The URI of a forward can delete the file itself."""
+SCANLESS_DEADLINES = 4
+"""Every new deadline of a queue has a row in the index of slots."""
+EPHEMERAL_RECEIPTS = 4
+"""A device can choose that its read receipts are not queued."""
+MERGED_SENDER_EFFECTS = 4
+"""A sender's copy and history entry travel to another cell as one outbox entry."""

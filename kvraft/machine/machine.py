@@ -11,17 +11,16 @@ may be read, but it does not correspond to any log index.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from kvraft.api.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX
 from kvraft.api.reasons import Reason
-from kvraft.api.shards import shard_of
-from kvraft.internal.v1 import command_pb2
+from kvraft.internal.v1 import cell_pb2, command_pb2
 from kvraft.machine import (
     erased_answers,
     features,
@@ -33,13 +32,23 @@ from kvraft.machine import (
     shards,
     txn,
 )
-from kvraft.machine.caller import NOBODY
+from kvraft.machine.caller import NOBODY, Caller
 from kvraft.machine.cells import commands as cell_commands
 from kvraft.machine.cells import foreign, named_users, residue, routing, shard_answers
 from kvraft.machine.cells.load import ShardLoad
 from kvraft.machine.cells.tracker import Tracker
-from kvraft.machine.clients import Clients, caller_of, fingerprint_of
+from kvraft.machine.clients import Clients, fingerprint_of
 from kvraft.machine.errors import UnknownCommandError
+from kvraft.machine.plain import (
+    Acknowledgement,
+    Confirmation,
+    Delivery,
+    MarkRead,
+    Outgoing,
+    Plain,
+    Put,
+    Scanned,
+)
 from kvraft.machine.results import (
     PLAIN_PUT,
     Answer,
@@ -55,10 +64,11 @@ from kvraft.machine.send_result import SendResult
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users import commands as user_data
 from kvraft.machine.users import due
-from kvraft.machine.users.auth.rbac import rights_changed
-from kvraft.machine.users.core import quotas
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import policy, quotas
+from kvraft.machine.users.core.registry import Steps
 from kvraft.machine.users.core.space import Touched, UserSpace
-from kvraft.machine.users.messages import acknowledgements, sends
+from kvraft.machine.users.messages import acknowledgements, read_markers, sends
 from kvraft.machine.work import ENDLESS
 from kvraft.storage.interfaces import Change, StateReader, StateTransaction
 
@@ -72,6 +82,8 @@ _MEMORY = struct.Struct(">BQQ")
 _MEMORY_VERSION = 1
 
 ResultT = TypeVar("ResultT")
+_Pauses = Generator[None, None, Answer]
+"""The rest of a command that may pause."""
 
 
 @dataclass
@@ -174,16 +186,20 @@ class Machine:
         for group in batch.groups:
             answers: list[Answer] = []
             is_local = self.node_id is None or self.node_id == group.origin_id
-            for command in group.commands:
+            for command in group.commands[:]:
                 if self.allowance <= 0:
                     yield from self._pause()
-                answers.append((yield from self._apply_command(command, term, is_local)))
+                done = self._apply_command(command, term, is_local)
+                answers.append(done if isinstance(done, Answer) else (yield from done))
             yield AppliedGroup(group.origin_id, group.group_id, answers)
         self._write_memory()
 
-    def initialize(self, level: int) -> None:
-        """Applies the configuration that gives a cluster its first feature level."""
-        quotas.initialize(self._state, level)
+    def initialize(self, level: int, previous_level: int = 0) -> None:
+        """Applies a configuration: writes the rows that a cluster gets with its first or a higher level."""
+        if level and not previous_level:
+            quotas.initialize(self._state, level)
+        if level > previous_level:
+            policy.initialize(self._state, level, previous_level)
 
     def skip_to(self, revision: int) -> None:
         """Advances the revision between two entries. Later changes get higher revisions."""
@@ -231,43 +247,62 @@ class Machine:
         self._state.put(keys.MACHINE, row, self._memory_row)
         self._memory_row = row
 
-    def _apply_command(self, data: bytes, term: int, is_local: bool) -> Generator[None, None, Answer]:
-        try:
-            command = command_pb2.Command.FromString(data)
-        except DecodeError:
-            return Answer(self.revision, Failed(Reason.INVALID_ARGUMENT))
-        is_list = command.HasField("list")
-        scanned = plain.of_command(data, len(command.list.commands) if is_list else 1)
+    def _apply_command(self, data: bytes, term: int, is_local: bool) -> Answer | _Pauses:
+        scanned, command = plain.scan(data), None
+        if not scanned.is_whole:
+            try:
+                command = plain.parse(data, scanned)
+            except DecodeError:
+                return Answer(self.revision, Failed(Reason.INVALID_ARGUMENT))
         if self.shards is not None and self._level >= features.TARGETED_REWRITES:
-            self._trace(named_users.untraced(self._state, self.shards, command, scanned))
-        self._caller = caller_of(command)
+            self._trace(named_users.untraced(self._state, self.shards, scanned, command))
+        self._caller = NOBODY
+        if scanned.principal or scanned.rights_revision:
+            self._caller = tuple.__new__(
+                Caller, (scanned.principal, scanned.is_operator, scanned.rights_revision)
+            )
+        self._has_request_id = command is not None and bool(command.client_id or command.idempotency_key)
+        self._needs_result = is_local or self._has_request_id  # every node stores it for retries
+        if command is not None and self._has_request_id:
+            return self._apply_once(data, scanned, command, term)
+        return self._refusal(scanned) or self._dispatch(scanned, command, term)
+
+    def _apply_once(self, data: bytes, scanned: Scanned, command: command_pb2.Command, term: int) -> _Pauses:
         fingerprint, known = self._recall(data, command)
+        known = known or self._refusal(scanned)  # a refusal is not stored: the caller retries
         if known is not None:
             return known
-        self._has_request_id = bool(fingerprint)
-        if self._caller.rights_revision and rights_changed(self._state, self._caller):
-            return Answer(self.revision, Failed(Reason.CALLER_CHANGED))  # not stored: the caller retries
-        self._needs_result = is_local or self._has_request_id  # every node stores it for retries
-        if is_list:
-            self._needs_result = True  # the size of the results limits the list
-            answer = yield from self._execute_list(command.list, scanned, term)
-        else:
-            only = scanned[0]
-            done = self._execute(command, term) if only is None else self._execute_plain(only, command)
-            answer = done if isinstance(done, Answer) else (yield from done)
+        done = self._dispatch(scanned, command, term)
+        answer = done if isinstance(done, Answer) else (yield from done)
         if command.client_id:
             self._clients.remember(command, fingerprint, answer)
-        elif fingerprint:
+        else:
             keyed_answers.remember(self._state, command, fingerprint, answer, self.clock_ms)
         return answer
+
+    def _refusal(self, scanned: Scanned) -> Answer | None:
+        if scanned.rights_revision and revocations.rights_changed(self._state, self._caller):
+            return Answer(self.revision, Failed(Reason.CALLER_CHANGED))
+        return None
+
+    def _dispatch(self, scanned: Scanned, command: command_pb2.Command | None, term: int) -> Answer | _Pauses:
+        """`command` is None if `scanned` is whole."""
+        if scanned.is_list:
+            self._needs_result = True  # the size of the results limits the list
+            return self._execute_list(
+                () if command is None else command.list.commands, scanned.commands, term
+            )
+        if (only := scanned.commands[0]) is not None:
+            return self._execute_plain(only, scanned.foreign_revision, command)
+        assert command is not None
+        return self._execute(command, term)
 
     def _trace(self, untraced: set[bytes]) -> None:
         """Records the users that a command has brought into the log, even if it is refused."""
         if untraced:
             users = self._users(KvSpace(self._state, self.revision + 1, NOBODY))
             residue.trace(users, untraced)
-            users.space.work += users.work
-            self._finish(users.space, DoneResult(), changed=users.changed)
+            self._finish_users(users, DoneResult())
 
     def _recall(self, data: bytes, command: command_pb2.Command) -> tuple[bytes, Answer | None]:
         """Returns the fingerprint of a deduplicated command, and its stored response if it is a retry."""
@@ -275,23 +310,20 @@ class Machine:
         if command.client_id:
             fingerprint = fingerprint_of(data, command.client_id)
             known = self._clients.recall(command, fingerprint, clock_ms=clock_ms, revision=revision)
-        elif key := command.idempotency_key:
-            fingerprint = keyed_answers.fingerprint_of(data, key)
+        else:
+            fingerprint = keyed_answers.fingerprint_of(data, command.idempotency_key)
             known = keyed_answers.recall(
                 self._state, command, fingerprint, clock_ms=clock_ms, revision=revision
             )
-        else:
-            return b"", None
         return fingerprint, known
 
     def _execute_list(
-        self, commands: command_pb2.CommandList, all_scanned: list[plain.Plain | None], term: int
-    ) -> Generator[None, None, Answer]:
+        self, parsed: Sequence[command_pb2.Command], all_scanned: list[Plain | None], term: int
+    ) -> _Pauses:
         """Executes each command separately, and refuses the rest once the work or response limit is
         reached."""
         answers: list[Answer] = []
         left, answer_bytes_left = LIST_WORK_MAX, LIST_ANSWER_BYTES_MAX
-        parsed = commands.commands
         for position, scanned in enumerate(all_scanned):
             if left <= 0 or answer_bytes_left <= 0:
                 answers.append(Answer(self.revision, Failed(Reason.TOO_MUCH_WORK, LIST_WORK_MAX)))
@@ -302,7 +334,7 @@ class Machine:
             done = (
                 self._execute(parsed[position], term)
                 if scanned is None
-                else self._execute_plain(scanned, None)
+                else self._execute_plain(scanned, 0, None)
             )
             answer = done if isinstance(done, Answer) else (yield from done)
             answers.append(answer)
@@ -312,35 +344,47 @@ class Machine:
         return Answer(self.revision, ListResult(tuple(answers)))
 
     def _execute_plain(
-        self, command: plain.Plain, whole: command_pb2.Command | None
-    ) -> Answer | Generator[None, None, Answer]:
-        """Executes a command as `_execute` would. Only a `whole` one, outside a list, has foreign rows."""
+        self, command: Plain, foreign_revision: int, parsed: command_pb2.Command | None
+    ) -> Answer | _Pauses:
+        """Executes a command as `_execute` would. `parsed` has its foreign rows, if there are any."""
+        space = KvSpace(self._state, self.revision + 1, self._caller)
+        if isinstance(command, (Delivery, Confirmation)):
+            return self._execute_channel(space, command)
         if self.shards is not None:
-            shard = shards.HOME if isinstance(command, plain.Put) else shard_of(command.user_id)
+            shard = shards.HOME if isinstance(command, Put) else shards.of_owner(command.user_id)
             if refused := routing.refusal(self.shards, shard, self._has_request_id):
                 return Answer(self.revision, refused)
             self._counts[shard] += 1
-        space = KvSpace(self._state, self.revision + 1, self._caller)
-        if isinstance(command, plain.Put):
+        if isinstance(command, Put):
             space.put(command.key, command.value)
             return self._finish(space, PLAIN_PUT, changed=False)
         users = self._users(space)
-        result: Result
-        if isinstance(command, plain.Outgoing):
-            if self.shards is not None and whole is not None and whole.foreign_revision:
-                foreign.attach(users, self.shards, whole)
-            result = sends.send_plain(users, command)
+        if self.shards is not None and (foreign_revision or isinstance(command, MarkRead)):
+            foreign.attach(users, self.shards, foreign_revision, parsed)
+        done: SendResult | UserDataResult | Failed | Steps
+        if isinstance(command, Outgoing):
+            kind, done = "send_message", sends.send_plain(users, command)
+        elif isinstance(command, Acknowledgement):
+            kind, done = "acknowledge_messages", acknowledgements.apply(users, command, [])
         else:
-            response = acknowledgements.apply(users, command, [])
-            if not isinstance(response, (Message, Failed)):
-                return self._execute_in_steps(
-                    users, user_data.in_steps(users, "acknowledge_messages", response)
-                )
-            result = user_data.result_of(users, "acknowledge_messages", response)
-        space.work += users.work
-        return self._finish(space, result, changed=users.changed)
+            kind, done = "mark_read", read_markers.apply(users, command)
+        if not isinstance(done, (SendResult, UserDataResult, Failed)):
+            return self._execute_in_steps(users, user_data.in_steps(users, kind, done))
+        return self._finish_users(users, user_data.result_of(users, kind, done))
 
-    def _execute(self, command: command_pb2.Command, term: int) -> Answer | Generator[None, None, Answer]:
+    def _execute_channel(self, space: KvSpace, entry: Delivery | Confirmation) -> Answer | _Pauses:
+        users = self._users(space)
+        if isinstance(entry, Confirmation):
+            return self._finish_users(users, cell_commands.confirm(users, entry))
+        done = cell_commands.deliver(users, entry)
+        if isinstance(done, (DoneResult, Failed)):
+            if users.changed:
+                self._counts[entry.destination] += 1
+            return self._finish_users(users, done)
+        self._counts[entry.destination] += 1
+        return self._execute_in_steps(users, done)
+
+    def _execute(self, command: command_pb2.Command, term: int) -> Answer | _Pauses:
         """Executes a command, or returns the remaining steps of a long one."""
         if self.shards is not None and (shard := routing.shard_of_command(command)) is not None:
             if refused := routing.refusal(self.shards, shard, self._has_request_id):
@@ -352,9 +396,7 @@ class Machine:
                 return self._execute_once(command, term, shard)
         return self._execute_owned(command, term)
 
-    def _execute_once(
-        self, command: command_pb2.Command, term: int, shard: int
-    ) -> Generator[None, None, Answer]:
+    def _execute_once(self, command: command_pb2.Command, term: int, shard: int) -> _Pauses:
         self._needs_result = True
         record = shard_answers.Record(self._state, command, shard, self.clock_ms)
         if (known := record.recall(self.revision)) is not None:
@@ -364,20 +406,16 @@ class Machine:
         record.remember(answer)
         return answer
 
-    def _execute_cell(self, space: KvSpace, command: command_pb2.Command) -> Generator[None, None, Answer]:
+    def _execute_cell(self, space: KvSpace, command: command_pb2.Command) -> _Pauses:
         users = self._users(space)
         result = yield from self._run_steps(users, cell_commands.apply(users, command.cell))
-        if users.changed and command.cell.HasField("deliver"):
-            self._counts[command.cell.deliver.destination] += 1
         if (table := self._state.get(shards.TABLE)) != self.shards:
             self.load.note_table(self.shards, table or b"", self.clock_ms)
             self.shards = table
             self._wrap_store()
         return (yield from self._finish_steps(space, result, changed=users.changed))
 
-    def _execute_owned(
-        self, command: command_pb2.Command, term: int
-    ) -> Answer | Generator[None, None, Answer]:
+    def _execute_owned(self, command: command_pb2.Command, term: int) -> Answer | _Pauses:
         space = KvSpace(self._state, self.revision + 1, self._caller)
         changed = False
         result: Result
@@ -388,12 +426,11 @@ class Machine:
                 users = self._users(space)
                 users.needs_result = self._needs_result
                 if self.shards is not None:
-                    foreign.attach(users, self.shards, command)
+                    foreign.attach(users, self.shards, command.foreign_revision, command)
                 done = user_data.apply(users, command.user_data)
-                if not isinstance(done, (SendResult, UserDataResult, Failed)):
-                    return self._execute_in_steps(users, done)
-                result, changed = done, users.changed
-                space.work += users.work
+                if isinstance(done, (SendResult, UserDataResult, Failed)):
+                    return self._finish_users(users, done)
+                return self._execute_in_steps(users, done)
             case "delete":
                 result = kv.delete(space, command.delete)
             case "delete_range":
@@ -422,6 +459,8 @@ class Machine:
             case "expire":
                 return self._execute_expire(space, command.expire, term)
             case "cell":
+                if (entry := _channel_command(command.cell)) is not None:
+                    return self._execute_channel(space, entry)
                 return self._execute_cell(space, command)
             case "list":
                 result = Failed(Reason.INVALID_ARGUMENT)  # lists cannot be nested
@@ -431,22 +470,16 @@ class Machine:
                 raise UnknownCommandError(f"unknown command kind {kind}")
         return self._finish(space, result, changed=changed)
 
-    def _execute_in_steps(
-        self, users: UserSpace, steps: Generator[int, None, Result]
-    ) -> Generator[None, None, Answer]:
+    def _execute_in_steps(self, users: UserSpace, steps: Generator[int, None, Result]) -> _Pauses:
         result = yield from self._run_steps(users, steps)
         return (yield from self._finish_steps(users.space, result, changed=users.changed))
 
-    def _execute_revoke(
-        self, space: KvSpace, command: command_pb2.RevokeLeaseCommand
-    ) -> Generator[None, None, Answer]:
+    def _execute_revoke(self, space: KvSpace, command: command_pb2.RevokeLeaseCommand) -> _Pauses:
         users = self._users(space)
         result = yield from self._run_steps(users, lease_commands.revoke(users, command))
         return (yield from self._finish_steps(space, result, changed=not isinstance(result, Failed)))
 
-    def _execute_expire(
-        self, space: KvSpace, command: command_pb2.ExpireCommand, term: int
-    ) -> Generator[None, None, Answer]:
+    def _execute_expire(self, space: KvSpace, command: command_pb2.ExpireCommand, term: int) -> _Pauses:
         users = self._users(space)
         changed = yield from self._run_steps(users, self._expire(users, command, term))
         return (yield from self._finish_steps(space, DoneResult(), changed=changed))
@@ -475,9 +508,7 @@ class Machine:
                 yield from self._pause()
                 users.touched = self.touched
 
-    def _finish_steps(
-        self, space: KvSpace, result: Result, *, changed: bool
-    ) -> Generator[None, None, Answer]:
+    def _finish_steps(self, space: KvSpace, result: Result, *, changed: bool) -> _Pauses:
         answer = self._finish(space, result, changed=changed)
         if self.is_amid_command:
             self.is_amid_command = False
@@ -487,6 +518,10 @@ class Machine:
     def _spend(self, work: int) -> None:
         self.allowance -= work + self.local_work()
         self._work += work
+
+    def _finish_users(self, users: UserSpace, result: Result) -> Answer:
+        users.space.work += users.work
+        return self._finish(users.space, result, users.changed)
 
     def _finish(self, space: KvSpace, result: Result, changed: bool) -> Answer:
         """Charges a command's work, and advances the revision if the command changed something."""
@@ -515,6 +550,12 @@ class Machine:
             work += erased_answers.erase(self._state, self._clients, command.answers_before)
         users.space.work += work
         return ended or forgotten or users.changed
+
+
+def _channel_command(command: cell_pb2.CellCommand) -> Delivery | Confirmation | None:
+    if command.HasField("confirm"):
+        return Confirmation(command.confirm.source, command.confirm.destination, command.confirm.seq)
+    return plain.delivery(command.deliver) if command.HasField("deliver") else None
 
 
 def _decode_batch(data: bytes) -> command_pb2.CommandBatch | None:

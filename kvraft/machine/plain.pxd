@@ -1,15 +1,17 @@
 cimport cython
-from libc.stdint cimport uint64_t
+from libc.stdint cimport int64_t, uint64_t
 
-from kvraft.machine.protowire cimport Reader
+from kvraft.machine.protowire cimport Reader, Writer
 
-cdef uint64_t _INT32_MAX, _VIEW_MAX, _SECONDS_MAX, _NANOS_MAX
+cdef uint64_t _INT32_MAX, _INT64_MAX, _VIEW_MAX, _SECONDS_MAX, _NANOS_MAX
+cdef int _EVENT
 
 @cython.final
 cdef class Put:
     cdef public bytes key, value
 
 @cython.final
+@cython.no_gc
 cdef class Outgoing:
     cdef public bytes encoded
     cdef public str message_id, sender_id, sender_device_id, user_id, group_id
@@ -20,18 +22,92 @@ cdef class Outgoing:
     cdef public bint request_receipt
     cdef public object view
     cdef public bint keep_history, copy_to_sender
-    cdef public object disappear_ms, attachment
+    cdef public int64_t disappear_ms
+    cdef public object attachment
+    cdef public uint64_t read_revision
+    cdef public bint has_receipt
 
 @cython.final
+@cython.no_gc
 cdef class Acknowledgement:
     cdef public str user_id, device_id
     cdef public object epoch, through_seq
     cdef public list seqs
 
+@cython.final
+@cython.no_gc
+cdef class MarkRead:
+    cdef public str user_id, peer_id, group_id
+    cdef public object through_revision
+    cdef public str device_id
+    cdef public bint suppress_receipt
+
+@cython.final
+cdef class Order:
+    cdef public int64_t due_ms, expire_ms
+    cdef public str collapse_key
+    cdef public bint honors_blocks
+    cdef public str device_id
+    cdef public int64_t log_number, log_floor_revision, log_messages_from
+    cdef public bint is_expendable, is_kept
+
+@cython.final
+@cython.no_gc
+cdef class Marker:
+    cdef public int64_t after_revision
+    cdef public bint notifies
+    cdef public object blocked_ids, spans
+
+@cython.final
+@cython.no_gc
+cdef class Posted:
+    cdef public bytes encoded
+    cdef public list owner_ids
+    cdef public int64_t revision, clock_ms
+    cdef public Outgoing message
+    cdef public list incarnations
+    cdef public str kind
+    cdef public object body
+    cdef public bint has_copy
+
+    cpdef Posted sender_copy(self)
+
+@cython.final
+@cython.no_gc
+cdef class Delivery:
+    cdef public int64_t source, destination
+    cdef public uint64_t seq
+    cdef public Posted effect
+    cdef public bint is_urgent, has_previous_seq
+    cdef public uint64_t previous_seq
+
+@cython.final
+cdef class Confirmation:
+    cdef public int64_t source, destination
+    cdef public uint64_t seq
+
+@cython.final
+@cython.freelist(2)
+@cython.no_gc
+cdef class Scanned:
+    cdef public list commands
+    cdef public bint is_list, is_whole
+    cdef public str principal
+    cdef public bint is_operator
+    cdef public object rights_revision, foreign_revision
+
 cpdef Outgoing outgoing(message)
-@cython.locals(reader=Reader, outer=Py_ssize_t)
+cpdef bytes encoded_body(str kind, body)
+cdef _write_order(Writer writer, Order order)
+cdef _write_marker(Writer writer, Marker marker)
+cpdef Outgoing read_event(int64_t revision, MarkRead request, uint64_t through_revision)
+cpdef str sender_of(bytes encoded)
+@cython.locals(number=int)
+cpdef bint is_read_event(bytes encoded) except -1
+cpdef Scanned scan(bytes encoded)
+cdef _scan(Reader reader, Scanned scanned)
+cpdef parse(bytes data, Scanned scanned)
 cpdef list of_command(bytes encoded, Py_ssize_t count)
-@cython.locals(reader=Reader)
 cpdef list of_write_batch(bytes encoded, Py_ssize_t count)
 cpdef Outgoing of_send_request(request)
 @cython.locals(outer=Py_ssize_t)
@@ -40,5 +116,18 @@ cdef list _repeated(Reader reader, int number, int user_data)
 cdef _command(Reader reader, int user_data)
 @cython.locals(outer=Py_ssize_t, command=object)
 cdef _user_data(Reader reader)
-@cython.locals(outer=Py_ssize_t, message_end=Py_ssize_t, message=Outgoing)
-cdef _outgoing(Reader reader)
+@cython.locals(request=MarkRead)
+cdef MarkRead _mark_read(Reader reader)
+cdef Outgoing _send(Reader reader)
+@cython.locals(message=Outgoing)
+cdef Outgoing _blank_message()
+@cython.locals(message_end=Py_ssize_t, event_end=Py_ssize_t, is_complete=bint)
+cdef Outgoing _message(Reader reader, int number)
+@cython.locals(outer=Py_ssize_t, command=object)
+cdef _cell(Reader reader)
+@cython.locals(entry=Delivery)
+cdef Delivery _delivery(Reader reader)
+@cython.locals(effect=Posted, outer=Py_ssize_t)
+cdef Posted _effect(Reader reader)
+@cython.locals(order=Order)
+cdef Order _order(Reader reader)

@@ -1,4 +1,4 @@
-"""Decodes the most frequent commands without protobuf objects: plain puts, sends and acknowledgements.
+"""The typed forms of the most frequent commands, and their decoders, which need no protobuf objects.
 
 A command is *plain* if it is encoded canonically and uses only the fields that are read here. Any other
 command is left to the protobuf runtime. Both decoders feed the same handlers, so the choice never affects
@@ -7,16 +7,20 @@ rows or results. Scanning pays only in compiled code, so the interpreter skips i
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from kvraft import compiled
-from kvraft.machine.protowire import Reader
+from kvraft.internal.v1 import cell_pb2, command_pb2
+from kvraft.machine.protowire import Reader, Writer
 from kvraft.v1 import message_pb2
 
 IS_ENABLED = compiled.in_use()
 
-_INT32_MAX = (1 << 31) - 1
+_INT32_MAX, _INT64_MAX = (1 << 31) - 1, (1 << 63) - 1
 _VIEW_MAX = message_pb2.SEND_VIEW_SERVICE
+_EVENT = message_pb2.CONTENT_TYPE_EVENT
 _SECONDS_MAX, _NANOS_MAX = 253_402_300_799, 999_999_999
 """Of a valid Timestamp."""
 
@@ -53,6 +57,10 @@ class Outgoing:
     """`Message.disappear_time`, or 0."""
     attachment: object = None
     """The file that `media` names, once it has been found (`media_shares.prepare`)."""
+    read_revision: int = 0
+    """`through_revision` of a `read` event, or 0."""
+    has_receipt: bool = False
+    """Whether `Message.receipt` is set."""
 
 
 @dataclass
@@ -66,12 +74,132 @@ class Acknowledgement:
     seqs: list[int]
 
 
-Plain = Put | Outgoing | Acknowledgement
+@dataclass
+class MarkRead:
+    """A `MarkReadRequest`."""
+
+    user_id: str
+    peer_id: str
+    group_id: str
+    through_revision: int
+    device_id: str
+    suppress_receipt: bool
+
+
+@dataclass
+class Order:
+    """An `Effect.Enqueue`: how a message is queued."""
+
+    due_ms: int = 0
+    expire_ms: int = 0
+    collapse_key: str = ""
+    honors_blocks: bool = False
+    device_id: str = ""
+    log_number: int = 0
+    log_floor_revision: int = 0
+    log_messages_from: int = 0
+    is_expendable: bool = False
+    is_kept: bool = False
+
+
+KEPT_COPY = Order(is_kept=True)
+"""Of the sender's copy of a message with history and no other options."""
+
+
+@dataclass
+class Marker:
+    """An `Effect.Marker`: how far a read marker has moved."""
+
+    after_revision: int
+    notifies: bool
+    blocked_ids: Sequence[str]
+    spans: Sequence[int]
+
+
+@dataclass
+class Posted:
+    """An `Effect` from another shard's outbox. `kind` names the field of its body."""
+
+    encoded: bytes
+    owner_ids: list[str]
+    revision: int
+    clock_ms: int
+    message: Outgoing | None
+    incarnations: list[int]
+    kind: str
+    body: Any
+    has_copy: bool
+
+    def parsed(self) -> cell_pb2.Effect:
+        """Returns the effect as a new protobuf message."""
+        effect = cell_pb2.Effect.FromString(self.encoded)
+        if effect.has_copy and self.kind == "enqueue":
+            effect.enqueue.is_kept = True
+        effect.has_copy = False
+        return effect
+
+    def sender_copy(self) -> Posted:
+        """Returns the `enqueue` effect for which `has_copy` stands."""
+        return Posted(
+            self.encoded,
+            self.owner_ids,
+            self.revision,
+            self.clock_ms,
+            self.message,
+            self.incarnations,
+            "enqueue",
+            KEPT_COPY,
+            False,
+        )
+
+
+@dataclass
+class Delivery:
+    """The `OutboxEntry` of a `deliver` command."""
+
+    source: int
+    destination: int
+    seq: int
+    effect: Posted
+    is_urgent: bool
+    has_previous_seq: bool
+    previous_seq: int
+
+
+@dataclass
+class Confirmation:
+    """The `OutboxEntry` of a `confirm` command."""
+
+    source: int
+    destination: int
+    seq: int
+
+
+Plain = Put | Outgoing | Acknowledgement | MarkRead | Delivery | Confirmation
 """An outgoing message stands for a send to a user, without media, times, collapse key or device payloads."""
+
+
+@dataclass
+class Scanned:
+    """What `scan` has read of a `Command`."""
+
+    commands: list[Plain | None]
+    """Those of its list, or itself; None for each that is not plain. Empty if the scan has failed."""
+    is_list: bool
+    is_whole: bool
+    """Whether the command is valid, and has nothing but `commands` and the fields below."""
+    principal: str
+    is_operator: bool
+    rights_revision: int
+    foreign_revision: int
+
+
+# --- from and to protobuf messages ----------------------------------------------------------------
 
 
 def outgoing(message: message_pb2.Message) -> Outgoing:
     """Converts any message."""
+    content_type = message.content_type
     return Outgoing(
         message.SerializeToString(deterministic=True),
         message.message_id,
@@ -79,7 +207,7 @@ def outgoing(message: message_pb2.Message) -> Outgoing:
         message.sender_device_id,
         message.user_id,
         message.group_id,
-        message.content_type,
+        content_type,
         message.payload,
         message.media if message.HasField("media") else None,
         message.conversation_id,
@@ -88,7 +216,159 @@ def outgoing(message: message_pb2.Message) -> Outgoing:
         False,
         False,
         message.disappear_time.ToMilliseconds() if message.HasField("disappear_time") else 0,
+        None,
+        message.event.read.through_revision if content_type == _EVENT else 0,
+        message.HasField("receipt"),
     )
+
+
+def posted(effect: cell_pb2.Effect) -> Posted:
+    """Converts any effect."""
+    kind, encoded = effect.WhichOneof("effect") or "", effect.message
+    body: Any = getattr(effect, kind, None)
+    if kind == "enqueue":
+        body = Order(**{field.name: value for field, value in body.ListFields()})
+    elif kind == "marker":
+        body = Marker(body.after_revision, body.notifies, body.blocked_ids[:], body.spans[:])
+    return Posted(
+        effect.SerializeToString(deterministic=True),
+        effect.owner_ids[:],
+        effect.revision,
+        effect.clock_ms,
+        outgoing(message_pb2.Message.FromString(encoded)) if encoded else None,
+        effect.incarnations[:],
+        kind,
+        body,
+        effect.has_copy,
+    )
+
+
+def delivery(entry: cell_pb2.OutboxEntry) -> Delivery:
+    """Converts any outbox entry."""
+    effect, has_previous = posted(entry.effect), entry.HasField("previous_seq")
+    return Delivery(
+        entry.source, entry.destination, entry.seq, effect, entry.is_urgent, has_previous, entry.previous_seq
+    )
+
+
+def encoded_body(kind: str, body: Any) -> bytes:
+    """Returns the last field of an encoded `Effect`."""
+    writer = Writer()
+    if kind == "enqueue":
+        _write_order(writer, body)
+    elif kind == "marker":
+        _write_marker(writer, body)
+    elif kind == "keep_for_sender" and body:
+        writer.integer(11, 1)
+    else:
+        return cell_pb2.Effect(**{kind: body}).SerializeToString(deterministic=True)
+    return writer.take()
+
+
+def _write_order(writer: Writer, order: Order) -> None:
+    start = writer.begin(10)
+    writer.integer(1, order.due_ms)
+    writer.integer(2, order.expire_ms)
+    writer.text(3, order.collapse_key)
+    writer.integer(4, order.honors_blocks)
+    writer.text(5, order.device_id)
+    writer.integer(6, order.log_number)
+    writer.integer(7, order.log_floor_revision)
+    writer.integer(8, order.log_messages_from)
+    writer.integer(9, order.is_expendable)
+    writer.integer(10, order.is_kept)
+    writer.end(start)
+
+
+def _write_marker(writer: Writer, marker: Marker) -> None:
+    start = writer.begin(12)
+    writer.integer(1, marker.after_revision)
+    writer.integer(2, marker.notifies)
+    for user_id in marker.blocked_ids:
+        writer.data(3, user_id.encode())
+    writer.integers(4, marker.spans)
+    writer.end(start)
+
+
+def read_event(revision: int, request: MarkRead, through_revision: int) -> Outgoing:
+    """Returns the `read` event of the command with this revision."""
+    event = _blank_message()
+    event.message_id, event.content_type, event.read_revision = f"event-{revision}", _EVENT, through_revision
+    event.sender_id, event.sender_device_id = request.user_id, request.device_id
+    event.user_id, event.group_id = "" if request.group_id else request.peer_id, request.group_id
+    writer = Writer()
+    writer.text(1, event.message_id)
+    writer.text(2, event.sender_id)
+    writer.text(3, event.sender_device_id)
+    writer.data(5 if event.group_id else 4, (event.group_id or event.user_id).encode())
+    writer.integer(6, _EVENT)
+    outer = writer.begin(12)
+    inner = writer.begin(3)
+    writer.integer(1, through_revision)
+    writer.end(inner)
+    writer.end(outer)
+    event.encoded = writer.take()
+    return event
+
+
+def sender_of(encoded: bytes) -> str:
+    """Returns the `sender_id` of a stored `Message`."""
+    reader = Reader(encoded)
+    reader.skip(1)
+    return reader.text(2)
+
+
+def is_read_event(encoded: bytes) -> bool:
+    """Returns whether a stored `Message` is a `read` event."""
+    reader = Reader(encoded)
+    for number in range(1, 6):
+        reader.skip(number)
+    return reader.integer(6) == _EVENT and reader.enter(12) > 0 and reader.enter(3) > 0
+
+
+# --- scanning -------------------------------------------------------------------------------------
+
+
+def scan(encoded: bytes) -> Scanned:
+    """Scans any bytes as a `Command`."""
+    scanned = Scanned([], False, False, "", False, 0, 0)
+    if IS_ENABLED:
+        try:
+            _scan(Reader(encoded), scanned)
+        except UnicodeDecodeError:
+            scanned.commands = []
+    return scanned
+
+
+def _scan(reader: Reader, scanned: Scanned) -> None:
+    if outer := reader.enter(7):
+        scanned.is_list, found = True, _repeated(reader, 1, 14)
+        if not reader.leave(outer):
+            return
+    else:
+        found = [_command(reader, 14)]
+    scanned.principal = reader.text(24)
+    scanned.is_operator = reader.integer(25, 1) == 1
+    scanned.rights_revision = reader.integer(26)
+    scanned.foreign_revision = reader.integer(30)
+    scanned.is_whole = reader.at == reader.end
+    if reader.skip_from(21):  # a request ID, or foreign rows
+        scanned.commands = found
+    for command in found:
+        if command is None:
+            scanned.is_whole = False
+
+
+def parse(data: bytes, scanned: Scanned) -> command_pb2.Command:
+    """Parses a command whose scan is not whole, and completes that. Raises DecodeError."""
+    command = command_pb2.Command.FromString(data)
+    scanned.is_list = command.HasField("list")
+    count = len(command.list.commands) if scanned.is_list else 1
+    if len(scanned.commands) != count or (not scanned.is_list and command.shard_key):
+        scanned.commands = [None] * count
+    scanned.principal, scanned.is_operator = command.principal, command.is_operator
+    scanned.rights_revision, scanned.foreign_revision = command.rights_revision, command.foreign_revision
+    return command
 
 
 def of_command(encoded: bytes, count: int) -> list[Plain | None]:
@@ -96,16 +376,8 @@ def of_command(encoded: bytes, count: int) -> list[Plain | None]:
 
     Returns one item for each, which is None unless it is plain.
     """
-    if IS_ENABLED:
-        reader = Reader(encoded)
-        if outer := reader.enter(7):  # list
-            found = _repeated(reader, 1, 14)
-            is_complete = reader.leave(outer)
-        else:
-            found, is_complete = [_command(reader, 14)], True
-        if is_complete and reader.skip_from(21) and len(found) == count:  # request ID and caller
-            return found
-    return [None] * count
+    found = scan(encoded).commands
+    return found if len(found) == count else [None] * count
 
 
 def of_write_batch(encoded: bytes, count: int) -> list[Plain | None]:
@@ -124,7 +396,7 @@ def of_send_request(request: message_pb2.SendMessageRequest) -> Outgoing | None:
     if not IS_ENABLED:
         return None
     reader = Reader(request.SerializeToString())
-    message = _outgoing(reader)
+    message = _send(reader)
     return message if reader.at == reader.end else None
 
 
@@ -144,6 +416,8 @@ def _command(reader: Reader, user_data: int) -> Plain | None:
         command = Put(key, reader.data(2))
     elif outer := reader.enter(user_data):
         command = _user_data(reader)
+    elif user_data == 14 and (outer := reader.enter(18)):
+        command = _cell(reader)
     else:
         return None
     return command if reader.leave(outer) else None
@@ -151,44 +425,144 @@ def _command(reader: Reader, user_data: int) -> Plain | None:
 
 def _user_data(reader: Reader) -> Plain | None:
     command: Plain | None
-    if outer := reader.enter(30):  # send_message
-        command = _outgoing(reader)
-    elif outer := reader.enter(31):  # acknowledge_messages
+    if outer := reader.enter(30):
+        command = _send(reader)
+    elif outer := reader.enter(31):
         user_id = reader.text(1)
         device_id = reader.text(2)
         epoch = reader.integer(3)
         through_seq = reader.integer(4)
         command = Acknowledgement(user_id, device_id, epoch, through_seq, reader.integers(5))
+    elif outer := reader.enter(63):
+        command = _mark_read(reader)
     else:
         return None
     return command if reader.leave(outer) else None
 
 
-def _outgoing(reader: Reader) -> Outgoing | None:
+def _mark_read(reader: Reader) -> MarkRead | None:
+    request = MarkRead.__new__(MarkRead)
+    request.user_id = reader.text(1)
+    request.peer_id = reader.text(2)
+    request.group_id = "" if request.peer_id else reader.text(3)
+    request.through_revision = reader.integer(4)
+    request.device_id = reader.text(5)
+    request.suppress_receipt = reader.integer(6, 1) == 1
+    return request if request.user_id else None
+
+
+def _send(reader: Reader) -> Outgoing | None:
     """Reads a `SendMessageRequest`."""
-    outer = reader.enter(1)
+    message = _message(reader, 1)
+    if message is None or message.group_id or message.read_revision:
+        return None
+    message.view = reader.integer(7, _VIEW_MAX)
+    message.keep_history = reader.integer(9, 1) == 1
+    message.copy_to_sender = reader.integer(10, 1) == 1
+    return message
+
+
+def _blank_message() -> Outgoing:
+    message = Outgoing.__new__(Outgoing)
+    message.payload, message.conversation_id = b"", ""
+    message.media = message.attachment = None
+    message.view = message.disappear_ms = message.read_revision = 0
+    message.request_receipt = message.keep_history = message.copy_to_sender = message.has_receipt = False
+    return message
+
+
+def _message(reader: Reader, number: int) -> Outgoing | None:
+    outer = reader.enter(number)
     if not outer:
         return None
-    message = Outgoing.__new__(Outgoing)
+    message, is_complete = _blank_message(), True
     message.encoded = reader.encoded[reader.at : reader.end]
     message.message_id = reader.text(1)
     message.sender_id = reader.text(2)
     message.sender_device_id = reader.text(3)
     message.user_id = reader.text(4)
-    message.group_id = ""
+    message.group_id = "" if message.user_id else reader.text(5)
     message.content_type = reader.integer(6, _INT32_MAX)
     message.payload = reader.data(7)
-    message.media = message.attachment = None
-    message.disappear_ms = 0
     message.conversation_id = reader.text(9)
-    is_time_valid = True
     if message_end := reader.enter(10):  # client_time
         reader.integer(1, _SECONDS_MAX)
         reader.integer(2, _NANOS_MAX)
-        is_time_valid = reader.leave(message_end)
+        is_complete = reader.leave(message_end)
     message.request_receipt = reader.integer(11, 1) == 1
-    is_complete = reader.leave(outer)
-    message.view = reader.integer(7, _VIEW_MAX)
-    message.keep_history = reader.integer(9, 1) == 1
-    message.copy_to_sender = reader.integer(10, 1) == 1
-    return message if is_complete and is_time_valid else None
+    if message.content_type == _EVENT and (message_end := reader.enter(12)):
+        if event_end := reader.enter(3):  # read
+            message.read_revision = reader.integer(1)
+            is_complete = reader.leave(event_end) and is_complete
+        is_complete = reader.leave(message_end) and is_complete
+    return message if reader.leave(outer) and is_complete else None
+
+
+def _cell(reader: Reader) -> Plain | None:
+    command: Plain | None
+    if outer := reader.enter(7):
+        command = _delivery(reader)
+    elif outer := reader.enter(8):
+        source = reader.integer(1, _INT32_MAX)
+        destination = reader.integer(2, _INT32_MAX)
+        command = Confirmation(source, destination, reader.integer(3))
+    else:
+        return None
+    return command if reader.leave(outer) else None
+
+
+def _delivery(reader: Reader) -> Delivery | None:
+    entry = Delivery.__new__(Delivery)
+    entry.source = reader.integer(1, _INT32_MAX)
+    entry.destination = reader.integer(2, _INT32_MAX)
+    entry.seq = reader.integer(3)
+    outer = reader.enter(4)
+    if not outer:
+        return None
+    effect = _effect(reader)
+    if not reader.leave(outer) or effect is None:
+        return None
+    entry.effect = effect
+    entry.is_urgent = reader.integer(5, 1) == 1
+    entry.previous_seq = reader.integer(6)
+    entry.has_previous_seq = entry.previous_seq > 0 or reader.zero(6)
+    return entry
+
+
+def _effect(reader: Reader) -> Posted | None:
+    """Reads an effect that has a message."""
+    effect = Posted.__new__(Posted)
+    effect.encoded, effect.owner_ids = reader.encoded[reader.at : reader.end], []
+    while owner_id := reader.text(1):
+        effect.owner_ids.append(owner_id)
+    effect.revision = reader.integer(2, _INT64_MAX)
+    effect.clock_ms = reader.integer(3, _INT64_MAX)
+    effect.message = _message(reader, 4)
+    effect.incarnations = reader.integers(6)
+    effect.has_copy = reader.integer(7, 1) == 1
+    if outer := reader.enter(10):
+        effect.kind, effect.body = "enqueue", _order(reader)
+    elif outer := reader.enter(12):
+        after_revision = reader.integer(1, _INT64_MAX)
+        effect.kind, effect.body = "marker", Marker(after_revision, reader.integer(2, 1) == 1, [], [])
+    elif reader.integer(11, 1):
+        effect.kind, effect.body = "keep_for_sender", True
+    else:
+        return None
+    is_complete = not outer or reader.leave(outer)
+    return effect if is_complete and effect.message is not None else None
+
+
+def _order(reader: Reader) -> Order:
+    order = Order.__new__(Order)
+    order.due_ms = reader.integer(1, _INT64_MAX)
+    order.expire_ms = reader.integer(2, _INT64_MAX)
+    order.collapse_key = reader.text(3)
+    order.honors_blocks = reader.integer(4, 1) == 1
+    order.device_id = reader.text(5)
+    order.log_number = reader.integer(6, _INT64_MAX)
+    order.log_floor_revision = reader.integer(7, _INT64_MAX)
+    order.log_messages_from = reader.integer(8, _INT64_MAX)
+    order.is_expendable = reader.integer(9, 1) == 1
+    order.is_kept = reader.integer(10, 1) == 1
+    return order

@@ -1,9 +1,12 @@
 """Reads and writes the protobuf wire format directly, for the most frequent messages.
 
-When compiled, this is several times as fast as going through message objects. Field numbers are below 2,048.
+`protowire.pyx` is the native form of this module, which is several times as fast as message objects. Field
+numbers are below 2,048.
 """
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 _VARINT, _FIXED64, _LENGTH = 0, 1, 2
 _UINT64_MAX = (1 << 64) - 1
@@ -35,17 +38,32 @@ class Reader:
         return value
 
     def integers(self, number: int) -> list[int]:
-        """Reads a packed field of positive uint64 values."""
+        """Reads a packed field of uint64 values."""
         values: list[int] = []
         start = self.at
         outer = self.enter(number)
         if outer:
-            while (value := self._varint(self.at)) != 0:
+            while (value := self._varint(self.at)) != 0 or self._is_zero(self.at):
                 values.append(value)
-                self.at = self._after
+                self.at = self._after if value else self.at + 1
             if not self.leave(outer):
                 self.at = start
         return values
+
+    def zero(self, number: int) -> bool:
+        """Reads an optional integer field if it is set to 0. Returns whether it is."""
+        if self._varint(self.at) != number << 3 | _VARINT or not self._is_zero(self._after):
+            return False
+        self.at = self._after + 1
+        return True
+
+    def skip(self, number: int) -> None:
+        """Moves past all values of a length-delimited field, empty ones included."""
+        while self._varint(self.at) == number << 3 | _LENGTH:
+            if self._is_zero(self._after):
+                self.at = self._after + 1
+            elif not self._sized(number):
+                return
 
     def data(self, number: int) -> bytes:
         """Reads a bytes field."""
@@ -91,6 +109,9 @@ class Reader:
         self.at = self._after + size
         return size
 
+    def _is_zero(self, at: int) -> bool:
+        return at < self.end and self.encoded[at] == 0
+
     def _field(self, tag: int) -> int:
         """Returns the varint that follows the next tag if that is `tag`, and otherwise 0."""
         return self._varint(self._after) if self._varint(self.at) == tag else 0
@@ -124,6 +145,19 @@ class Writer:
         if value:
             self._varint(number << 3 | _VARINT)
             self._varint(value)
+
+    def integers(self, number: int, values: Sequence[int]) -> None:
+        """Writes a packed field of uint64 values, unless it is empty."""
+        if values:
+            start = self.begin(number)
+            for value in values:
+                self._varint(value)
+            self.end(start)
+
+    def text(self, number: int, value: str) -> None:
+        """Writes a string field, unless it is empty."""
+        if value:
+            self.data(number, value.encode())
 
     def data(self, number: int, value: bytes) -> None:
         """Writes a bytes field or an encoded message field."""

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import NamedTuple
 
 from google.protobuf.message import Message
 
 from kvraft.api.reasons import Reason
 from kvraft.machine.records import KvRecord
 from kvraft.machine.send_result import SendResult
+from kvraft.v1.user_data_pb2 import UserDataResponse
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,13 +114,47 @@ class DoneResult:
     """There is nothing to say but that it is done."""
 
 
-class UserDataResult(NamedTuple):
-    """Of a command of user data."""
+DONE = DoneResult()
 
-    kind: str
-    """Its name in `UserDataCommand` and `UserDataResponse`."""
-    response: Message
-    """The response of its RPC, without a header."""
+
+class UserDataResult:  # noqa: PLW1641 - its response is mutable
+    """Of a command of user data. `kind` is its name in `UserDataCommand` and `UserDataResponse`.
+
+    The response may be given in encoded form, so that only the node that responds builds the message."""
+
+    __slots__ = ("_response", "kind")
+    __match_args__ = ("kind", "response")
+
+    def __init__(self, kind: str, response: Message | bytes) -> None:
+        self.kind, self._response = kind, response
+
+    @property
+    def response(self) -> Message:
+        """The response of its RPC, without a header."""
+        if isinstance(self._response, bytes):
+            self._response = _RESPONSE_TYPES[self.kind].FromString(self._response)
+        return self._response
+
+    def encoded(self) -> bytes:
+        """Returns the encoding of the response."""
+        response = self._response
+        return response if isinstance(response, bytes) else response.SerializeToString(deterministic=True)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, UserDataResult) and (self.kind, self.response) == (
+            other.kind,
+            other.response,
+        )
+
+    def __repr__(self) -> str:
+        return f"UserDataResult({self.kind!r}, {self.response!r})"
+
+
+_RESPONSE_TYPES: dict[str, type[Message]] = {
+    field.name: type(getattr(UserDataResponse(), field.name))
+    for field in UserDataResponse.DESCRIPTOR.fields
+    if field.message_type is not None
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +194,9 @@ def returned_bytes(result: Result | TxnOperationResult) -> int:
     if isinstance(result, SendResult):  # first, as most are
         return len(result.packed)
     if isinstance(result, UserDataResult):
-        return result.response.ByteSize()
+        return len(result.encoded())
+    if isinstance(result, DoneResult):
+        return 0
     match result:
         case PutResult(previous=record) | DeleteResult(previous=record):
             return 0 if record is None else len(record.value)

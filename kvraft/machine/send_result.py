@@ -6,16 +6,35 @@ therefore packed once, and converted to protobuf only for the response.
 
 from __future__ import annotations
 
-import struct
 from dataclasses import dataclass
 
+from kvraft.api import binary
+from kvraft.api.binary import Layout
 from kvraft.machine.protowire import Writer
 from kvraft.v1 import message_pb2
 
-# duplicate flag, outcome, revision, accept time, number of queues; followed by the devices
-_HEAD = struct.Struct("<?BQQI")
-# queue-full flag, sequence number, length of the IDs; followed by <user> 00 <device>
-_DEVICE = struct.Struct("<?QB")
+
+@dataclass
+class _Head:
+    """The beginning of a result. The devices follow."""
+
+    is_duplicate: bool
+    outcome: int
+    revision: int
+    accept_ms: int
+    queued_devices: int
+
+
+@dataclass
+class _Device:
+    """A queue of the message. `<user> 00 <device>` follows."""
+
+    is_full: bool
+    seq: int
+    names_bytes: int
+
+
+_HEAD, _DEVICE = Layout(_Head, "<?BQQI"), Layout(_Device, "<?QB")
 
 
 @dataclass
@@ -26,8 +45,10 @@ class SendResult:
 
     def add_device(self, device_id: str, seq: int | None, user_id: str = "") -> None:
         """Adds the message's sequence number in a device's queue, or None if the queue is full."""
-        names = user_id.encode() + b"\0" + device_id.encode()
-        self.packed += _DEVICE.pack(seq is None, seq or 0, len(names)) + names
+        names = binary.named(user_id.encode() if user_id else b"", b"\0", device_id)
+        self.packed = binary.joined(
+            self.packed, _DEVICE.encode(_Device(seq is None, seq or 0, len(names))), names
+        )
 
     def add_pending_members(self, count: int) -> None:
         """Adds the number of a group's members in other cells, in the form of a device without a name."""
@@ -37,53 +58,57 @@ class SendResult:
         """Returns the result for a duplicate of the message."""
         return SendResult(b"\x01" + self.packed[1:])
 
+    def _head(self) -> _Head:
+        head: _Head = _HEAD.decode(self.packed)
+        return head
+
     @property
     def revision(self) -> int:
-        return int(_HEAD.unpack_from(self.packed)[2])
+        return self._head().revision
 
     @property
     def accept_ms(self) -> int:
-        return int(_HEAD.unpack_from(self.packed)[3])
+        return self._head().accept_ms
 
     def write_for_sender(self, writer: Writer, header_fields: bytes = b"") -> int:
         """Like `tell_sender`, but writes the fields of the SendMessageResponse in encoded form.
         `header_fields` is an encoded ResponseHeader without a revision."""
-        is_duplicate, _, revision, accept_ms, _ = _HEAD.unpack_from(self.packed)
+        head = self._head()
         header = writer.begin(1)
         writer.fields(header_fields)
-        writer.integer(5, revision)
+        writer.integer(5, head.revision)
         writer.end(header)
-        writer.timestamp(2, accept_ms)
-        writer.integer(3, is_duplicate)
-        return int(revision)
+        writer.timestamp(2, head.accept_ms)
+        writer.integer(3, head.is_duplicate)
+        return head.revision
 
     def tell_sender(self, response: message_pb2.SendMessageResponse) -> int:
         """Fills in the sender's view, which must not reveal a block. Returns the message's revision."""
-        is_duplicate, _, revision, accept_ms, _ = _HEAD.unpack_from(self.packed)
-        response.header.revision = revision
+        head = self._head()
+        response.header.revision = head.revision
         time = response.accept_time
-        time.seconds, time.nanos = accept_ms // 1_000, accept_ms % 1_000 * 1_000_000
-        if is_duplicate:
+        time.seconds, time.nanos = head.accept_ms // 1_000, head.accept_ms % 1_000 * 1_000_000
+        if head.is_duplicate:
             response.duplicate = True
-        return int(revision)
+        return head.revision
 
     def tell_service(self, response: message_pb2.SendMessageResponse, user_id: str = "") -> int:
         """Fills in all fields and returns the revision. `user_id` is the recipient of a direct message."""
-        packed, at = self.packed, _HEAD.size
-        _, response.outcome, _, _, response.queued_devices = _HEAD.unpack_from(packed)
+        packed, at, head = self.packed, _HEAD.size, self._head()
+        response.outcome, response.queued_devices = head.outcome, head.queued_devices  # type: ignore[assignment]
         while at < len(packed):
-            is_full, seq, names_bytes = _DEVICE.unpack_from(packed, at)
-            at += _DEVICE.size + names_bytes
-            member_id, _, device_id = packed[at - names_bytes : at].decode().partition("\0")
+            device = _DEVICE.decode(packed[at : at + _DEVICE.size])
+            at += _DEVICE.size + device.names_bytes
+            member_id, _, device_id = packed[at - device.names_bytes : at].decode().partition("\0")
             if not device_id:
-                response.pending_members = seq
+                response.pending_members = device.seq
                 continue
             response.device_results.add(
-                user_id=member_id or user_id, device_id=device_id, seq=seq, queue_full=is_full
+                user_id=member_id or user_id, device_id=device_id, seq=device.seq, queue_full=device.is_full
             )
         return self.tell_sender(response)
 
 
 def accepted(outcome: int, revision: int, accept_ms: int, queued_devices: int) -> SendResult:
     """Returns the result of a new message, without devices."""
-    return SendResult(_HEAD.pack(False, outcome, revision, accept_ms, queued_devices))
+    return SendResult(_HEAD.encode(_Head(False, outcome, revision, accept_ms, queued_devices)))

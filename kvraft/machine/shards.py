@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterator
 from functools import partial
 
+from kvraft.api import binary
 from kvraft.api.shards import SHARDS, SLOTS_PER_SHARD, shard_of
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine.gaps import WithGaps
@@ -52,6 +53,8 @@ _PUSH_FEED, _PUSH_USER_AT = 0x0D, 9
 _CHANGE_FEED = 0x18
 _INDEXES = (CHANNELS, *(bytes((space,)) for space in (*_INDEXED_SLOT_AT, _PUSH_FEED, _CHANGE_FEED)))
 _MEDIA_STORE = b"\x0f\x00"
+_OF_OWNERS: dict[str, int] = {}
+"""A cache."""
 
 
 def cell(state: StateReader) -> cell_pb2.CellRow | None:
@@ -65,10 +68,21 @@ def first_slot(shard: int) -> bytes:
     return (shard * SLOTS_PER_SHARD).to_bytes(2)
 
 
+def of_owner(owner_id: str) -> int:
+    """Returns the shard of a user or group."""
+    known = _OF_OWNERS.get(owner_id)
+    return binary.cached(_OF_OWNERS, owner_id, shard_of(owner_id)) if known is None else known
+
+
 def of_row(row_key: bytes) -> int | None:
     """Returns the shard of a row that moves with its shard, and None for any other."""
     at = len(ANSWERS) + 4 if row_key.startswith(ANSWERS) else _SLOT_AT.get(row_key[0])
-    return None if at is None else int.from_bytes(row_key[at : at + 2].ljust(2, b"\0")) // SLOTS_PER_SHARD
+    if at is None:
+        return None
+    return (
+        binary.number_at(row_key if len(row_key) >= at + 2 else row_key.ljust(at + 2, b"\0"), at, 2)
+        // SLOTS_PER_SHARD
+    )
 
 
 def location(row_key: bytes) -> int | None:

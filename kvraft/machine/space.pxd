@@ -1,5 +1,10 @@
+cimport cython
+
 from kvraft.machine.records cimport encode_next
 
+@cython.final
+@cython.freelist(4)
+@cython.no_gc
 cdef class KvSpace:
     cdef public object caller, revision, state
     cdef public Py_ssize_t work

@@ -8,6 +8,7 @@ applied index. Log replay restores unflushed changes. All code is synchronous; t
 Modules:
 
     interfaces      the storage API used by the node
+    row_access      reads and writes of single rows from compiled code
     log             the Raft log
     state           the state store
     data_directory  directory layout, lock and format check

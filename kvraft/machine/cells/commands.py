@@ -7,7 +7,7 @@ from collections.abc import Generator
 from itertools import islice
 
 from kvraft.api.reasons import Reason
-from kvraft.internal.v1.cell_pb2 import CellCommand, CellRow, EndSessionsCommand, HoldCommand, OutboxEntry
+from kvraft.internal.v1.cell_pb2 import CellCommand, CellRow, EndSessionsCommand, HoldCommand
 from kvraft.machine import features, keys, lease_commands, shards
 from kvraft.machine.cells import (
     copies,
@@ -22,7 +22,8 @@ from kvraft.machine.cells import (
     routing,
 )
 from kvraft.machine.errors import UnknownCommandError
-from kvraft.machine.results import DoneResult, Failed
+from kvraft.machine.plain import Confirmation, Delivery
+from kvraft.machine.results import DONE, DoneResult, Failed
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.auth import audit
 from kvraft.machine.users.core import outbox, traces
@@ -33,31 +34,40 @@ from kvraft.v1.admin_pb2 import AuditEntry
 
 SESSIONS_AT_ONCE_MAX = 1_000
 HELD = "a backup is in progress"
+_NOT_SHARDED = "the cluster is not sharded; add a cell first"
 _HOLD = struct.Struct(">QQ")
 
 
+def deliver(space: UserSpace, entry: Delivery) -> DoneResult | Failed | Generator[int, None, DoneResult]:
+    """Applies a `deliver` command, or returns the steps that do."""
+    if space.shards is None:
+        return directory.refused(_NOT_SHARDED)
+    is_paused = bool(_hold_id(space))
+    done = routing.refusal(space.shards, entry.destination, False) or inbox.deliver(space, entry, is_paused)
+    return routing.MOVING if is_paused and isinstance(done, Failed) else done
+
+
+def confirm(space: UserSpace, entry: Confirmation) -> DoneResult | Failed:
+    """Applies a `confirm` command."""
+    if space.shards is None:
+        return directory.refused(_NOT_SHARDED)
+    if failed := routing.refusal(space.shards, entry.source, False):
+        return failed
+    if posted_ms := outbox.confirm(space, entry.source, entry.destination, entry.seq):
+        residue.note_if_overtaken(space, posted_ms)
+    return DONE
+
+
 def apply(space: UserSpace, command: CellCommand) -> Generator[int, None, DoneResult | Failed]:
-    """Applies a command in steps (`users.registry.Steps`). Raises UnknownCommandError."""
-    space.touched.cells |= command.WhichOneof("command") not in ("deliver", "confirm")
+    """Applies any command but `deliver` and `confirm`, in steps (`users.registry.Steps`). Raises
+    UnknownCommandError."""
+    space.touched.cells = True
     if command.HasField("join"):
         return _join(space, command.join) or DoneResult()
     table, failed = space.shards, None
     if table is None:
-        return directory.refused("the cluster is not sharded; add a cell first")
+        return directory.refused(_NOT_SHARDED)
     match kind := command.WhichOneof("command"):
-        case "deliver":
-            entry = command.deliver
-            is_paused = bool(_hold_id(space))
-            steps = routing.refusal(table, entry.destination, False) or inbox.deliver(
-                space, entry, is_paused=is_paused
-            )
-            if isinstance(steps, Failed):
-                return routing.MOVING if is_paused else steps
-            yield from steps
-        case "confirm":
-            entry = command.confirm
-            if not (failed := routing.refusal(table, entry.source, False)):
-                _confirm(space, entry)
         case "change_map":
             if command.change_map.HasField("begin") and _hold_id(space):
                 return directory.refused(HELD)
@@ -104,11 +114,6 @@ def _after_restore(space: UserSpace, command: CellCommand) -> Generator[int, Non
         case _:
             restores.record_progress(space, command.repaired)
     return None
-
-
-def _confirm(space: UserSpace, entry: OutboxEntry) -> None:
-    if posted_ms := outbox.confirm(space, entry.source, entry.destination, entry.seq):
-        residue.note_if_overtaken(space, posted_ms)
 
 
 def _join(space: UserSpace, row: CellRow) -> Failed | None:

@@ -13,7 +13,7 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import ShardMap
 
 AUTH_ROWS = (keys.AUTH, keys.REVOCATION)
-"""The switch, quotas, roles, principals, tokens and issuers."""
+"""The switch, quotas, lifetime policy, roles, principals, tokens and issuers."""
 
 
 def copy_map(space: UserSpace, shard_map: ShardMap) -> None:
@@ -27,13 +27,24 @@ def auth_revision(state: StateReader) -> int:
     return row_pb2.AuthRow.FromString(state.get(keys.AUTH) or b"").revision
 
 
+def auth_version(state: StateReader) -> tuple[int, bytes | None]:
+    """Returns a value that changes with the auth rows. Finalizing adds the policy without a revision."""
+    return auth_revision(state), state.get(keys.POLICY)
+
+
 def copy_auth(space: UserSpace, command: RowsCommand) -> None:
     """Replaces the auth rows with newer ones."""
     rows = {row.key: row.value for row in command.rows if AUTH_ROWS[0] <= row.key < AUTH_ROWS[1]}
     revision = row_pb2.AuthRow.FromString(rows.get(keys.AUTH, b"")).revision
     current = auth_revision(space.state)
+    # A cell records a policy when it is raised or restored, which changes no revision. The copy has priority,
+    # but one from before the cluster was raised has none. At level 3, that means the standard policy.
+    own_policy = space.get(keys.POLICY)
+    if own_policy is not None and space.level >= features.LIFETIME_POLICY:
+        rows.setdefault(keys.POLICY, own_policy)
+    has_news = revision > current or (revision == current and rows.get(keys.POLICY) != own_policy)
     # At revision 0, a new cell gives up its default quotas if the cluster has none.
-    if revision <= current and (current or space.level < features.FAIR_SHARES):
+    if not has_news and (current or space.level < features.FAIR_SHARES):
         return
     space.advance_to(revision)  # open calls compare it with this cell's revisions
     stored = dict(space.state.scan(*AUTH_ROWS))

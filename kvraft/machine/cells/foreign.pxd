@@ -1,8 +1,10 @@
 cimport cython
 
+from kvraft.machine cimport shards
 from kvraft.machine.users.core.space cimport UserSpace
 
 @cython.final
+@cython.no_gc
 cdef class WithForeignRows:
     cdef dict _rows
     cdef object _state
@@ -11,4 +13,4 @@ cdef class WithForeignRows:
     cdef bint _is_own(self, bytes key) except -1
     cpdef get(self, bytes key)
 
-cpdef attach(UserSpace space, bytes table, command)
+cpdef attach(UserSpace space, bytes table, revision, command)

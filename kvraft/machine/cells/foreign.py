@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from kvraft.internal.v1 import cell_pb2, command_pb2
+from kvraft.internal.v1 import cell_pb2
+from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import features, shards
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import entries
@@ -47,9 +48,11 @@ class WithForeignRows:
         return iter(sorted(found, reverse=reverse))
 
 
-def attach(space: UserSpace, table: bytes, command: command_pb2.Command) -> None:
-    """Gives a command access to its foreign rows, and a revision that follows them."""
-    space.foreign = WithForeignRows(space.state, table, command.foreign_rows)
-    if command.foreign_revision and space.level >= features.CAUSAL_REVISIONS:
-        space.advance_to(command.foreign_revision + 1)
-        space.has_foreign_rows, space.lacks_foreign_rows = True, command.lacks_foreign_rows
+def attach(space: UserSpace, table: bytes, revision: int, command: Command | None) -> None:
+    """Gives a command access to its foreign rows, and a revision that follows their `revision`. Without a
+    parsed `command`, there are no rows."""
+    space.foreign = WithForeignRows(space.state, table, () if command is None else command.foreign_rows[:])
+    if revision and space.level >= features.CAUSAL_REVISIONS:
+        space.advance_to(revision + 1)
+        space.has_foreign_rows = True
+        space.lacks_foreign_rows = command is not None and command.lacks_foreign_rows

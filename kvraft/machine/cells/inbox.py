@@ -12,16 +12,18 @@ cannot make a backup inconsistent, or becomes a preview (`users.core.previews`).
 
 from __future__ import annotations
 
-import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable
 from dataclasses import dataclass
 from itertools import chain
 
+from kvraft.api import binary
+from kvraft.api.binary import Layout
 from kvraft.api.shards import SHARDS
-from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
-from kvraft.machine import features, work
+from kvraft.internal.v1.cell_pb2 import Effect
+from kvraft.machine import features, plain, work
 from kvraft.machine.cells import residue, retried_sends, routing
-from kvraft.machine.results import Failed
+from kvraft.machine.plain import Delivery, Posted
+from kvraft.machine.results import DONE, DoneResult, Failed
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.core import effects, outbox, placement, previews
 from kvraft.machine.users.core.space import UserSpace
@@ -29,7 +31,6 @@ from kvraft.machine.users.messages import copies
 from kvraft.storage.interfaces import StateReader
 
 _DEVICES_OF_USER = 2
-_POSITION = struct.Struct(">4Q")
 
 
 @dataclass
@@ -44,48 +45,78 @@ class Position:
     only with a higher revision."""
 
 
+_POSITION = Layout(Position, ">4Q", True)
+
+
 def position(state: StateReader, source: int, destination: int) -> Position:
     """Returns the position of a channel."""
-    row = state.get(outbox.inbox_key(source, destination)) or b""
-    applied, received, early_revision, early_seq = _POSITION.unpack(row.ljust(_POSITION.size, b"\0"))
-    return Position(applied, max(applied, received), early_revision, early_seq)
+    at: Position = _POSITION.decode(state.get(outbox.inbox_key(source, destination)) or b"")
+    at.received = max(at.applied, at.received)
+    return at
 
 
 def _store(space: UserSpace, source: int, destination: int, at: Position) -> None:
-    row = _POSITION.pack(at.applied, at.received, at.early_revision, at.early_seq)
     if max(at.received, at.early_seq) <= at.applied:
-        row = row[: outbox.APPLIED_BYTES]
+        row = binary.numbered(b"", b"", at.applied)
+    else:
+        row = _POSITION.encode(at).ljust(_POSITION.size, b"\0")
     key = outbox.inbox_key(source, destination)
     space.put(key, row, space.get(key))
 
 
-def deliver(space: UserSpace, entry: OutboxEntry, *, is_paused: bool) -> Iterator[int] | Failed:
-    """Returns the steps that apply or receive an entry, or a failure if it must be sent again later."""
+def deliver(
+    space: UserSpace, entry: Delivery, is_paused: bool
+) -> DoneResult | Failed | Generator[int, None, DoneResult]:
+    """Applies or receives an entry, or returns the steps that do. Fails if it must be sent again later."""
     at = position(space.state, entry.source, entry.destination)
-    names_previous = entry.HasField("previous_seq") and space.level >= features.CELL_RESTORE
-    previous = entry.previous_seq if names_previous else entry.seq - 1
+    names_previous = entry.has_previous_seq and space.level >= features.CELL_RESTORE
+    previous = entry.previous_seq if names_previous else max(entry.seq, 1) - 1
     if not is_paused and previous <= at.applied:
-        return _steps(space, entry, at, is_applied=True) if entry.seq > at.applied else iter(())
+        return _accept(space, entry, at, True) if entry.seq > at.applied else DONE
     if entry.is_urgent and space.level >= features.URGENT_DELIVERY and previous <= at.received:
-        return _steps(space, entry, at, is_applied=False) if entry.seq > at.received else iter(())
+        return _accept(space, entry, at, False) if entry.seq > at.received else DONE
     return routing.MOVING
 
 
-def _steps(space: UserSpace, entry: OutboxEntry, at: Position, *, is_applied: bool) -> Iterator[int]:
-    effect, queues = entry.effect, len(entry.effect.owner_ids) * _DEVICES_OF_USER
-    if effect.HasField("change"):
-        yield copies.work_ahead(space, effect.owner_ids)
+def _accept(
+    space: UserSpace, entry: Delivery, at: Position, is_applied: bool
+) -> DoneResult | Generator[int, None, DoneResult]:
+    effect = entry.effect
+    if effect.kind == "change":
+        work_ahead = copies.work_ahead(space, effect.owner_ids)
+    elif effect.kind in ("erased", "cancellation"):
+        work_ahead = work.ENDLESS
     else:
-        is_unbounded = effect.WhichOneof("effect") in ("erased", "cancellation")
-        yield work.ENDLESS if is_unbounded else work.ahead_for_queues(queues)
-    due = _advance(space, entry, at, is_applied)
-    if is_applied and entry.seq > at.applied + 1:
-        due = chain(_skip(space, entry, at), due)
-    for arrival_revision, each in due:
+        work_ahead = work.ahead_for_queues(len(effect.owner_ids) * _DEVICES_OF_USER)
+    if work_ahead:
+        return _in_steps(space, entry, at, is_applied, work_ahead)
+    for arrival_revision, each in _due(space, entry, at, is_applied):
+        for _ in retried_sends.receive(space, entry, each, arrival_revision):
+            pass
+    return DONE
+
+
+def _in_steps(
+    space: UserSpace, entry: Delivery, at: Position, is_applied: bool, work_ahead: int
+) -> Generator[int, None, DoneResult]:
+    yield work_ahead
+    for arrival_revision, each in _due(space, entry, at, is_applied):
         yield from retried_sends.receive(space, entry, each, arrival_revision)
+    return DONE
 
 
-def _skip(space: UserSpace, entry: OutboxEntry, at: Position) -> list[tuple[int, Effect]]:
+def _due(space: UserSpace, entry: Delivery, at: Position, is_applied: bool) -> Iterable[tuple[int, Posted]]:
+    due = _advance(space, entry, at, is_applied)
+    return (
+        chain(_converted(_skip(space, entry, at)), due) if is_applied and entry.seq > at.applied + 1 else due
+    )
+
+
+def _converted(found: Iterable[tuple[int, Effect]]) -> Iterable[tuple[int, Posted]]:
+    return ((arrival_revision, plain.posted(each)) for arrival_revision, each in found)
+
+
+def _skip(space: UserSpace, entry: Delivery, at: Position) -> list[tuple[int, Effect]]:
     """Passes over the entries that a restore has lost. Returns those of which users have seen previews."""
     if entry.destination != effects.HOME:
         row = placement.restore_row(space.state, entry.destination)
@@ -102,28 +133,35 @@ def _flush(_space: UserSpace, _owners: object, _effect: effects.Effect) -> None:
 
 
 def _advance(
-    space: UserSpace, entry: OutboxEntry, at: Position, is_applied: bool
-) -> Iterable[tuple[int, Effect]]:
+    space: UserSpace, entry: Delivery, at: Position, is_applied: bool
+) -> Iterable[tuple[int, Posted]]:
     """Stores the channel's new position. Returns the due effects, with their revisions of arrival."""
     effect = entry.effect
     space.advance_to(effect.revision + 1)
     residue.note_if_overtaken(space, effect.clock_ms)
     applied = entry.seq if is_applied else at.applied
     new = Position(applied, max(at.received, entry.seq), at.early_revision, at.early_seq)
-    due: Iterable[tuple[int, Effect]] = [(space.revision, effect)] if is_applied else []
-    if previews.is_visible(effect):
-        if not is_applied:
-            previews.add(space, entry, fanout.without_blockers(space.state, effect))
-        elif entry.seq <= at.received:  # what users have seen stands, whomever they have blocked since
-            due = previews.take(space, entry)
-    elif effects.may_be_early(effect):
-        is_done = (effect.revision, entry.seq) <= (at.early_revision, at.early_seq)
-        due = [] if is_done else [(space.revision, effect)]
-        if not is_done and not is_applied:
-            new.early_revision, new.early_seq = effect.revision, entry.seq
+    due = _early(space, entry, effect.sender_copy(), new) if effect.has_copy else []
+    is_visible, taken = previews.is_visible(effect), None
+    if not is_visible and effects.may_be_early(effect):
+        due = _early(space, entry, effect, new)
+    elif not is_visible or (is_applied and entry.seq > at.received):
+        due += [(space.revision, effect)] if is_applied else []
+    elif is_applied:  # what users have seen stands, whomever they have blocked since
+        taken = _converted(previews.take(space, entry))
+    else:
+        previews.add(space, entry, fanout.without_blockers(space.state, effect.parsed()))
     _store(space, entry.source, entry.destination, new)
     space.touched.received[entry.source, entry.destination] = new.received
-    return due
+    return due if taken is None else chain(due, taken)
+
+
+def _early(space: UserSpace, entry: Delivery, effect: Posted, new: Position) -> list[tuple[int, Posted]]:
+    """Returns an effect that may be early as due, unless it has taken effect. Updates the new position."""
+    is_done = (effect.revision, entry.seq) <= (new.early_revision, new.early_seq)
+    if not is_done and new.applied < entry.seq:
+        new.early_revision, new.early_seq = effect.revision, entry.seq
+    return [] if is_done else [(space.revision, effect)]
 
 
 def after_restore(space: UserSpace) -> None:

@@ -7,19 +7,18 @@ another form.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from functools import cache
-from itertools import zip_longest
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import DecodeError, Message
 
 from kvraft.api import media_uris
-from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import plain, shards
+from kvraft.machine import shards
 from kvraft.machine.caller import END_USER
+from kvraft.machine.plain import Acknowledgement, Delivery, MarkRead, Outgoing, Plain, Scanned
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import change_rows
 from kvraft.machine.users.core import keys, traces
@@ -34,38 +33,66 @@ _USER_KIND = keys.user_key("")[3:4]
 _Reader = Callable[[Any, set[str]], None]
 
 
-def untraced(
-    state: StateReader, table: bytes, command: Command, scanned: Sequence[plain.Plain | None] = ()
-) -> set[bytes]:
+def untraced(state: StateReader, table: bytes, scanned: Scanned, command: Command | None) -> set[bytes]:
     """Returns the digests of the users that a command or a list names, and of whom there is no trace.
-    `scanned` is from `plain.of_command`. It saves the search of the fields, and never affects the result."""
-    found = set[str]()
-    caller = command.principal.removeprefix(END_USER) if command.principal.startswith(END_USER) else ""
-    for each, known in zip_longest(command.list.commands or (command,), scanned):
+    `command` is None if `scanned` is whole. Scanning saves a search, and never affects the result."""
+    found: set[str] = set()
+    part: Command | None
+    caller = scanned.principal[len(END_USER) :] if scanned.principal.startswith(END_USER) else ""
+    for at, known in enumerate(scanned.commands):
         named = {caller}
-        kind = each.WhichOneof("command")
-        if kind == "user_data":
-            if isinstance(known, plain.Outgoing):
-                named.update((known.sender_id, known.user_id, known.group_id))
-            elif isinstance(known, plain.Acknowledgement):
-                named.add(known.user_id)
-            else:
-                _message(each.user_data, named)
-            for row in each.foreign_rows:
-                _row_key(row.key, named)
-            named.discard("")
-            if _are_at_home(table, named):
-                continue
-        elif kind == "cell" and each.cell.WhichOneof("command") not in _WITHOUT_USERS:
-            _message(each.cell, named)
-        found |= named
-    found.discard("")
-    return {user for user in map(revocations.digest, found) if not traces.has(state, user)}
+        if known is None:
+            assert command is not None
+            part = command.list.commands[at] if scanned.is_list else command
+            is_user_data = _parsed(part, named)
+        else:
+            part = None if scanned.is_list else command  # a plain command in a list has no foreign rows
+            is_user_data = _plain(known, named)
+        for row in part.foreign_rows[:] if is_user_data and part is not None else ():
+            _row_key(row.key, named)
+        named.discard("")
+        if not (is_user_data and _are_at_home(table, named)):
+            found |= named
+    if caller and not scanned.commands:
+        found.add(caller)
+    missing = set()
+    for user_id in found:
+        if not traces.has(state, user := revocations.digest(user_id)):
+            missing.add(user)
+    return missing
+
+
+def _plain(command: Plain, named: set[str]) -> bool:
+    """Like `_parsed`."""
+    if isinstance(command, Delivery):
+        named.update(command.effect.owner_ids)
+        assert command.effect.message is not None
+        _plain(command.effect.message, named)
+        return False
+    if isinstance(command, Outgoing):
+        named.update((command.sender_id, command.user_id, command.group_id))
+    elif isinstance(command, MarkRead):
+        named.update((command.user_id, command.peer_id, command.group_id))
+    elif isinstance(command, Acknowledgement):
+        named.add(command.user_id)
+    else:
+        return False
+    return True
+
+
+def _parsed(command: Command, named: set[str]) -> bool:
+    """Adds the IDs in a single command. Returns whether it is one of user data."""
+    if command.HasField("user_data"):
+        _message(command.user_data, named)
+        return True
+    if command.HasField("cell") and command.cell.WhichOneof("command") not in _WITHOUT_USERS:
+        _message(command.cell, named)
+    return False
 
 
 def _are_at_home(table: bytes, owner_ids: set[str]) -> bool:
     """A command that names only one shard of this cell stays with that shard's rows."""
-    named = {shard_of(each) for each in owner_ids}
+    named = {shards.of_owner(each) for each in owner_ids}
     return len(named) == 1 and table[named.pop()] in shards.COMPLETE
 
 

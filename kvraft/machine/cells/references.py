@@ -139,7 +139,8 @@ def _compare_member(state: StateReader, reference: Reference.Member, shard: int)
     listed = int.from_bytes(state.get(keys.user_group_key(user_id, group_id)) or b"")
     repair = Reference(member={"group_id": group_id, "user_id": user_id, "listed_revision": listed})
     if joined != listed:
-        if shard != shard_of(user_id if listed else group_id):
+        # The group reports its members, because a user who is erased before the repair lists nothing.
+        if shard != shard_of(group_id if joined else user_id):
             return None  # the other shard reports it
         since = [f"since revision {each}" if each else "not at all" for each in (joined, listed)]
         detail = f"has {user_id!r} as a member {since[0]}, and is in their list {since[1]}"

@@ -9,6 +9,7 @@ erasures that the notice no longer lists.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import lru_cache
 from itertools import islice
 
 from kvraft.internal.v1.cell_pb2 import ErasedUser, ErasureNotice
@@ -71,10 +72,15 @@ def _may_hold(space: UserSpace, erased: Iterable[ErasedUser]) -> bool:
     return any(traces.may_hold(space.state, each.digest, each.create_ms) for each in erased)
 
 
+@lru_cache(maxsize=4)  # every outbox entry is compared with it
+def _erase_ms(row: bytes | None) -> int:
+    return ErasureNotice.FromString(row or b"").erase_ms
+
+
 def note_if_overtaken(space: UserSpace, posted_ms: int) -> None:
     """Requires another rewrite for an outbox entry that may name a user who has been erased since."""
-    known = notice(space.state)
-    if posted_ms <= known.erase_ms:
+    if posted_ms <= _erase_ms(space.get(shards.ERASURE_NOTICE)):
+        known = notice(space.state)
         erased = (each for each in known.recent if posted_ms <= each.erase_ms)
         if posted_ms <= _unlisted(known)[1] or _may_hold(space, erased):
             rewrites.note(space)

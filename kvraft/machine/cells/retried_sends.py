@@ -10,16 +10,17 @@ timer deletes each row after the deduplication window, so that an idle channel d
 
 from __future__ import annotations
 
-import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 
+from kvraft.api import binary
 from kvraft.api.limits import REMEMBERED_MS
-from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
-from kvraft.machine import features
-from kvraft.machine.plain import outgoing
+from kvraft.internal.v1.cell_pb2 import Effect
+from kvraft.machine import features, plain
+from kvraft.machine.plain import Delivery, Outgoing, Posted
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.core import effects, journal, keys, outbox, timers
+from kvraft.machine.users.core.row_kinds import Kind, Timer
 from kvraft.machine.users.core.rows import devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import history_rows, removals, revisions, threads
@@ -28,11 +29,13 @@ from kvraft.machine.users.queues.queued_copies import Search
 from kvraft.v1.message_pb2 import CONTENT_TYPE_EVENT, Message
 
 RECORDS_MAX, WINDOW_MS = 500, 300_000
-_RECORD = struct.Struct(">8sQQ")
+_REVISION_AT, _TIME_AT, _RECORD_BYTES = 8, 16, 24
 _RECENT, _LOST = b"r", b"l"
 _NO_DEVICE = "\0"
 TIMER = b"r"
 _HOUR_MS = 3_600_000
+_HASH = blake2b(digest_size=8)
+"""An empty hash state; copying it is faster than creating one."""
 
 
 def is_row(row_key: bytes) -> bool:
@@ -42,11 +45,10 @@ def is_row(row_key: bytes) -> bool:
 
 def deadline(row: bytes) -> int:
     """Returns when a row is deleted. Rounding lets a busy channel move its timer only once an hour."""
-    newest_ms: int = _RECORD.unpack_from(row, len(row) - _RECORD.size)[2]
+    newest_ms = binary.number_at(row, len(row) - _RECORD_BYTES + _TIME_AT)
     return (newest_ms // _HOUR_MS + 2) * _HOUR_MS + REMEMBERED_MS
 
 
-@timers.fires(TIMER)
 def _expire(space: UserSpace, row_key: bytes) -> None:
     if (row := space.get(row_key)) is not None:
         space.delete(row_key, row)
@@ -65,57 +67,71 @@ def _store(space: UserSpace, row_key: bytes, row: bytes, previous: bytes | None)
         space.put(row_key, row, previous)
 
 
-def receive(space: UserSpace, entry: OutboxEntry, effect: Effect, arrival_revision: int) -> Iterator[int]:
+def receive(space: UserSpace, entry: Delivery, effect: Posted, arrival_revision: int) -> Iterable[int]:
     """Like `effects.receive`, but gives no user a message that the channel of `entry` has brought before."""
-    if effect.WhichOneof("effect") in ("enqueue", "keep_for_sender") and space.level >= features.CELL_RESTORE:
-        message = Message.FromString(effect.message)
-        is_send = message.content_type != CONTENT_TYPE_EVENT and not message.HasField("receipt")
-        if is_send and (earlier := _record(space, entry, effect, message)):
-            return _receive_retry(space, effect, arrival_revision, message, earlier)
+    message = effect.message
+    if message is not None and effect.kind in ("enqueue", "keep_for_sender"):
+        is_send = message.content_type != CONTENT_TYPE_EVENT and not message.has_receipt
+        if (
+            is_send
+            and space.level >= features.CELL_RESTORE
+            and (earlier := _record(space, entry, effect, message))
+        ):
+            return _receive_retry(space, effect.parsed(), arrival_revision, earlier)
     return effects.receive(space, effect, arrival_revision)
 
 
-def _record(space: UserSpace, entry: OutboxEntry, effect: Effect, message: Message) -> dict[str, int]:
+def _record(space: UserSpace, entry: Delivery, effect: Posted, message: Outgoing) -> dict[str, int]:
     """Records a message. Returns its earlier revision for each owner who had it before the restore."""
     prefix = outbox.inbox_key(0x8000 + entry.source, entry.destination)
-    previous = space.get(prefix + _RECENT)
+    recent_key = binary.joined(prefix, _RECENT)
+    previous = space.get(recent_key)
     recent, digests, earlier = previous or b"", _digests(effect, message), {}
     if 0 < (restored := outbox.restore_revision(entry.seq)) <= effect.revision:
         stored = space.get(prefix + _LOST)
         lost = stored or b""
-        if recent and _RECORD.unpack_from(recent)[1] < restored:
+        if recent and binary.number_at(recent, _REVISION_AT) < restored:
             lost, recent = lost + recent, b""
         lost = _trimmed(lost, effect.clock_ms - REMEMBERED_MS, 2 * RECORDS_MAX)
         _store(space, prefix + _LOST, lost, stored)
         known = lost + recent  # a sender's copy can overtake earlier entries
         for owner_id, digest in digests.items():
             at = known.rfind(digest)
-            if at >= 0 and not at % _RECORD.size and _RECORD.unpack_from(known, at)[1] < restored:
-                earlier[owner_id] = _RECORD.unpack_from(known, at)[1]
+            if at >= 0 and not at % _RECORD_BYTES and binary.number_at(known, at + _REVISION_AT) < restored:
+                earlier[owner_id] = binary.number_at(known, at + _REVISION_AT)
     for digest in digests.values():
-        recent += _RECORD.pack(digest, effect.revision, effect.clock_ms)
-    _store(space, prefix + _RECENT, _trimmed(recent, effect.clock_ms - WINDOW_MS, RECORDS_MAX), previous)
+        recent = binary.numbered(recent, binary.numbered(digest, b"", effect.revision), effect.clock_ms)
+    _store(space, recent_key, _trimmed(recent, effect.clock_ms - WINDOW_MS, RECORDS_MAX), previous)
     return earlier
 
 
-def _digests(effect: Effect, message: Message) -> dict[str, bytes]:
-    ids = (message.sender_id, message.user_id, message.group_id, message.message_id, effect.enqueue.device_id)
-    name = bytes((effect.keep_for_sender,)) + fingerprint(outgoing(message)) + "\0".join((*ids, "")).encode()
-    return {each: blake2b(name + each.encode(), digest_size=8).digest() for each in effect.owner_ids}
+def _digests(effect: Posted, message: Outgoing) -> dict[str, bytes]:
+    is_kept = effect.kind == "keep_for_sender"
+    device_id = "" if is_kept else effect.body.device_id
+    ids = f"{message.sender_id}\0{message.user_id}\0{message.group_id}\0{message.message_id}\0{device_id}\0"
+    name, digests = binary.named(b"\1" if is_kept else b"\0", fingerprint(message), ids), {}
+    for owner_id in effect.owner_ids:
+        hashed = _HASH.copy()
+        hashed.update(binary.named(name, b"", owner_id))
+        digests[owner_id] = hashed.digest()
+    return digests
 
 
 def _trimmed(records: bytes, through_ms: int, count: int) -> bytes:
-    start = max(0, len(records) - count * _RECORD.size)
-    while start < len(records) and _RECORD.unpack_from(records, start)[2] <= through_ms:
-        start += _RECORD.size
-    return records[start:]
+    start = max(0, len(records) - count * _RECORD_BYTES)
+    while (
+        start < len(records) and through_ms >= 0 and binary.number_at(records, start + _TIME_AT) <= through_ms
+    ):
+        start += _RECORD_BYTES
+    return records[start:] if start else records
 
 
 def _receive_retry(
-    space: UserSpace, effect: Effect, arrival_revision: int, message: Message, earlier: dict[str, int]
+    space: UserSpace, effect: Effect, arrival_revision: int, earlier: dict[str, int]
 ) -> Iterator[int]:
     """Edits and deletions will name the new revision. The retry therefore replaces the first copy in a
     history, and in a queue until it is due. A device may have read any other copy, so that one stays."""
+    message = Message.FromString(effect.message)
     for at, user_id in enumerate(effect.owner_ids):
         own = Effect()
         own.CopyFrom(effect)
@@ -131,7 +147,7 @@ def _receive_retry(
             view = history_rows.group_view(user_id, message.group_id)
             if effect.enqueue.log_number and space.get(view.thread()) is not None:
                 journal.add(space, view.owner, view.name, journal.RESET)
-        yield from effects.receive(space, own, arrival_revision)
+        yield from effects.receive(space, plain.posted(own), arrival_revision)
 
 
 def _remove_entry(space: UserSpace, effect: Effect, message: Message, revision: int) -> bool:
@@ -161,3 +177,7 @@ def _unschedule(
             if found.copy is not None:
                 found.copy.remove(space)
                 found.queue.close()
+
+
+_TIMER = Timer(TIMER, deadline, _expire, is_row)
+Kind(keys.RowKind.INBOX, b"", "outbox", [_TIMER]).declare()

@@ -25,7 +25,13 @@ _OF_RESOURCES = {
     operation_pb2.RESOURCE_PUSH_FEED: FEED,
     operation_pb2.RESOURCE_CHANGE_FEED: FEED,
 }
-_OF_CELL_0 = ("bind_media_store", "update_quotas", "update_subscription", "delete_subscription")
+_OF_CELL_0 = (
+    "bind_media_store",
+    "update_lifetime_policy",
+    "update_quotas",
+    "update_subscription",
+    "delete_subscription",
+)
 _OF_EVERY_CELL = ("expire", "cell", "list", None)
 
 

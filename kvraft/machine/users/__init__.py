@@ -6,7 +6,7 @@ one user or group, its owner; everything else goes through `core.effects`.
 
 Each layer imports only those below it:
 
-    commands, due, erasure, check   dispatch, deadlines, user erasure and invariant checks
+    check, commands, due, erasure   invariant checks, dispatch, deadlines and user erasure
     messages                        sends, edits, acknowledgements and read markers
     groups                          group membership
     media                           media files, and who can read them

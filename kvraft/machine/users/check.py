@@ -8,38 +8,27 @@ a finding: it stops the node.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import islice, repeat
 
 from kvraft.machine import shards
-from kvraft.machine.users.accounts import account_check, conversation_check
+from kvraft.machine.users import commands  # noqa: F401 - imports the modules that declare rows
+from kvraft.machine.users.accounts import account_check
 from kvraft.machine.users.auth import audit
 from kvraft.machine.users.changes import change_check
-from kvraft.machine.users.core import cleared_rows, conversation_rows, journal, keys, timers
+from kvraft.machine.users.core import keys, row_kinds, timers
 from kvraft.machine.users.core.invariants import MISPLACED_INDEX, UNREADABLE, UNREADABLE_ROW, Report, read_row
-from kvraft.machine.users.groups import departures
 from kvraft.machine.users.groups.group_check import GroupCheck
-from kvraft.machine.users.history import history_check, history_rows
+from kvraft.machine.users.history import history_check
 from kvraft.machine.users.history.history_check import HistoryCheck
 from kvraft.machine.users.media import media_check, media_rows
 from kvraft.machine.users.messages import deduplication
 from kvraft.machine.users.push import push_check
-from kvraft.machine.users.queues import push_feed, queue_check
+from kvraft.machine.users.queues import queue_check
 from kvraft.storage.interfaces import StateReader
 
 _OwnerCheck = account_check.UserCheck | GroupCheck | HistoryCheck
 _Decode = Callable[[bytes], object]
-_DEADLINES: dict[bytes, Callable[[bytes], int]] = {
-    history_rows.TIMER: history_check.deadline,
-    history_rows.PACKING_TIMER: history_check.packing_deadline,
-    **change_check.DEADLINES,
-    conversation_rows.TIMER: conversation_check.deadline,
-    push_feed.TIMER: push_check.deadline,
-    **media_rows.DEADLINES,
-    cleared_rows.TIMER: cleared_rows.deadline,
-    journal.TIMER: journal.deadline,
-    departures.TAG: departures.deadline,
-}
-"""By kind of timer: reads the deadline in a row."""
 
 
 class StateCheck(Report):
@@ -106,6 +95,7 @@ class StateCheck(Report):
                         owner.row(rest, row)
                         # Each entry of a block counts as a row, so that a step stays short.
                         yield from repeat(None, history_check.further_entries(row_key, row))
+                    row_kinds.check(self, owner.subject, row_key, row)
                 except UNREADABLE as error:
                     self.found(UNREADABLE_ROW, owner.subject, f"row {row_key.hex()}: {error}")
         self._finish(owner)
@@ -134,6 +124,7 @@ class StateCheck(Report):
             yield
             due_ms, kind, row_key = timers.parts(timer)
             row = self.state.get(row_key)
-            if row is None or (kind in _DEADLINES and read_row(_DEADLINES[kind], row) != due_ms):
+            expected = read_row(partial(row_kinds.index_keys, row_key), row) or ()
+            if row is None or (kind in timers.HANDLERS and timer not in expected):
                 detail = f"row {row_key.hex()} does not have the deadline {due_ms}"
                 self.found(MISPLACED_INDEX, "timers", detail)

@@ -1,3 +1,4 @@
+from kvraft.machine.results cimport UserDataResult
 from kvraft.machine.send_result cimport SendResult
 from kvraft.machine.users.core.space cimport UserSpace
 

@@ -28,7 +28,7 @@ from kvraft.machine.users.accounts import (
 )
 from kvraft.machine.users.auth import audit, rbac
 from kvraft.machine.users.changes import change_leases, subscriptions
-from kvraft.machine.users.core.registry import COMMANDS, PLAIN_WORK, Declaration, Steps
+from kvraft.machine.users.core.registry import COMMANDS, PLAIN_WORK, Declaration, Outcome, Steps
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import group_commands
 from kvraft.machine.users.media import media
@@ -65,9 +65,7 @@ def apply(
     if declared.reads is None:
         space.foreign = _UNDECLARED
     response = declared.handler(space, getattr(command, kind))
-    if isinstance(response, SendResult):
-        return response
-    if isinstance(response, (Message, Failed)):
+    if isinstance(response, (SendResult, UserDataResult, Message, Failed)):
         return result_of(space, kind, response)
     return in_steps(space, kind, response)
 
@@ -95,12 +93,13 @@ def in_steps(
     space: UserSpace, kind: str, steps: Steps
 ) -> Generator[int, None, SendResult | UserDataResult | Failed]:
     """Runs the steps of a handler, and returns the result of its command."""
-    response = yield from steps
-    return response if isinstance(response, SendResult) else result_of(space, kind, response)
+    return result_of(space, kind, (yield from steps))
 
 
-def result_of(space: UserSpace, kind: str, response: Message | Failed) -> UserDataResult | Failed:
+def result_of(space: UserSpace, kind: str, response: Outcome) -> SendResult | UserDataResult | Failed:
     """Returns the result of a command that returned `response`."""
+    if isinstance(response, (SendResult, UserDataResult)):
+        return response
     if isinstance(response, Failed):
         assert not space.changed, f"{kind} has changed something and failed"
         return response

@@ -16,19 +16,17 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.cell_pb2 import ErasedUser
 from kvraft.machine import features, work
 from kvraft.machine.results import Failed
-from kvraft.machine.users.accounts import conversation_settings, sessions
+from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.changes import recording, subscriptions
 from kvraft.machine.users.core import (
-    cleared_rows,
-    conversation_rows,
     effects,
     group_rows,
     incarnations,
-    journal,
     keys,
     placement,
     previews,
+    row_kinds,
     traces,
 )
 from kvraft.machine.users.core.effects import Effect
@@ -36,7 +34,7 @@ from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import ROW_WORK, SessionEnd, UserSpace
 from kvraft.machine.users.groups import departures, memberships
-from kvraft.machine.users.history import history_rows, removals, retention
+from kvraft.machine.users.history import history_rows, removals
 from kvraft.machine.users.media import media
 from kvraft.machine.users.push import push_tokens
 from kvraft.machine.users.queues import queues
@@ -82,15 +80,14 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
         yield 0
     previews.remove_all(space, user_id)
     incarnations.end(space, user_id)
-    yield from retention.cancel_timers(space, user_id)
-    yield from media.erase(space, user_id)
-    yield from conversation_settings.erase(space, user_id)
-    yield from cleared_rows.erase(space, user_id)
-    journal.cancel_timer(space, user_id)
+    for _, erase in sorted(kind.on_erase for kind in row_kinds.of_users() if kind.on_erase):
+        yield from erase(space, user_id)
     # Not across the queues: to pass over so many rows that were deleted just now is a long step by itself.
     queues_start, queues_end = keys.of_user_range(user_id, b"q")
     for left in ((start, queues_start), (queues_end, end)):
         for row_key, row in queues.rows_in_steps(space.state, *left):
+            for index_key in row_kinds.index_keys(row_key, row):
+                space.delete(index_key, keys.NO_ROW)
             space.delete(row_key, row)
             yield 0
     is_logout = _revoke(space, user_id, found[0])
@@ -131,8 +128,8 @@ def _work_of(state: StateReader, user_id: str, user: row_pb2.UserRow) -> int:
     """Returns how much work the erasure is at most; a group may have to be looked through for an owner."""
     if subscriptions.of(state):
         return work.ENDLESS  # each has a partition in every shard
-    for tag in (history_rows.THREAD, departures.TAG, conversation_rows.TAG, cleared_rows.TAG, journal.TAG):
-        if next(state.scan(*keys.of_user_range(user_id, tag)), None) is not None:
+    for kind in row_kinds.of_users():
+        if not kind.is_estimated and any(state.scan(*keys.of_user_range(user_id, kind.tag))):
             return work.ENDLESS  # the number of these rows is not recorded
     rows = 3 * (user.contacts + user.deleted_contacts + user.blocked)
     of_queues = sum(queues.work_of(queues.find(state, user_id, device.device_id)) for device in user.devices)

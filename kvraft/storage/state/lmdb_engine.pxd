@@ -1,8 +1,16 @@
 cimport cython
 
-from kvraft.api.digest cimport row_checksum
+from kvraft.api cimport binary
+from kvraft.api.digest cimport row_checksum, row_hash
+from kvraft.storage.state.sizes cimport Tally
 
+cdef Py_ssize_t _CHECKSUM_BYTES
+
+@cython.final
 cdef class LmdbReader:
     cdef object _block_files, _blocks, _cursor, _file, _transaction
 
-cdef bytes _checked(file, key, bytes stored)
+@cython.locals(key=bytes, value=bytes, old=bytes, change_bytes=Py_ssize_t)
+cdef _put_chunk(cursor, list chunk, Tally tally)
+cdef bytes _stored(bytes key, bytes value)
+cdef bytes _checked(file, bytes key, bytes stored)

@@ -49,7 +49,8 @@ from typing import Any, TypeVar, cast
 
 import lmdb
 
-from kvraft.api.digest import CHECKSUM_BYTES, row_checksum
+from kvraft.api import binary
+from kvraft.api.digest import CHECKSUM_BYTES, row_checksum, row_hash
 from kvraft.storage.direct_file import reserve
 from kvraft.storage.errors import (
     RESEED,
@@ -74,6 +75,7 @@ WRITE_CHUNK_ROWS = 256
 WRITE_PAUSE_S = 50e-6
 """See above."""
 _META_PAGES = 2
+_CHECKSUM_BYTES = CHECKSUM_BYTES
 
 _Row = TypeVar("_Row")
 
@@ -220,9 +222,7 @@ class LmdbEngine:
         """See `Engine.append`."""
         with self._transaction(self._applied) as (transaction, tally), transaction.cursor() as cursor:
             for chunk in _chunks(rows):
-                cursor.putmulti(
-                    [(key, value + row_checksum(key, value)) for key, value in chunk], append=True
-                )
+                cursor.putmulti([(key, _stored(key, value)) for key, value in chunk], append=True)
                 for key, value in chunk:
                     tally.add(key, len(key) + len(value))
 
@@ -295,16 +295,7 @@ class LmdbEngine:
     def _put_rows(transaction: lmdb.Transaction, rows: Iterable[Row], tally: Tally) -> None:
         with transaction.cursor() as cursor:
             for chunk in _chunks(rows):
-                for key, value in chunk:
-                    if value is None:
-                        old, change_bytes = cursor.pop(key), 0
-                    else:
-                        old = cursor.replace(key, value + row_checksum(key, value))
-                        change_bytes = len(key) + len(value)
-                    if old is not None:
-                        change_bytes -= len(key) + len(old) - CHECKSUM_BYTES
-                    if change_bytes:
-                        tally.add(key, change_bytes)
+                _put_chunk(cursor, chunk, tally)
 
     @staticmethod
     def _count_next(transaction: lmdb.Transaction, tally: Tally) -> None:
@@ -323,7 +314,7 @@ class LmdbEngine:
             place = files.append(contents)
             checksum = row_checksum(key, contents)
             entry = _BLOCK_ENTRY.pack(place.file, place.offset, place.size_bytes, checksum) + label
-            transaction.put(key, entry + row_checksum(key, entry), db=self._blocks, append=True)
+            transaction.put(key, _stored(key, entry), db=self._blocks, append=True)
         files.sync()
         with transaction.cursor(self._blocks) as cursor:
             self._oldest_file = files.next_file
@@ -391,18 +382,21 @@ class LmdbReader:
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        with errors_of(self._file), self._transaction.cursor() as cursor:
-            if reverse:
-                found = cursor.last() if end is None or not cursor.set_range(end) else cursor.prev()
-                for key, stored in _rows_of(cursor.iterprev()) if found else ():
-                    if key < start:
+        try:
+            with self._transaction.cursor() as cursor:
+                if reverse:
+                    found = cursor.last() if end is None or not cursor.set_range(end) else cursor.prev()
+                    for key, stored in _rows_of(cursor.iterprev()) if found else ():
+                        if key < start:
+                            return
+                        yield key, _checked(self._file, key, stored)
+                    return
+                for key, stored in _rows_of(cursor.iternext()) if cursor.set_range(start) else ():
+                    if end is not None and key >= end:
                         return
                     yield key, _checked(self._file, key, stored)
-                return
-            for key, stored in _rows_of(cursor.iternext()) if cursor.set_range(start) else ():
-                if end is not None and key >= end:
-                    return
-                yield key, _checked(self._file, key, stored)
+        except lmdb.Error as error:
+            raise translated(error, self._file) from error
 
     def history(self, key: bytes) -> Iterator[bytes]:
         with errors_of(self._file), self._transaction.cursor(self._blocks) as cursor:
@@ -425,9 +419,27 @@ class LmdbReader:
         self._transaction.abort()
 
 
+def _put_chunk(cursor: lmdb.Cursor, chunk: list[Row], tally: Tally) -> None:
+    pop, replace = cursor.pop, cursor.replace
+    for key, value in chunk:
+        if value is None:
+            old, change_bytes = pop(key), 0
+        else:
+            old, change_bytes = replace(key, _stored(key, value)), len(key) + len(value)
+        if old is not None:
+            change_bytes -= len(key) + len(old) - _CHECKSUM_BYTES
+        if change_bytes:
+            tally.add(key, change_bytes)
+
+
+def _stored(key: bytes, value: bytes) -> bytes:
+    """Returns a value with its checksum."""
+    return binary.numbered(value, b"", row_hash(key, value))
+
+
 def _checked(file: Path, key: bytes, stored: bytes) -> bytes:
-    value = stored[:-CHECKSUM_BYTES]
-    if not stored.endswith(row_checksum(key, value)):
+    value = stored[:-_CHECKSUM_BYTES]
+    if len(stored) < _CHECKSUM_BYTES or binary.number_at(stored, len(value)) != row_hash(key, value):
         raise CorruptionError(f"{file}: checksum mismatch in the value of key {key[:32].hex()}; {RESEED}")
     return value
 

@@ -74,7 +74,8 @@ _BY_USER_TAG = _table("accounts", history=b"ahjotux", queues=b"q", groups=b"gl",
 _BY_INBOX_TAG = _table("outbox", other=b"\xfc", push=b"\xfd", accounts=b"\xfe", queues=b"\xff")
 """By the byte after ff, which no shard number begins with."""
 _OWNERS, _USER, _INBOX = 0x04, 0x01, 0x06
-_SLOT_AT = {b"\x03\x04": 6, b"\x04": 1, b"\x05": 5, b"\x06": 1}
+_SLOT_AT = bytes((0, 0, 0, 6, 1, 5, 1)).ljust(256, b"\0")
+"""By space; 0 if its keys have no slot. In space 03, only those that continue with 04 have one."""
 
 
 def kind_of(key: bytes) -> int:
@@ -82,9 +83,9 @@ def kind_of(key: bytes) -> int:
     if key[0] != _OWNERS or len(key) < 4:
         return _BY_SPACE[key[0]]
     if key[3] == _USER:
-        tag_at = key.find(0, 4) + 1
-        if 0 < tag_at < len(key):
-            return _BY_USER_TAG[key[tag_at]]
+        for at in range(4, len(key) - 1):
+            if not key[at]:
+                return _BY_USER_TAG[key[at + 1]]
     elif key[3] == _INBOX and len(key) > 5 and key[4] == 0xFF:
         return _BY_INBOX_TAG[key[5]]
     return _BY_OWNER_KIND[key[3]]
@@ -92,8 +93,8 @@ def kind_of(key: bytes) -> int:
 
 def shard_of_row(key: bytes) -> int | None:
     """Returns the shard with which a row moves, or None."""
-    at = 1 if key[0] == _OWNERS else _SLOT_AT.get(key[:1]) or _SLOT_AT.get(key[:2])
-    if at is None or len(key) < at + 2:
+    at = _SLOT_AT[key[0]]
+    if not at or len(key) < at + 2 or (key[0] == 3 and key[1] != 4):
         return None
     return (key[at] << 8 | key[at + 1]) // SLOTS_PER_SHARD
 

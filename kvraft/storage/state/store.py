@@ -5,17 +5,19 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from typing import Any
 
-from kvraft.api.digest import MASK, row_change, row_hash
+from kvraft.api.digest import after_change
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
 from kvraft.storage.errors import CorruptionError, ExhaustedError, StorageError
 from kvraft.storage.interfaces import Applied, Change, Cleaned, StateSizes, StateUsage
+from kvraft.storage.row_access import RowAccess
 from kvraft.storage.state import tables
 from kvraft.storage.state.engine import Engine, EngineReader
 from kvraft.storage.state.history import History, HistoryFlush
 from kvraft.storage.state.rewrite import Rewrite, RewriteTarget
-from kvraft.storage.state.tables import ABSENT, ROW_OVERHEAD_BYTES, ScanCost, Table
+from kvraft.storage.state.tables import ROW_OVERHEAD_BYTES, ScanCost, Table
 
 SMALL_TABLE_ROWS = 512
 """Tables frozen by views are joined up to this size, in about 0.1 ms: else each of many views between
@@ -26,6 +28,7 @@ CACHED_ROW_BYTES_MAX = 256
 ABSENT_KEYS_MAX = 20_000
 """Misses that are cached. Each message looks for blocks and revocations, which most users do not have."""
 _SCAN_WORK, _TOMBSTONES_PER_WORK = 3, 3
+_ABSENT: Any = object()
 
 
 class _Flush:
@@ -73,7 +76,7 @@ class _Floor:
             self.engine.close()
 
 
-class LayeredState:
+class LayeredState(RowAccess):
     """Implements `kvraft.storage.interfaces.StateStore` over an engine."""
 
     def __init__(self, engine: Engine, *, configuration: Configuration) -> None:
@@ -85,7 +88,6 @@ class LayeredState:
         )
         self._applied = self._flushed
         self._digest = self._flushed.digest
-        """Not yet reduced modulo 2**64."""
         self._active = Table()
         self._frozen: tuple[Table, ...] = ()
         self._frozen_bytes = 0
@@ -93,11 +95,9 @@ class LayeredState:
         self._flush: _Flush | None = None
         self.lacks_room = False
         self._reader: EngineReader = engine.reader()
-        self._cache: dict[bytes, bytes] = {}
-        """Verified rows of `_reader`. The tables take precedence, so writes need not invalidate it."""
-        self._cache_bytes = 0
-        self._absent: set[bytes] = set()
-        """Keys that `_reader` lacks."""
+        self._cache: dict[bytes, bytes | None] = {}
+        """Verified rows and misses of `_reader`. The tables take precedence, so writes leave it valid."""
+        self._cache_bytes = self._misses = 0
         self._scans, self._scan_cost = 0, ScanCost()
         self.history = History(engine.history)
         self._is_closed = False
@@ -105,22 +105,21 @@ class LayeredState:
     # --- reads and writes -----------------------------------------------------------------------
 
     def get(self, key: bytes) -> bytes | None:
-        found: bytes | None = self._active.rows.get(key, ABSENT)
-        if found is not ABSENT:
+        found: bytes | None = self._active.rows.get(key, _ABSENT)
+        if found is not _ABSENT:
             return found
         for table in self._frozen:
-            found = table.rows.get(key, ABSENT)
-            if found is not ABSENT:
+            found = table.rows.get(key, _ABSENT)
+            if found is not _ABSENT:
                 return found
-        found = self._cache.get(key)
-        if found is not None:
+        found = self._cache.get(key, _ABSENT)
+        if found is not _ABSENT:
             return found
-        if key in self._absent:
-            return None
         row = self._reader.get(key)
         if row is None:
-            if len(self._absent) < ABSENT_KEYS_MAX:
-                self._absent.add(key)
+            if self._misses < ABSENT_KEYS_MAX:
+                self._cache[key] = None
+                self._misses += 1
         elif len(row) <= CACHED_ROW_BYTES_MAX and self._cache_bytes < CACHE_BYTES:
             self._cache[key] = row
             self._cache_bytes += len(key) + len(row) + ROW_OVERHEAD_BYTES
@@ -139,12 +138,12 @@ class LayeredState:
         return work
 
     def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
-        self._digest += row_change(key, value, previous)
-        self._active.put(key, value)
+        self._digest = after_change(self._digest, key, value, previous)
+        self._active.put(key, value, previous)
 
     def delete(self, key: bytes, previous: bytes) -> None:
-        self._digest -= row_hash(key, previous)
-        self._active.put(key, None)
+        self._digest = after_change(self._digest, key, None, previous)
+        self._active.put(key, None, previous)
 
     def read_history(self, first: int) -> list[tuple[int, Sequence[Change]]]:
         return self.history.read(first, self._reader)
@@ -156,7 +155,6 @@ class LayeredState:
         return self._applied
 
     def mark_applied(self, index: Index, term: Term, configuration: Configuration | None = None) -> None:
-        self._digest &= MASK
         self._applied = Applied(
             index=index,
             term=term,
@@ -302,7 +300,6 @@ class LayeredState:
         self._is_closed = True
         self.abandon_rewrite()
         self._cache.clear()
-        self._absent.clear()
         self._reader.close()
         self._floor.leave()
 
@@ -313,11 +310,11 @@ class LayeredState:
         """
         digest = rows = 0
         for key, value in self._reader.scan(b"", None):
-            digest += row_hash(key, value)
+            digest = after_change(digest, key, value, None)
             rows += 1
-        if digest & MASK != self._flushed.digest:
+        if digest != self._flushed.digest:
             raise CorruptionError(
-                f"the digest of {rows} rows is {digest & MASK:016x}, not {self._flushed.digest:016x} as "
+                f"the digest of {rows} rows is {digest:016x}, not {self._flushed.digest:016x} as "
                 f"recorded at index {self._flushed.index}: rows were lost, added or replaced"
             )
         return rows
@@ -326,11 +323,11 @@ class LayeredState:
         self._reader.close()
         self._floor.grow()
         self._reader = self._floor.engine.reader()
-        self._cache, self._cache_bytes, self._absent = {}, 0, set()
+        self._cache, self._cache_bytes, self._misses = {}, 0, 0
 
     def _freeze_active(self) -> None:
         active = self._active
-        if not active.rows:
+        if not active.size_bytes:
             return
         active.order()
         self._active = Table()

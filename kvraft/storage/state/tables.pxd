@@ -1,10 +1,38 @@
-cdef class Table:
-    cdef public dict rows
-    cdef object _keys
-    cdef list _unordered
-    cdef public Py_ssize_t size_bytes
+cimport cython
 
-    cpdef put(self, bytes key, bytes value)
+from kvraft.api cimport binary
 
+cdef Py_ssize_t _BLOCK_KEYS, _OVERHEAD_BYTES
+cdef object _ABSENT
+
+@cython.final
 cdef class ScanCost:
     cdef public Py_ssize_t tombstones
+
+@cython.final
+cdef class _Keys:
+    cdef readonly list blocks
+    cdef list _lasts
+    cdef list unordered
+
+    @cython.locals(at=Py_ssize_t, key=bytes)
+    cdef order(self, dict rows)
+    @cython.locals(block=list)
+    cdef _insert(self, bytes key)
+    @cython.locals(block=list)
+    cpdef list page(self, bytes start, bytes end, bint reverse)
+
+@cython.final
+cdef class Table:
+    cdef public dict rows
+    cdef list _by_first_byte
+    cdef set _replacing
+    cdef public Py_ssize_t size_bytes
+
+    cpdef put(self, bytes key, bytes value, bytes previous)
+    @cython.locals(keys=_Keys)
+    cdef _add(self, bytes key)
+    @cython.locals(keys=_Keys)
+    cpdef order(self)
+    @cython.locals(keys=_Keys)
+    cpdef scan(self, bytes start, bytes end, bint reverse)

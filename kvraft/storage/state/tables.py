@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from functools import reduce
+from itertools import chain
 from typing import Any
 
-from sortedcontainers import SortedList
-
+from kvraft.api import binary
 from kvraft.storage.interfaces import StateReader
 from kvraft.storage.state.engine import Row
 
-ROW_OVERHEAD_BYTES = 120
+ROW_OVERHEAD_BYTES = _OVERHEAD_BYTES = 120
 """What a row costs in memory beyond its key and value."""
-
-ABSENT: Any = object()
+_BLOCK_KEYS = 64
+_ABSENT: Any = object()
 """Tells a key that is not in a table from a tombstone."""
 
 
@@ -27,65 +27,150 @@ class ScanCost:
         self.tombstones = 0
 
 
+class _Keys:
+    """The keys of a table that begin with the same byte, in sorted blocks."""
+
+    __slots__ = ("_lasts", "blocks", "unordered")
+
+    def __init__(self) -> None:
+        self.blocks: list[list[bytes]] = []
+        self._lasts: list[bytes] = []
+        """The last key of each block."""
+        self.unordered: list[bytes] = []
+        """The keys that were added since the last `order`. They may repeat, and may have no row."""
+
+    def order(self, rows: dict[bytes, bytes | None]) -> None:
+        if not self.unordered:
+            return
+        added, self.unordered = [key for key in self.unordered if key in rows], []
+        if self.blocks:
+            for key in added:
+                self._insert(key)
+            return
+        added.sort()
+        added = [key for at, key in enumerate(added) if not at or key != added[at - 1]]
+        self.blocks = [added[at : at + _BLOCK_KEYS] for at in range(0, len(added), _BLOCK_KEYS)]
+        self._lasts = [each[-1] for each in self.blocks]
+
+    def _insert(self, key: bytes) -> None:
+        at = binary.position(self._lasts, key)
+        if at == len(self._lasts):
+            at -= 1
+            self._lasts[at] = key
+        block = self.blocks[at]
+        position = binary.position(block, key)
+        if position == len(block) or block[position] != key:
+            block.insert(position, key)
+        if len(block) > 2 * _BLOCK_KEYS:
+            self.blocks.insert(at, block[:_BLOCK_KEYS])
+            self._lasts.insert(at, block[_BLOCK_KEYS - 1])
+            del block[:_BLOCK_KEYS]
+
+    def page(self, start: bytes, end: bytes | None, reverse: bool) -> list[bytes]:
+        """Returns the first few ordered keys with start <= key < end, or the last few in reverse."""
+        if not reverse:
+            at = binary.position(self._lasts, start)
+        else:
+            at = len(self._lasts) if end is None else binary.position(self._lasts, end)
+            if at == len(self._lasts) or (end is not None and self.blocks[at][0] >= end):
+                at -= 1
+        if not 0 <= at < len(self._lasts):
+            return []
+        block = self.blocks[at]
+        found = block[
+            binary.position(block, start) : len(block) if end is None else binary.position(block, end)
+        ]
+        if reverse:
+            found.reverse()
+        return found
+
+
 class Table:
     """Rows and tombstones (a value of None).
 
-    New keys are put into their order when somebody asks for it, at the latest when the table is frozen. For a
-    table that nobody scans before that it is one sort: of 20,000 random keys in 5 ms, of as many in runs of
-    100 in 0.4 ms, where each in its place at once would cost 0.9 us.
+    New keys are put in order when a scan reaches their first byte, at the latest when the table is frozen. A
+    row that is created and deleted in one table, as most queued messages are, leaves nothing to flush.
     """
 
-    __slots__ = ("_keys", "_unordered", "rows", "size_bytes")
+    __slots__ = ("_by_first_byte", "_replacing", "rows", "size_bytes")
 
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes | None] = {}
-        self._keys: SortedList[bytes] = SortedList()
-        self._unordered: list[bytes] = []
-        """Keys that are not yet in `_keys`."""
+        self._by_first_byte: list[_Keys | None] = [None] * 256
+        self._replacing: set[bytes] = set()
+        """The keys that a layer below has too, and whose deletion therefore needs a tombstone."""
         self.size_bytes = 0
 
-    def put(self, key: bytes, value: bytes | None) -> None:
-        """Sets a row; None leaves a tombstone, which hides the row in the layers below."""
-        rows = self.rows
-        old = rows.get(key, ABSENT)
-        rows[key] = value
-        if old is ABSENT:
-            self._unordered.append(key)
-            self.size_bytes += len(key) + ROW_OVERHEAD_BYTES
-        elif old is not None:
-            self.size_bytes -= len(old)
+    def put(self, key: bytes, value: bytes | None, previous: bytes | None) -> None:
+        """Sets a row, or deletes it if `value` is None. `previous` is its value in this or a lower layer."""
+        count = len(self.rows)
+        self.rows[key] = value
+        if len(self.rows) > count:
+            self._add(key)
+            if previous is not None:
+                self._replacing.add(key)
+        elif previous is not None:
+            self.size_bytes -= len(previous)
         if value is not None:
             self.size_bytes += len(value)
+        elif key not in self._replacing:
+            del self.rows[key]  # the key stays in its group, and counts until the table is flushed
+
+    def _add(self, key: bytes) -> None:
+        keys = self._by_first_byte[key[0]]
+        if keys is None:
+            keys = self._by_first_byte[key[0]] = _Keys()
+        keys.unordered.append(key)
+        self.size_bytes += len(key) + _OVERHEAD_BYTES
 
     def order(self) -> None:
         """Must be called before a thread that does not write the table may scan it."""
-        if self._unordered:
-            self._keys.update(self._unordered)
-            self._unordered.clear()
+        for keys in self._by_first_byte:
+            if keys is not None:
+                keys.order(self.rows)
 
-    def scan(self, start: bytes, end: bytes | None, *, reverse: bool) -> Iterator[Row]:
-        """Rows and tombstones with start <= key < end."""
+    def scan(self, start: bytes, end: bytes | None, reverse: bool) -> Iterator[Row] | None:
+        """Returns the rows and tombstones with start <= key < end, or None if there are none. Rows that were
+        created and deleted may appear as tombstones."""
+        groups = []
+        for keys in self._by_first_byte[start[0] if start else 0 : end[0] + 1 if end else 256]:
+            if keys is not None:
+                keys.order(self.rows)
+                if keys.page(start, end, reverse):
+                    groups.append(keys)
+        return self._rows(groups[::-1] if reverse else groups, start, end, reverse) if groups else None
+
+    def _rows(self, groups: list[_Keys], start: bytes, end: bytes | None, reverse: bool) -> Iterator[Row]:
+        for keys in groups:
+            while page := keys.page(start, end, reverse):
+                for key in page:
+                    yield key, self.rows.get(key)
+                start, end = (start, page[-1]) if reverse else (page[-1] + b"\0", end)
+
+    def changes(self) -> Iterator[Row]:
+        """Yields the rows and the needed tombstones in ascending key order."""
         self.order()
-        rows = self.rows
-        return ((key, rows[key]) for key in self._keys.irange(start, end, (True, False), reverse))
+        for keys in filter(None, self._by_first_byte):
+            for key in chain.from_iterable(keys.blocks):
+                if (value := self.rows.get(key, _ABSENT)) is not _ABSENT:
+                    yield key, value
 
     def overlaid(self, upper: Table) -> Table:
-        """Returns a new table: these rows under those of `upper`."""
+        """Returns a new table, which is only read: these rows under those of `upper`."""
         merged = Table()
         merged.rows = self.rows | upper.rows
-        merged._keys.update(merged.rows)
-        merged.size_bytes = sum(
-            len(key) + ROW_OVERHEAD_BYTES + (0 if value is None else len(value))
-            for key, value in merged.rows.items()
-        )
+        for key, value in merged.rows.items():
+            merged._add(key)
+            merged.size_bytes += len(value or b"")
+        merged.order()
         return merged
 
 
 def get(tables: Iterable[Table], below: StateReader, key: bytes) -> bytes | None:
     """Returns the newest value; `tables` newest first."""
     for table in tables:
-        found = table.rows.get(key, ABSENT)
-        if found is not ABSENT:
+        found = table.rows.get(key, _ABSENT)
+        if found is not _ABSENT:
             value: bytes | None = found
             return value
     return below.get(key)
@@ -104,7 +189,7 @@ def scan(
     if end is not None and start >= end:
         return
     engine_rows = below.scan(start, end, reverse=reverse)
-    layers = [table.scan(start, end, reverse=reverse) for table in tables if table.rows]
+    layers = [rows for table in tables if (rows := table.scan(start, end, reverse)) is not None]
     if not layers:
         yield from engine_rows
         return
@@ -117,7 +202,7 @@ def scan(
 
 def merge(tables: Iterable[Table]) -> Iterator[Row]:
     """Returns the newest rows and tombstones of all tables in ascending key order; `tables` newest first."""
-    return merge_layers([table.scan(b"", None, reverse=False) for table in tables], reverse=False)
+    return merge_layers([table.changes() for table in tables], reverse=False)
 
 
 def merge_layers(layers: Iterable[Iterator[Row]], *, reverse: bool) -> Iterator[Row]:

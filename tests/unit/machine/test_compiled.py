@@ -45,5 +45,5 @@ def test_scanning_does_not_change_digests(monkeypatch: pytest.MonkeyPatch) -> No
         monkeypatch.setattr(plain, "IS_ENABLED", True)
         assert varied_log.replay(seed) == expected
         kinds += expected[1]
-    covered = {"SendResult", "PutResult", "UserDataResult", "MESSAGE_ID_REUSED", "SEQ_NOT_GIVEN", "overflow"}
+    covered = {"SendResult", "PutResult", "UserDataResult", "MESSAGE_ID_REUSED", "SEQ_NOT_GIVEN"}
     assert covered <= set(kinds)

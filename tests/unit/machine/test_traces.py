@@ -13,10 +13,16 @@ from kvraft.machine import plain, shards
 from kvraft.machine.cells import named_users
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys, traces
+from kvraft.v1.message_pb2 import Message
 from tests.unit.machine.plain_state import PlainState
 
 MESSAGE = {"message_id": "m", "sender_id": "ann", "sender_device_id": "phone", "user_id": "bob"}
 SEND = {"send_message": {"message": MESSAGE | {"conversation_id": "c", "payload": b"hi"}}}
+EFFECT = {
+    "owner_ids": ["cat", "dan"],
+    "message": Message(sender_id="ann", user_id="bob").SerializeToString(),
+    "enqueue": {"device_id": "d"},
+}
 ACKNOWLEDGE = {"acknowledge_messages": {"user_id": "cat", "device_id": "phone", "through_seq": 1}}
 
 
@@ -27,18 +33,23 @@ ACKNOWLEDGE = {"acknowledge_messages": {"user_id": "cat", "device_id": "phone", 
         (Command(user_data=SEND, foreign_rows=[{"key": keys.user_key("dan")}]), "ann bob dan"),
         (Command(user_data=ACKNOWLEDGE, principal="user:eve"), "cat eve"),
         (Command(list={"commands": [{"user_data": SEND}, {"user_data": ACKNOWLEDGE}]}), "ann bob cat"),
+        (Command(user_data={"mark_read": {"user_id": "ann", "group_id": "g", "device_id": "d"}}), "ann g"),
+        (Command(user_data={"mark_read": {"user_id": "ann", "peer_id": "bob"}}), "ann bob"),
+        (Command(cell={"deliver": {"effect": EFFECT}}), "ann bob cat dan"),
+        (Command(cell={"confirm": {"seq": 1}}), ""),
         (Command(put={"key": b"k"}, principal="user:eve"), "eve"),
     ],
 )
 def test_both_decoders_name_the_same_users(
     command: Command, expected: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(plain, "IS_ENABLED", True)
-    scanned = plain.of_command(command.SerializeToString(), len(command.list.commands) or 1)
-    assert None not in scanned
-    table = bytes([shards.ABSENT]) * SHARDS
-    for known in (scanned, ()):
-        found = named_users.untraced(PlainState(), table, command, known)
+    table, data = bytes([shards.ABSENT]) * SHARDS, command.SerializeToString()
+    for is_enabled in (True, False):
+        monkeypatch.setattr(plain, "IS_ENABLED", is_enabled)
+        scanned = plain.scan(data)
+        parsed = None if scanned.is_whole else plain.parse(data, scanned)
+        assert (None not in scanned.commands) == is_enabled
+        found = named_users.untraced(PlainState(), table, scanned, parsed)
         assert found == set(map(revocations.digest, expected.split()))
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -13,41 +15,89 @@ from kvraft.storage.state import LayeredState
 from kvraft.storage.state.tables import ROW_OVERHEAD_BYTES, Table
 from tests.fakes.memory_engine import MemoryEngine
 
-KEYS = st.binary(min_size=1, max_size=2)
+KEYS = st.lists(st.sampled_from(b"\0ab\xff"), min_size=1, max_size=2).map(bytes)
 STEPS = st.lists(st.tuples(KEYS, st.none() | st.binary(max_size=3), st.booleans()), max_size=40)
+ROWS = st.dictionaries(KEYS, st.just(b"below"))
 
 
-@given(STEPS, KEYS, st.none() | KEYS, st.booleans())
-def test_scans_between_writes_are_in_order(
-    steps: list[tuple[bytes, bytes | None, bool]], start: bytes, end: bytes | None, reverse: bool
-) -> None:
-    table = Table()
-    model: dict[bytes, bytes | None] = {}
-    for key, value, scans in [*steps, (b"last", b"", True)]:
-        table.put(key, value)
+def write(table: Table, model: dict[bytes, bytes], key: bytes, value: bytes | None) -> None:
+    previous = model.pop(key, None)
+    if value is not None or previous is not None:
+        table.put(key, value, previous)
+    if value is not None:
         model[key] = value
+
+
+def over(below: dict[bytes, bytes], rows) -> dict[bytes, bytes]:
+    return {key: value for key, value in (below | dict(rows)).items() if value is not None}
+
+
+def assert_scans(table: Table, below: dict, model: dict, bounds: tuple[bytes, bytes | None]) -> None:
+    start, end = bounds
+    found = list(table.scan(start, end, False) or ())
+    assert [key for key, _ in found] == sorted(dict(found))
+    assert list(table.scan(start, end, True) or ()) == found[::-1]
+    below, model = (
+        {k: v for k, v in each.items() if start <= k and (end is None or k < end)} for each in (below, model)
+    )
+    assert over(below, found) == model
+
+
+@given(ROWS, STEPS, KEYS, st.none() | KEYS)
+def test_scans_between_writes_are_in_order(below, steps, start: bytes, end: bytes | None) -> None:
+    table, model = Table(), dict(below)
+    for key, value, scans in [*steps, (b"last", b"", True)]:
+        write(table, model, key, value)
         if scans:
-            wanted = [
-                row for row in sorted(model.items()) if start <= row[0] and (end is None or row[0] < end)
-            ]
-            found = list(table.scan(start, end, reverse=reverse))
-            assert found == (wanted[::-1] if reverse else wanted)
-    assert table.size_bytes == sum(
-        len(key) + ROW_OVERHEAD_BYTES + len(value or b"") for key, value in model.items()
+            assert_scans(table, below, model, (start, end))
+    assert over(below, table.changes()) == model
+    assert table.size_bytes >= sum(
+        len(key) + ROW_OVERHEAD_BYTES + len(value or b"") for key, value in table.changes()
     )
 
 
-@given(STEPS, STEPS)
-def test_one_over_another_is_their_rows_in_order(
-    lower_steps: list[tuple[bytes, bytes | None, bool]], upper_steps: list[tuple[bytes, bytes | None, bool]]
-) -> None:
-    lower, upper = Table(), Table()
+@pytest.mark.parametrize("scan_share", [0, 0.02])
+def test_a_table_of_many_blocks(scan_share: float) -> None:
+    random, table = Random(1), Table()
+
+    def any_key() -> bytes:
+        return b"%c%d" % (random.choice(b"ab"), random.randrange(1_000))
+
+    below = {any_key(): b"below" for _ in range(300)}
+    model = dict(below)
+    for _ in range(4_000):
+        write(table, model, any_key(), random.choice((None, b"1", b"22")))
+        if random.random() < scan_share:
+            assert_scans(table, below, model, (any_key(), random.choice((None, any_key()))))
+    assert_scans(table, below, model, (b"", None))
+
+
+@pytest.mark.parametrize("scans", [False, True])
+def test_only_the_deletion_of_an_older_row_is_flushed(scans: bool) -> None:
+    table = Table()
+    table.put(b"new", b"1", None)
+    table.put(b"old", b"2", b"0")
+    if scans:
+        table.order()
+    table.put(b"new", None, b"1")
+    table.put(b"old", None, b"2")
+    assert list(table.changes()) == [(b"old", None)]
+
+
+def test_rewriting_a_row_takes_no_further_memory() -> None:
+    table = Table()
+    table.put(b"key", b"long value", None)
+    table.put(b"key", b"short", b"long value")
+    assert table.size_bytes == len(b"key") + ROW_OVERHEAD_BYTES + len(b"short")
+
+
+@given(ROWS, STEPS, STEPS)
+def test_one_over_another_is_their_rows_in_order(below, lower_steps, upper_steps) -> None:
+    lower, upper, model = Table(), Table(), dict(below)
     for table, steps in ((lower, lower_steps), (upper, upper_steps)):
         for key, value, _ in steps:
-            table.put(key, value)
-    merged = lower.overlaid(upper)
-    assert list(merged.scan(b"", None, reverse=False)) == sorted((lower.rows | upper.rows).items())
-    assert len(merged.rows) == len(lower.rows.keys() | upper.rows.keys())
+            write(table, model, key, value)
+    assert_scans(lower.overlaid(upper), below, model, (b"", None))
 
 
 @pytest.mark.parametrize("freezes_for", ["flush", "view"])
@@ -55,13 +105,14 @@ def test_one_over_another_is_their_rows_in_order(
 def test_a_frozen_table_is_in_order_before_another_thread_looks(freezes_for: str) -> None:
     """Else two threads would put it in order at once."""
     state = LayeredState(MemoryEngine(), configuration=Configuration.of((1,)))
-    for number in (3, 1, 2):
-        state.put(b"%d" % number, b"row", None)
+    for key in (b"k3", b"k1", b"k2"):
+        state.put(key, b"row", None)
     state.mark_applied(Index(1), Term(1))
     if freezes_for == "flush":
         assert state.freeze()
     else:
         state.view().close()
     (frozen,) = state._frozen
-    assert list(frozen._keys) == [b"1", b"2", b"3"]
+    keys = frozen._by_first_byte[ord("k")]
+    assert (keys.blocks, keys.unordered) == ([[b"k1", b"k2", b"k3"]], [])
     state.close()

@@ -10,7 +10,7 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.machine import leases
 from kvraft.machine.users.accounts import contacts, sessions
 from kvraft.machine.users.accounts.conversation_check import ConversationCheck
-from kvraft.machine.users.core import cleared_rows, journal, keys, placement, timers
+from kvraft.machine.users.core import journal, keys, placement, row_kinds
 from kvraft.machine.users.core.invariants import (
     DANGLING_REFERENCE,
     MISPLACED_INDEX,
@@ -20,7 +20,6 @@ from kvraft.machine.users.core.invariants import (
 )
 from kvraft.machine.users.core.rows import find_device
 from kvraft.machine.users.history.history_check import HistoryCheck
-from kvraft.machine.users.push import push_check
 from kvraft.machine.users.queues.queue_check import QueueCheck
 from kvraft.v1 import contact_pb2, group_pb2, session_pb2
 
@@ -59,10 +58,6 @@ class UserCheck:
                 self._membership(name.decode(), *_U64.unpack(row))
             case b"j":
                 self._journal(name, row)
-            case b"l":
-                self._departure(name.decode(), _U64.unpack_from(row)[0])
-            case b"x":
-                self._clearing(rest, cleared_rows.deadline(row))
             case b"s":
                 self._session(name.decode(), session_pb2.Session.FromString(row))
             case b"p":
@@ -73,9 +68,7 @@ class UserCheck:
                 self._history.row(rest, row)
             case b"o":
                 self._conversations.row(name, row)
-            case b"n":
-                push_check.check_token(self._report, self._user_id, name.decode(), row)
-            case _:
+            case tag if (row_kinds.USER, tag) not in row_kinds.KINDS:
                 self._report.found(UNREADABLE_ROW, self.subject, f"row {rest.hex()} has an unknown kind")
 
     def finish(self) -> None:
@@ -90,7 +83,7 @@ class UserCheck:
             "deleted_contacts": user.deleted_contacts,
             "blocked": user.blocked,
             "groups": user.groups,
-            "journal segments": len(self._segments),
+            "journal segments": max(0, self._segments.stop - self._segments.start),  # len() can overflow
             **self._prekey_counts,
         }
         for what, count in counted.items():
@@ -116,11 +109,6 @@ class UserCheck:
                 f"joined group {group_id!r} at revision {joined}, but the group has no matching member"
             )
 
-    def _departure(self, group_id: str, due_ms: int) -> None:
-        row_key = keys.user_key(self._user_id) + b"l" + group_id.encode()
-        if self._report.state.get(timers.key(due_ms, b"l", row_key)) is None:
-            self._misplaced(f"the record of having left group {group_id!r} has no timer")
-
     def _journal(self, number: bytes, row: bytes) -> None:
         if number:
             self._counts["journal segments"] += 1
@@ -129,17 +117,9 @@ class UserCheck:
         else:
             header, row = journal.decode_head(row)
             self._segments = range(header.first, header.end)
-            timer = timers.key(header.due_ms, journal.TIMER, journal.key(self._user_id))
-            if self._report.state.get(timer) is None:
-                self._misplaced("the journal has no timer")
         revisions = [each.revision for each in journal.decode_records(row)]
         if revisions != sorted(revisions, reverse=True):
             self._misplaced("the records of the journal are not in revision order")
-
-    def _clearing(self, rest: bytes, due_ms: int) -> None:
-        timer = timers.key(due_ms, cleared_rows.TIMER, keys.user_key(self._user_id) + rest)
-        if self._report.state.get(timer) is None:
-            self._misplaced("the record of a cleared conversation has no timer")
 
     def _contact(self, contact_id: str, contact: contact_pb2.Contact) -> None:
         self._counts["contacts"] += 1

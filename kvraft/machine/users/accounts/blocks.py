@@ -11,10 +11,9 @@ from functools import partial
 
 from kvraft.api.limits import BLOCKED_MAX
 from kvraft.api.reasons import Reason
-from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, policy
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
@@ -56,7 +55,7 @@ def scan(state: StateReader, user_id: str, after: str = "") -> Iterator[contact_
 @command("block_user")
 def block(space: UserSpace, request: contact_pb2.BlockUserRequest) -> Steps:
     """Blocks a user, or changes the scope of a block and keeps its time. Cancels what they have scheduled."""
-    cancels = space.level >= features.MESSAGE_LIFETIME
+    cancels = not policy.is_legacy(space)
     if cancels:
         yield purges.cancellation_work(space.state, request.user_id)
     found = find_user(space.state, request.user_id)

@@ -4,14 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 
-from kvraft.machine.users.core import conversation_rows, timers
+from kvraft.machine.users.core import conversation_rows
 from kvraft.machine.users.core.conversation_rows import Pool
 from kvraft.machine.users.core.invariants import MISPLACED_INDEX, Report
-
-
-def deadline(row: bytes) -> int:
-    """Returns the deadline of a row's timer."""
-    return conversation_rows.decode(row).due_ms
 
 
 class ConversationCheck:
@@ -28,10 +23,9 @@ class ConversationCheck:
         if not name:
             self._stored = dict(enumerate(conversation_rows.counts(self._report.state, self._user_id)))
             return
-        row, row_key = conversation_rows.decode(encoded), conversation_rows.key(self._user_id, name)
+        row = conversation_rows.decode(encoded)
         self._counted[row.pool] += 1
-        timer = self._report.state.get(timers.key(row.due_ms, conversation_rows.TIMER, row_key))
-        if timer is None and (row.due_ms or row.pool is Pool.NONE):
+        if row.pool is Pool.NONE and not row.due_ms:
             detail = f"the settings of conversation {name[1:].decode()!r} have no timer"
             self._report.found(MISPLACED_INDEX, self._subject, detail)
 

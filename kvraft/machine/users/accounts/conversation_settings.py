@@ -12,13 +12,14 @@ from collections.abc import Callable, Iterator, Sequence
 from kvraft.api.limits import CONVERSATION_SETTINGS_MAX, STRANGER_SETTINGS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
-from kvraft.machine.plain import outgoing
+from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import contacts, fanout, settings
-from kvraft.machine.users.core import conversation_rows, effects, incarnations, keys, previews, timers
+from kvraft.machine.users.core import conversation_rows, effects, incarnations, keys, previews
 from kvraft.machine.users.core.conversation_rows import Pool, Row
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import PLAIN_WORK, command, reading
+from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import history_rows
 from kvraft.machine.users.queues import collapse_keys, queues
@@ -135,7 +136,6 @@ def _save(space: UserSpace, user_id: str, name: bytes, row: Row) -> None:
     conversation_rows.store(space, user_id, name, None if row.pool is Pool.NONE and not row.due_ms else row)
 
 
-@timers.fires(conversation_rows.TIMER)
 def _expire(space: UserSpace, row_key: bytes) -> None:
     user_id = keys.owner_of_row(row_key)
     name = row_key[len(conversation_rows.key(user_id, b"")) :]
@@ -150,7 +150,7 @@ def _notify(
     event.event.settings.SetInParent()
     key = collapse_keys.internal("settings", event.sender_id, event.user_id, event.group_id)
     effects.send(
-        space, user_id, [user_id], Effect(space, "enqueue", fanout.Order(collapse_key=key), outgoing(event))
+        space, user_id, [user_id], Effect(space, "enqueue", Order(collapse_key=key), outgoing(event))
     )
 
 
@@ -219,7 +219,7 @@ def leave(space: UserSpace, user_id: str, group_id: str) -> None:
     conversation_rows.store(space, user_id, conversation_rows.name_of("", group_id), None)
 
 
-def erase(space: UserSpace, user_id: str) -> Iterator[int]:
+def _erase(space: UserSpace, user_id: str) -> Iterator[int]:
     """Deletes a user's rows, and turns `disappear_after` off for their peers, in steps."""
     start, end = keys.of_user_range(user_id, conversation_rows.TAG)
     for row_key, encoded in queues.rows_in_steps(space.state, start + b"\0", end):
@@ -229,3 +229,12 @@ def erase(space: UserSpace, user_id: str) -> Iterator[int]:
         if row.version and peer_id != user_id:
             _send(space, user_id, peer_id, Change(version=row.version, cause=Change.CAUSE_ERASED))
         yield 0
+
+
+_TIMER = Timer(
+    conversation_rows.TIMER,
+    lambda row: conversation_rows.decode(row).due_ms or None,
+    _expire,
+    lambda row_key: row_key != keys.owner_prefix(row_key) + conversation_rows.TAG,
+)
+Kind(USER, conversation_rows.TAG, "history", [_TIMER], on_erase=(3, _erase)).declare()

@@ -11,7 +11,7 @@ from kvraft.machine.users.accounts import gateway_leases, prekeys, sessions
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import incarnations, keys, traces
 from kvraft.machine.users.core.registry import Steps, command
-from kvraft.machine.users.core.rows import find_device, find_user, has_device, put_user
+from kvraft.machine.users.core.rows import choose_receipts, find_device, find_user, has_device, put_user
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.machine.users.push import push_tokens
 from kvraft.machine.users.queues import queues
@@ -67,9 +67,14 @@ def connect(
         mode=session_pb2.OPEN_MODE_TAKE_OVER if request.take_over else session_pb2.OPEN_MODE_FAIL_IF_OPEN,
         info=request.info,
     )
-    if isinstance(
-        opened := sessions.open_on(space, keys.BY_GATEWAY, session, request.continued_epoch), Failed
-    ):
+    opened = sessions.open_on(
+        space,
+        keys.BY_GATEWAY,
+        session,
+        request.continued_epoch,
+        ephemeral_receipts=request.ephemeral_read_receipts,
+    )
+    if isinstance(opened, Failed):
         return opened
     gateway_leases.grant(space, request.lease_id)
     return user_data_pb2.ConnectDeviceResult(session=opened.session)
@@ -105,5 +110,6 @@ def _unregister(space: UserSpace, user_id: str, device_id: str) -> None:
     left = [device for device in user.devices if device.device_id != device_id]
     del user.devices[:]
     user.devices.extend(left)
+    choose_receipts(user, device_id, are_ephemeral=False)
     user.device_set_revision = space.revision
     put_user(space, user_id, user, previous)

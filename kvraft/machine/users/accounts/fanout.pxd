@@ -1,20 +1,28 @@
 cimport cython
+from libc.stdint cimport int64_t
 
-from kvraft.machine.plain cimport Outgoing
+from kvraft.machine.plain cimport Order, Outgoing, Posted
 from kvraft.machine.users.accounts cimport blocks
+from kvraft.machine.users.core cimport journal, keys
 from kvraft.machine.users.core.effects cimport Effect
+from kvraft.machine.users.core.rows cimport devices_and_blocks, unqueued_receipt_devices
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.history cimport history
+from kvraft.machine.users.history cimport history, retention
+from kvraft.machine.users.history.history_rows cimport Thread
 from kvraft.machine.users.queues cimport open_queue, queues
 from kvraft.machine.users.queues.open_queue cimport OpenQueue
 from kvraft.machine.users.queues.queue_rows cimport EntryRow
 
-cpdef size_of(Outgoing message)
-cpdef list recipients(state, message, user_ids)
-@cython.locals(queue=OpenQueue)
+cpdef int64_t size_of(Outgoing message) except -1
+cpdef list recipients(state, message, user_ids, bint reads_blocks=*)
 cdef _open(UserSpace space, devices, Outgoing message, list accepting, list full)
-@cython.locals(entry=EntryRow, message=Outgoing)
-cdef EntryRow _new_entry(UserSpace space, Effect effect, queue_count)
-@cython.locals(message=Outgoing)
-cdef tuple _address(UserSpace space, user_ids, Effect effect)
+@cython.locals(order=Order)
+cdef EntryRow _new_entry(UserSpace space, Effect effect, Py_ssize_t queue_count)
+cpdef bint _is_sender_copy(Posted posted) except -1
+@cython.locals(order=Order)
+cpdef _receive(UserSpace space, user_ids, Effect effect)
+@cython.locals(order=Order)
+cdef _add_to_journals(UserSpace space, list user_ids, Effect effect)
 cdef _enqueue_at_once(UserSpace space, list devices, Effect effect)
+@cython.locals(order=Order)
+cdef tuple _address(UserSpace space, user_ids, Effect effect)

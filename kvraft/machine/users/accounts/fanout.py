@@ -10,11 +10,11 @@ from collections.abc import Generator, Iterable, Iterator, Sequence
 
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
-from kvraft.machine.plain import Outgoing
+from kvraft.machine.plain import Outgoing, Posted
 from kvraft.machine.users.accounts import blocks
-from kvraft.machine.users.core import conversation_rows, effects, journal, keys
+from kvraft.machine.users.core import conversation_rows, effects, journal, keys, policy
 from kvraft.machine.users.core.effects import Effect
-from kvraft.machine.users.core.rows import Device, devices_and_blocks
+from kvraft.machine.users.core.rows import Device, devices_and_blocks, unqueued_receipt_devices
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import history, retention
 from kvraft.machine.users.history.history_rows import Thread
@@ -29,8 +29,6 @@ BATCH_SIZE = 32
 """Users or queues that are handled between two chances to pause."""
 _INLINE_BYTES_MAX = 256
 
-Order = cell_pb2.Effect.Enqueue
-"""The body of an `enqueue` effect."""
 Recipient = tuple[str, tuple[str, ...], bool]
 """A user, the devices that a message is for, and whether the user blocks its sender."""
 
@@ -51,16 +49,16 @@ def size_of(message: Outgoing) -> int:
     """Like `queues.size_of`. A member list and `Message.receipt` count too: receive windows and pages are
     bounded by this size."""
     size_bytes = queues.size_of(message)
-    if message.content_type == CONTENT_TYPE_EVENT and message.group_id:
+    if message.content_type == CONTENT_TYPE_EVENT and message.group_id and not message.read_revision:
         size_bytes += len("".join(Message.FromString(message.encoded).event.membership.user_ids).encode())
-    elif message.content_type == CONTENT_TYPE_RECEIPT and Message.FromString(message.encoded).HasField(
-        "receipt"
-    ):
+    elif message.content_type == CONTENT_TYPE_RECEIPT and message.has_receipt:
         size_bytes += len(message.payload)
     return size_bytes
 
 
-def recipients(state: StateReader, message: Outgoing | Message, user_ids: Iterable[str]) -> list[Recipient]:
+def recipients(
+    state: StateReader, message: Outgoing | Message, user_ids: Iterable[str], reads_blocks: bool = True
+) -> list[Recipient]:
     """Returns the users that exist, without the device that sent the message."""
     found: list[Recipient] = []
     for user_id in user_ids:
@@ -69,7 +67,13 @@ def recipients(state: StateReader, message: Outgoing | Message, user_ids: Iterab
             device_ids, blocked = devices_and_blocks(row)
             if user_id == message.sender_id and message.content_type != CONTENT_TYPE_RECEIPT:
                 device_ids = tuple([each for each in device_ids if each != message.sender_device_id])
-            found.append((user_id, device_ids, blocked > 0 and blocks.rejects(state, user_id, message)))
+            found.append(
+                (
+                    user_id,
+                    device_ids,
+                    reads_blocks and blocked > 0 and blocks.rejects(state, user_id, message),
+                )
+            )
     return found
 
 
@@ -128,7 +132,9 @@ def _new_entry(space: UserSpace, effect: Effect, queue_count: int) -> EntryRow:
     times = order.due_ms, order.expire_ms
     if order.is_kept:
         age_ms = retention.max_age_ms(space.state, message.sender_id)
-        times = times[0], retention.queue_expiry(times[1], effect.clock_ms, age_ms)
+        expire_ms = retention.queue_expiry(times[1], effect.clock_ms, age_ms)
+        if expire_ms != times[1] and not policy.is_legacy(space):
+            times = times[0], expire_ms
     entry = open_queue.new_entry(space, message, queue_count if is_shared else 1, times, order.collapse_key)
     entry.size_bytes, entry.revision, entry.accept_ms = size_of(message), effect.revision, effect.clock_ms
     entry.request_receipt = message.request_receipt and bool(message.group_id)
@@ -152,15 +158,15 @@ def without_blockers(state: StateReader, posted: cell_pb2.Effect) -> cell_pb2.Ef
     return decided
 
 
-def _is_sender_copy(posted: cell_pb2.Effect) -> bool:
+def _is_sender_copy(posted: Posted) -> bool:
     """Such a copy must not be overtaken by the reply, which comes straight to the same queues."""
-    return not posted.enqueue.honors_blocks and not Message.FromString(posted.message).group_id
+    return not posted.body.honors_blocks and not (posted.message is not None and posted.message.group_id)
 
 
-@effects.handler("enqueue", for_users=True, early=_is_sender_copy)
 def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int] | None:
     """`effect.prepared` may hold the users who receive the message, and the result of `open_for`."""
-    if len(user_ids) > 1 or effect.prepared is not None or effect.body.log_number:
+    order = effect.body
+    if len(user_ids) > 1 or effect.prepared is not None or order.log_number:
         return _receive_in_steps(space, user_ids, effect)
     readers, devices = _address(space, user_ids, effect)
     _enqueue_at_once(space, devices, effect)
@@ -169,10 +175,14 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
     return None
 
 
+effects.handler("enqueue", for_users=True, early=_is_sender_copy)(_receive)
+
+
 def _add_to_journals(space: UserSpace, user_ids: list[str], effect: Effect) -> None:
     """Records a group's read receipt, or its entry if that is late."""
-    is_receipt = effect.body.honors_blocks and effect.message.content_type == CONTENT_TYPE_EVENT
-    if is_receipt or (effect.body.log_number and journal.is_late(space, effect)):
+    order = effect.body
+    is_receipt = order.honors_blocks and effect.message.content_type == CONTENT_TYPE_EVENT
+    if is_receipt or (order.log_number and journal.is_late(space, effect)):
         name = conversation_rows.name_of("", effect.message.group_id)
         for user_id in user_ids:
             if is_receipt:
@@ -185,7 +195,8 @@ def _enqueue_at_once(space: UserSpace, devices: list[Device], effect: Effect) ->
     """Queues a receipt or a copy for the devices of one user. Steps would cost more than the work."""
     accepting: list[OpenQueue] = []
     full: list[OpenQueue] = []
-    _open(space, devices, effect.message, accepting, full)
+    if devices:
+        _open(space, devices, effect.message, accepting, full)
     for queue in full:
         _drop(queue, effect)
     if accepting:
@@ -213,18 +224,26 @@ def _receive_in_steps(space: UserSpace, user_ids: Sequence[str], effect: Effect)
 
 
 def _address(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> tuple[list[str], list[Device]]:
-    """Returns the users and the devices that receive a message."""
+    """Returns the users that receive a message, and the devices for which it is queued."""
     message, order = effect.message, effect.body
     is_event, only_id = message.content_type == CONTENT_TYPE_EVENT, order.device_id
     readers: list[str] = []
     devices: list[Device] = []
-    for user_id, device_ids, is_blocking in recipients(space.state, message, user_ids):
-        # The only events that honor blocks are read receipts, which a block of any scope hides.
-        if not order.honors_blocks or not (
-            blocks.is_between(space.foreign, message.sender_id, user_id) if is_event else is_blocking
-        ):
+    # The only events that honor blocks are read receipts, which a block of any scope hides.
+    is_receipt = order.honors_blocks and is_event
+    for user_id, device_ids, is_blocking in recipients(
+        space.state, message, user_ids, order.honors_blocks and not is_event
+    ):
+        if not (blocks.is_between(space.foreign, message.sender_id, user_id) if is_receipt else is_blocking):
             readers.append(user_id)
-            devices += [(user_id, each) for each in device_ids if only_id in ("", each)]
+            unqueued = (
+                unqueued_receipt_devices(space.get(keys.user_key(user_id)) or b"") if is_receipt else ()
+            )
+            for device_id in device_ids:
+                if device_id in unqueued:  # the marker and the journal hold the receipt
+                    space.touched.receipts.append(((user_id, device_id), message.encoded))
+                elif not only_id or device_id == only_id:
+                    devices.append((user_id, device_id))
     if is_event and not effect.is_delayed:
         space.looked_at += len(devices)
     return readers, devices

@@ -1,10 +1,10 @@
-"""The command that changes the cluster's quotas."""
+"""The commands that change the cluster's quotas and lifetime policy."""
 
 from __future__ import annotations
 
 from kvraft.machine.users.accounts import settings
 from kvraft.machine.users.auth import rbac
-from kvraft.machine.users.core import keys, quotas
+from kvraft.machine.users.core import keys, policy, quotas
 from kvraft.machine.users.core.registry import command
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.v1 import admin_pb2
@@ -22,3 +22,14 @@ def update(space: UserSpace, request: admin_pb2.UpdateQuotasRequest) -> admin_pb
     subject = " ".join(f"{name}={getattr(response.quotas, name)}" for name in FIELDS)
     rbac.record_change(space, admin_pb2.AuditEntry.ACTION_UPDATE_QUOTAS, subject)
     return response
+
+
+@command("update_lifetime_policy")
+def update_policy(
+    space: UserSpace, request: admin_pb2.UpdateLifetimePolicyRequest
+) -> admin_pb2.UpdateLifetimePolicyResponse:
+    """Changes the policy. Released clients cannot decode a new audit action, so it uses `ACTION_OPERATE`."""
+    space.put(keys.POLICY, policy.encode(request.policy), space.get(keys.POLICY))
+    name = "legacy" if policy.is_legacy(space) else "standard"
+    rbac.record_change(space, admin_pb2.AuditEntry.ACTION_OPERATE, f"UpdateLifetimePolicy {name}")
+    return admin_pb2.UpdateLifetimePolicyResponse()

@@ -26,7 +26,7 @@ from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import effects, keys, placement
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import command, reading
-from kvraft.machine.users.core.rows import find_device, find_user, put_user
+from kvraft.machine.users.core.rows import choose_receipts, find_device, find_user, put_user
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.machine.users.push import push_tokens
 from kvraft.storage.interfaces import StateReader
@@ -105,6 +105,8 @@ def open_on(
     index: keys.SessionIndex,
     request: session_pb2.OpenSessionRequest,
     continued_epoch: int = 0,
+    *,
+    ephemeral_receipts: bool = False,
 ) -> session_pb2.OpenSessionResponse | Failed:
     """Opens the session of a registered device on a lease of the kind that `index` lists. An open session
     with `continued_epoch` moves to that lease instead."""
@@ -139,6 +141,10 @@ def open_on(
         watched.append(keys.lease_history_key(replaced_lease_id, user_id, device_id))
     _record(space, user_id, [*watched, keys.lease_history_key(lease_id, user_id, device_id)], row, previous)
     space.touched.sessions[user_id, device_id] = None
+    if space.level >= features.EPHEMERAL_RECEIPTS and (found := find_user(space.state, user_id)) is not None:
+        user, user_row = found
+        if choose_receipts(user, device_id, are_ephemeral=ephemeral_receipts):
+            put_user(space, user_id, user, user_row)
     if previous is None:
         push_tokens.session_changed(space, user_id, device_id)
     return session_pb2.OpenSessionResponse(session=session, replaced_epoch=replaced_epoch)

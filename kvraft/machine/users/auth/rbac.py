@@ -106,21 +106,21 @@ def grants_of(state: StateReader, roles: Iterable[str]) -> Iterator[auth_pb2.Gra
             yield from role.grants
 
 
+def may_write_user(state: StateReader, caller: Caller, user_id: str) -> bool:
+    """Returns whether a caller may change the data of a user whom its request does not name."""
+    if not caller.name or caller.name.startswith(END_USER):
+        return caller.name in ("", END_USER + user_id)
+    principal = find_principal(state, caller.name)
+    return any(
+        grant.WhichOneof("scope") == "users" and grant.access >= _WRITE and user_id.startswith(grant.users)
+        for grant in grants_of(state, () if principal is None else principal.roles)
+    )
+
+
 def rows(state: StateReader, of: tuple[bytes, bytes], message: type[RowT]) -> Iterator[RowT]:
     """Yields the decoded rows of `keys.ROLES`, `PRINCIPALS` or `TOKENS`."""
     for _, row in state.scan(*of):
         yield message.FromString(row)
-
-
-def rights_changed(state: StateReader, caller: Caller) -> bool:
-    """Returns whether a caller's permissions changed after a node, possibly lagging, admitted the command."""
-    name = caller.name
-    if name.startswith(END_USER):
-        if revocations.revision_of(state, name.removeprefix(END_USER)) > caller.rights_revision:
-            return True
-        name = END_USER  # one row covers all end users
-    row = state.get(keys.rights_change_key(name))
-    return row is not None and _REVISION.unpack(row)[0] > caller.rights_revision
 
 
 # --- commands -------------------------------------------------------------------------------------

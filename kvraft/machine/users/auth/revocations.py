@@ -16,14 +16,15 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Mapping
-from functools import lru_cache
 from hashlib import blake2b
 from itertools import islice
 
+from kvraft.api import binary
 from kvraft.api.limits import AHEAD_MS_MAX, DAY_MS
 from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.cell_pb2 import RowsCommand
 from kvraft.machine import features
+from kvraft.machine.caller import END_USER, Caller
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import effects, keys
 from kvraft.machine.users.core.effects import Effect
@@ -44,17 +45,32 @@ KEPT_INDEX = b"\x1c\x04"
 
 _U64 = struct.Struct(">Q")
 _DIGEST_BYTES = 16
+_KEYS: dict[str, bytes] = {}
+"""A cache. Every write of an end user looks up a record."""
 
 
-@lru_cache(maxsize=8192)  # every write of an end user looks up their record
 def digest(user_id: str, device_id: str = "") -> bytes:
     """Returns the digest under which a user or device is recorded."""
+    return _hash(user_id, device_id) if device_id else _key(user_id)[-_DIGEST_BYTES:]
+
+
+def _hash(user_id: str, device_id: str) -> bytes:
     return blake2b(f"{user_id}\0{device_id}".encode(), digest_size=_DIGEST_BYTES).digest()
 
 
-@lru_cache(maxsize=8192)  # every send and read receipt looks up a record
 def _key(user_id: str) -> bytes:
-    return keys.REVOCATION + digest(user_id)
+    return _KEYS.get(user_id) or binary.cached(_KEYS, user_id, keys.REVOCATION + _hash(user_id, ""))
+
+
+def rights_changed(state: StateReader, caller: Caller) -> bool:
+    """Returns whether a caller's permissions changed after a node, possibly lagging, admitted the command."""
+    name, _, rights_revision = caller
+    if name.startswith(END_USER):
+        if revision_of(state, name[len(END_USER) :]) > rights_revision:
+            return True
+        name = END_USER  # one row covers all end users
+    row = state.get(keys.rights_change_key(name))
+    return row is not None and binary.number_at(row, 0) > rights_revision
 
 
 def find(state: StateReader, user_id: str) -> row_pb2.RevocationRow:

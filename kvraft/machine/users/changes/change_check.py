@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from kvraft.machine.users.changes import change_rows
 from kvraft.machine.users.changes.change_rows import BY_MESSAGE, ENTRY, HEAD_KEY_BYTES, Head
-from kvraft.machine.users.core import keys, placement
+from kvraft.machine.users.core import keys, placement, row_kinds
 from kvraft.machine.users.core.invariants import (
     DANGLING_REFERENCE,
     MISPLACED_INDEX,
@@ -16,12 +16,6 @@ from kvraft.machine.users.core.invariants import (
     Report,
     read_row,
 )
-
-DEADLINES = {
-    change_rows.HEAD_TIMER: lambda row: change_rows.decode_head(row).due_ms,
-    change_rows.EXPIRY_TIMER: lambda row: change_rows.decode_entry(row).expire_ms,
-}
-"""By kind of timer: reads the deadline in a row."""
 
 
 def _subject(row_key: bytes) -> str:
@@ -48,8 +42,7 @@ class ChangeCheck:
         if self._head is None:
             return
         try:
-            if any(report.state.get(each) is None for each in change_rows.index_keys(row_key, row)):
-                report.found(MISPLACED_INDEX, subject, f"row {row_key.hex()} lacks its timer")
+            row_kinds.check(report, subject, row_key, row)
             if row_key == self._key:
                 pending = change_rows.pending_key(row_key, self._head)
                 if pending and report.state.get(pending) != change_rows.pending_row(self._head.oldest_ms):

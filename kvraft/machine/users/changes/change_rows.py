@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.users.core import keys, placement, timers
+from kvraft.machine.users.core import keys, placement
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.v1.message_pb2 import CHANGE_KIND_GAP
 
@@ -265,14 +265,6 @@ def pending_range(subscription_id: int, *, is_leased: bool) -> tuple[bytes, byte
 def head_of_pending(row_key: bytes) -> bytes:
     """Returns the `head_key` for a `pending_key`."""
     return _PREFIXES[(row_key[10] << 8 | row_key[11]) // _SLOTS_PER_SHARD] + row_key[1:9]
-
-
-def index_keys(row_key: bytes, row: bytes) -> list[bytes]:
-    """Returns the keys of the timers of any row of a partition."""
-    if len(row_key) == HEAD_KEY_BYTES:
-        return [timers.key(decode_head(row).due_ms, HEAD_TIMER, row_key)]
-    expire_ms = decode_entry(row).expire_ms if row_key.startswith(ENTRY, HEAD_KEY_BYTES) else 0
-    return [timers.key(expire_ms, EXPIRY_TIMER, row_key)] if expire_ms else []
 
 
 def count_moved(space: UserSpace, row_key: bytes, row: bytes | None, previous: bytes | None) -> None:

@@ -34,6 +34,7 @@ from kvraft.machine.users.changes.change_rows import (
 )
 from kvraft.machine.users.changes.subscriptions import Subscription
 from kvraft.machine.users.core import keys, rewrites, timers
+from kvraft.machine.users.core.row_kinds import Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.v1.message_pb2 import CHANGE_KIND_EDIT
 
@@ -317,15 +318,27 @@ class Partition:
         self.head.size_bytes -= len(row_key) + len(row)
 
 
-@timers.fires(HEAD_TIMER)
 def _maintain(space: UserSpace, row_key: bytes) -> None:
     partition = Partition(space, row_key)
     partition.maintain()
     partition.close()
 
 
-@timers.fires(EXPIRY_TIMER)
 def _expire_content(space: UserSpace, row_key: bytes) -> None:
     partition = Partition(space, row_key[:HEAD_KEY_BYTES])
     partition.rewrite(row_key, contents.without_content(decode_entry(space.get(row_key) or b"")))
     partition.close()
+
+
+_HEAD_TIMER = Timer(
+    HEAD_TIMER, lambda row: decode_head(row).due_ms, _maintain, lambda key: len(key) == HEAD_KEY_BYTES
+)
+_EXPIRY_TIMER = Timer(
+    EXPIRY_TIMER,
+    lambda row: decode_entry(row).expire_ms or None,
+    _expire_content,
+    lambda key: key.startswith(change_rows.ENTRY, HEAD_KEY_BYTES),
+)
+Kind(
+    keys.RowKind.CHANGES, b"", "change_feed", [_HEAD_TIMER, _EXPIRY_TIMER], on_move=change_rows.count_moved
+).declare()

@@ -5,10 +5,11 @@ conversation_rows        a user's settings for each conversation
 cleared_rows             what a user has cleared of each conversation
 journal                  which of a user's conversations have changed
 space                    what one command reads, writes and costs
-registry                 command declarations
+registry, row_kinds      declarations of commands, and of rows and their timers
 effects, outbox          cross-owner effects, and where those for other cells wait
 incarnations, previews   the owners of a reused ID; effects that their users already see
 placement                which rows this cell serves
+policy                   whether the cluster keeps the lifetimes of feature level 2
 quotas                   the cluster's limits on queue shares and history
 rewrites                 deletions that require a rewrite of the files
 traces                   the users of whom this cell's files may hold bytes

@@ -8,12 +8,12 @@ The row holds no ID. Its timer deletes it once none of the cleared messages can 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
 from hashlib import blake2b
 from typing import NamedTuple
 
 from kvraft.api.limits import HISTORY_AGE_MS_MAX, REMEMBERED_MS
 from kvraft.machine.users.core import conversation_rows, keys, timers
+from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
@@ -45,11 +45,6 @@ def _key(user_id: str, peer_id: str, group_id: str) -> bytes:
     return keys.user_key(user_id) + TAG + blake2b(name, digest_size=16).digest()
 
 
-def deadline(row: bytes) -> int:
-    """Returns when the timer of a row fires. Raises struct.error."""
-    return Cleared(*_ROW.unpack(row)).due_ms
-
-
 def find(state: StateReader, user_id: str, peer_id: str, group_id: str) -> Cleared:
     """Returns what a user has cleared of a conversation, which may be nothing."""
     row = state.get(_key(user_id, peer_id, group_id))
@@ -67,16 +62,9 @@ def add(space: UserSpace, user_id: str, conversation: tuple[str, str], removed: 
     timers.put(space, after.due_ms, TIMER, row_key)
 
 
-@timers.fires(TIMER)
 def _expire(space: UserSpace, row_key: bytes) -> None:
     space.delete(row_key, space.get(row_key) or b"")
 
 
-def erase(space: UserSpace, user_id: str) -> Iterator[int]:
-    """Deletes a user's rows and their timers, in steps."""
-    start, end = keys.of_user_range(user_id, TAG)
-    while (found := next(space.state.scan(start, end), None)) is not None:
-        start, row = found
-        timers.delete(space, deadline(row), TIMER, start)
-        space.delete(start, row)
-        yield 0
+_TIMER = Timer(TIMER, lambda row: Cleared(*_ROW.unpack(row)).due_ms, _expire)
+Kind(USER, TAG, "history", [_TIMER]).declare()

@@ -7,16 +7,15 @@ nothing for an owner who has been erased, even if the ID has a new owner.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, TypeVar
 
-from kvraft.api.shards import shard_of
-from kvraft.internal.v1 import cell_pb2
-from kvraft.machine import features, shards
-from kvraft.machine.plain import Outgoing, outgoing
+from kvraft.machine import features, plain, shards
+from kvraft.machine.plain import Outgoing, Posted
+from kvraft.machine.protowire import Writer
 from kvraft.machine.users.core import incarnations, outbox
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.v1 import message_pb2
 
 Owner = str | int
 """The ID of a user or group, or a shard for rows that have neither."""
@@ -24,13 +23,15 @@ HOME = shards.HOME
 
 
 class Effect:
-    """An effect in memory. `kind` names a field of `cell_pb2.Effect`, and `body` is its value."""
+    """An effect in memory. `kind` names a field of `cell_pb2.Effect`, and `body` is its value, in the
+    typed form of `plain` if it has one."""
 
     __slots__ = (
         "arrival_revision",
         "body",
         "clock_ms",
         "erased_ids",
+        "has_copy",
         "is_delayed",
         "is_optional",
         "kind",
@@ -45,12 +46,14 @@ class Effect:
         self.message: Any = message
         self.revision, self.clock_ms = space.revision, space.clock_ms
         """Those of the command that caused it."""
-        self.arrival_revision = space.revision
+        self.arrival_revision = self.revision
         """The revision at which its owners first saw it."""
         self.knows_owners = False
         """Whether the command has read the owners' `incarnations.key`."""
         self.erased_ids: Sequence[str] = ()
         """The owners who were erased while it waited. The handler does not get them."""
+        self.has_copy = False
+        """`cell_pb2.Effect.has_copy`. Only an effect that is posted may have it."""
         self.is_delayed = False
         """Whether it came through the outbox."""
         self.is_optional = False
@@ -63,10 +66,11 @@ Handler = Callable[[UserSpace, Any, Effect], Iterable[int] | None]
 """Receives the IDs of the owners. It may work in steps (`registry.Steps`)."""
 HandlerT = TypeVar("HandlerT", bound=Handler)
 
-Condition = Callable[[cell_pb2.Effect], bool] | bool
+Condition = Callable[[Posted], bool] | bool
 
 
-class _Kind(NamedTuple):
+@dataclass
+class _Kind:
     handler: Handler
     for_users: Condition
     early: Condition
@@ -74,6 +78,10 @@ class _Kind(NamedTuple):
 
 
 _KINDS: dict[str, _Kind] = {}
+
+
+def _kind(name: str) -> _Kind:
+    return _KINDS[name]
 
 
 def handler(
@@ -105,11 +113,11 @@ class Route:
         self._remote: dict[int, list[Owner]] = {}
         self.local: Sequence[Any] = owners if allows_local else ()
         """The owners whose rows the command can read and change."""
-        if space.shards is None:
+        if self._space.shards is None:
             return
-        self._source, local = source_id if isinstance(source_id, int) else shard_of(source_id), []
+        self._source, local = source_id if isinstance(source_id, int) else shards.of_owner(source_id), []
         for owner in owners:
-            shard = owner if isinstance(owner, int) else shard_of(owner)
+            shard = owner if isinstance(owner, int) else shards.of_owner(owner)
             if allows_local and shard not in self._remote and outbox.is_direct(space, self._source, shard):
                 local.append(owner)
             else:
@@ -122,7 +130,10 @@ class Route:
 
     def is_full(self) -> bool:
         """Returns whether a channel is at its limit. A command that can be refused checks this first."""
-        return any(outbox.is_full(self._space.state, self._source, shard) for shard in self._remote)
+        for shard in self._remote:  # noqa: SIM110 - compiled functions cannot have generator expressions
+            if outbox.is_full(self._space.state, self._source, shard):
+                return True
+        return False
 
     def omit(self, owners: Sequence[Owner]) -> None:
         """Removes owners that are not local."""
@@ -136,48 +147,60 @@ class Route:
         """Like `send`, but returns the handler's steps, which the caller must run."""
         if self._remote and not (effect.is_optional and self.is_full()):
             _post(self._space, self._source, self._remote, effect)
-        return (self.local and _KINDS[effect.kind].handler(self._space, self.local, effect)) or ()
+        return (self.local and _kind(effect.kind).handler(self._space, self.local, effect)) or ()
 
 
 def send(space: UserSpace, source_id: Owner, owners: Sequence[Owner], effect: Effect) -> None:
     """Applies an effect of the owner `source_id` to other owners, now or through the outbox."""
-    route = Route(space, source_id, owners, not _KINDS[effect.kind].always_posted)
+    route = Route(space, source_id, owners, not _kind(effect.kind).always_posted)
     steps = route.send(effect)
     for _ in steps:
         pass
 
 
 def _post(space: UserSpace, source: int, remote: dict[int, list[Owner]], effect: Effect) -> None:
-    fields = {effect.kind: effect.body, "message": effect.message and effect.message.encoded}
-    posted = cell_pb2.Effect(revision=effect.revision, clock_ms=effect.clock_ms, **fields)
-    outbox.share_message(space, source, posted, len(remote))
+    """Encodes a `cell_pb2.Effect` for each destination."""
+    message, body = (
+        b"" if effect.message is None else effect.message.encoded,
+        plain.encoded_body(effect.kind, effect.body),
+    )
+    body_id = outbox.share_message(space, source, message, len(remote))
+    writer = Writer()
     for destination, owners in remote.items():
-        posted.owner_ids[:] = [each for each in owners if isinstance(each, str)]
+        owner_ids = [each for each in owners if isinstance(each, str)]
+        for owner_id in owner_ids:
+            writer.data(1, owner_id.encode())
+        writer.integer(2, effect.revision)
+        writer.integer(3, effect.clock_ms)
+        if message and not body_id:
+            writer.data(4, message)
+        writer.integer(5, body_id)
         if effect.knows_owners and space.level >= features.INCARNATIONS:
-            posted.incarnations[:] = [incarnations.of(space.foreign, each) for each in posted.owner_ids]
-        outbox.post(space, source, destination, posted)
+            writer.integers(6, [incarnations.of(space.foreign, each) for each in owner_ids])
+        writer.integer(7, effect.has_copy)
+        writer.fields(body)
+        outbox.post(space, source, destination, writer.take(), body_id)
 
 
-def _holds(condition: Condition, posted: cell_pb2.Effect) -> bool:
+def _holds(condition: Condition, posted: Posted) -> bool:
     return condition if isinstance(condition, bool) else condition(posted)
 
 
-def may_be_early(posted: cell_pb2.Effect) -> bool:
+def may_be_early(posted: Posted) -> bool:
     """Returns whether an effect may overtake a pause of its channel."""
-    return _holds(_KINDS[posted.WhichOneof("effect") or ""].early, posted)
+    return _holds(_kind(posted.kind).early, posted)
 
 
-def receive(space: UserSpace, posted: cell_pb2.Effect, arrival_revision: int) -> Iterator[int]:
-    """Applies an effect from another shard's outbox, in steps."""
-    kind, message = posted.WhichOneof("effect") or "", message_pb2.Message.FromString(posted.message)
-    effect = Effect(space, kind, getattr(posted, kind), outgoing(message) if posted.message else None)
+def receive(space: UserSpace, posted: Posted, arrival_revision: int) -> Iterable[int]:
+    """Applies an effect from another shard's outbox. Returns steps, which the caller must run."""
+    kind, effect = _kind(posted.kind), Effect(space, posted.kind, posted.body, posted.message)
     effect.revision, effect.clock_ms, effect.is_delayed = posted.revision, posted.clock_ms, True
-    effect.arrival_revision, owner_ids = arrival_revision, posted.owner_ids[:]
-    if _holds(_KINDS[kind].for_users, posted):
+    effect.arrival_revision, owner_ids = arrival_revision, posted.owner_ids
+    if _holds(kind.for_users, posted):
         effect.erased_ids = [
             each
             for at, each in enumerate(owner_ids)
-            if not incarnations.is_addressed(space.state, posted, at, message)
+            if not incarnations.is_addressed(space.state, posted, at)
         ]
     remaining = [each for each in owner_ids if each not in effect.erased_ids]
-    yield from _KINDS[kind].handler(space, remaining, effect) or ()
+    return kind.handler(space, remaining, effect) or ()

@@ -6,6 +6,7 @@ Each membership is also stored under the user, with the same revision. Every gro
 from __future__ import annotations
 
 from collections.abc import Iterator, Set
+from functools import lru_cache
 
 from kvraft.machine.users.core import keys
 from kvraft.storage.interfaces import StateReader
@@ -38,6 +39,17 @@ def member(state: StateReader, group_id: str, user_id: str) -> group_pb2.GroupMe
     return None if row is None else group_pb2.GroupMember.FromString(row)
 
 
+def join_revision(state: StateReader, group_id: str, user_id: str) -> int | None:
+    """Returns when a user joined a group, if they are a member."""
+    row = state.get(keys.member_key(group_id, user_id))
+    return None if row is None else _join_revision(row)
+
+
+@lru_cache(maxsize=8192)  # every read receipt in a group needs two
+def _join_revision(row: bytes) -> int:
+    return group_pb2.GroupMember.FromString(row).join_revision
+
+
 def members(state: StateReader, group_id: str, after: str = "") -> Iterator[group_pb2.GroupMember]:
     """Yields the members of a group in ID order, starting after `after`."""
     for _, row in state.scan(*keys.member_range(group_id, after)):
@@ -47,7 +59,7 @@ def members(state: StateReader, group_id: str, after: str = "") -> Iterator[grou
 def member_ids(state: StateReader, group_id: str) -> list[str]:
     """Returns the IDs of a group's members in order; empty if the group does not exist."""
     start, end = keys.member_range(group_id)
-    return [keys.last_part(row_key, start) for row_key, _ in state.scan(start, end)]
+    return [row_key[len(start) :].decode() for row_key, _ in state.scan(start, end)]
 
 
 def has_owner(state: StateReader, group_id: str, without: Set[str] = frozenset()) -> bool:

@@ -9,22 +9,29 @@ from __future__ import annotations
 
 from hashlib import blake2b
 
-from kvraft.internal.v1 import cell_pb2
+from kvraft.api import binary
 from kvraft.machine import features
+from kvraft.machine.plain import Posted
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import message_pb2
+
+_KEYS: dict[str, bytes] = {}
+"""A cache."""
 
 
 def key(user_id: str) -> bytes:
     """Returns the key of a user's incarnation. It outlives the user, so it holds no ID."""
-    return keys.user_key(user_id)[:3] + b"\x06\xff\xfe" + blake2b(user_id.encode(), digest_size=16).digest()
+    if (known := _KEYS.get(user_id)) is not None:
+        return known
+    digest = blake2b(user_id.encode(), digest_size=16).digest()
+    return binary.cached(_KEYS, user_id, keys.user_key(user_id)[:3] + b"\x06\xff\xfe" + digest)
 
 
 def of(state: StateReader, user_id: str) -> int:
     """Returns a user's incarnation."""
-    return int.from_bytes(state.get(key(user_id)) or b"")
+    row = state.get(key(user_id))
+    return 0 if row is None else int.from_bytes(row)
 
 
 def end(space: UserSpace, user_id: str) -> None:
@@ -40,9 +47,7 @@ def begin(space: UserSpace, user_id: str) -> None:
         end(space, user_id)
 
 
-def is_addressed(
-    state: StateReader, effect: cell_pb2.Effect, position: int, message: message_pb2.Message
-) -> bool:
+def is_addressed(state: StateReader, effect: Posted, position: int) -> bool:
     """Returns whether the user at a position of `owner_ids` is the one for whom an effect was posted."""
     user_id = effect.owner_ids[position]
     incarnation = of(state, user_id)
@@ -50,7 +55,7 @@ def is_addressed(
         return True
     if effect.incarnations:
         return effect.incarnations[position] == incarnation
-    if message.group_id:
+    if effect.message is not None and effect.message.group_id:
         # It lies between `joined`, which names the incarnation, and `left` in the group's channel.
-        return state.get(keys.user_group_key(user_id, message.group_id)) is not None
+        return state.get(keys.user_group_key(user_id, effect.message.group_id)) is not None
     return effect.clock_ms >= incarnation  # a receipt, whose command has read nothing of the user

@@ -18,7 +18,7 @@ REFERENCE_COUNT = "REFERENCE_COUNT"
 MISPLACED_INDEX = "MISPLACED_INDEX"
 UNREADABLE_ROW = "UNREADABLE_ROW"
 
-UNREADABLE = (DecodeError, ValueError, struct.error)
+UNREADABLE = (DecodeError, IndexError, OverflowError, ValueError, struct.error)
 """What decoding a malformed row raises."""
 
 RowT = TypeVar("RowT")

@@ -15,10 +15,12 @@ import struct
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from kvraft.api import binary
 from kvraft.api.limits import CURSOR_AGE_MS_MAX
 from kvraft.machine import features
 from kvraft.machine.users.core import effects, group_rows, keys, timers
 from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
@@ -75,11 +77,6 @@ def decode_head(row: bytes) -> tuple[Header, bytes]:
     return Header(*_HEADER.unpack_from(row)), row[_HEADER_BYTES:]
 
 
-def deadline(row: bytes) -> int:
-    """Returns when the timer of a head fires. Raises struct.error."""
-    return decode_head(row)[0].due_ms
-
-
 def decode_records(encoded: bytes) -> Iterator[Record]:
     """Yields records, newest first. Raises ValueError."""
     fields = encoded.split(b"\0")
@@ -116,7 +113,7 @@ def add(space: UserSpace, owner: bytes, name: bytes, kind: bytes) -> None:
     """Records a change. `owner` is the key of a user who exists."""
     if space.level < features.SYNCHRONIZATION:
         return
-    head_key, subject = owner + TAG, b"".join((b"\0", kind, name, b"\0"))
+    head_key, subject = binary.joined(owner, TAG), binary.joined(b"\0", kind, name, b"\0")
     row = previous = space.get(head_key)
     later = b""
     if row is None:
@@ -126,7 +123,7 @@ def add(space: UserSpace, owner: bytes, name: bytes, kind: bytes) -> None:
         row, later = row[:start], b"" if end < 0 else row[end:]
     elif len(row) >= SEGMENT_BYTES:
         row = _HEADER.pack(*_seal(space, head_key, *decode_head(row)))
-    space.put(head_key, b"".join((row, later, subject, b"%x" % space.revision)), previous)
+    space.put(head_key, binary.named(binary.joined(row, later), subject, f"{space.revision:x}"), previous)
 
 
 def add_entry(space: UserSpace, owner: bytes, name: bytes, entry_revision: int) -> None:
@@ -178,7 +175,6 @@ def _trim(space: UserSpace, head_key: bytes, header: Header, first: int) -> Head
     return header
 
 
-@timers.fires(TIMER)
 def _expire(space: UserSpace, head_key: bytes) -> None:
     """Deletes the records that existed a whole period ago, and the journal with its last one."""
     previous = space.get(head_key) or b""
@@ -192,7 +188,7 @@ def _expire(space: UserSpace, head_key: bytes) -> None:
         space.put(head_key, _set_timer(space, head_key, header._replace(aged=header.end)), previous)
 
 
-def cancel_timer(space: UserSpace, user_id: str) -> None:
-    """Prepares the erasure of a user's rows."""
-    if (row := space.get(key(user_id))) is not None:
-        timers.delete(space, deadline(row), TIMER, key(user_id))
+_TIMER = Timer(
+    TIMER, lambda row: decode_head(row)[0].due_ms, _expire, lambda key: key == keys.owner_prefix(key) + TAG
+)
+Kind(USER, TAG, "history", [_TIMER]).declare()

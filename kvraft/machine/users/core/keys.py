@@ -36,7 +36,7 @@
     07 <revision>                               audit entries
     08 <body id>                                a body that queues of several users share
     08 <body id> r                              its reference count
-    0a <due> <S>                                slots by their earliest deadline
+    0a <due> <S>                                slots by deadline (`due_index`)
     0b <lease> <S>                              the slots in which a lease has sessions
     0c 00                                       whether auth is enabled
     0c 00 q                                     the cluster's quotas
@@ -69,9 +69,9 @@ from __future__ import annotations
 import struct
 import zlib
 from enum import IntEnum
-from functools import lru_cache
 from hashlib import blake2b
 
+from kvraft.api import binary
 from kvraft.machine.keys import prefix_end
 
 SLOTS = 1 << 16
@@ -101,6 +101,9 @@ _SENT_HASH = blake2b(digest_size=16)
 """An empty hash state; copying it is faster than creating one."""
 _SLOT_BYTES = 3
 """The length of a key's space and slot."""
+_USER_KEYS: dict[str, bytes] = {}
+_GROUP_KEYS: dict[str, bytes] = {}
+"""Caches. Each message accesses several rows of one owner."""
 
 NO_ROW = b""
 """The value of an index row, which has all its information in the key."""
@@ -128,7 +131,7 @@ OWNED = (_OWNED, _SENT)
 
 def _slot(name: bytes) -> bytes:
     """Returns the encoded slot of a user or group."""
-    return _SLOT.pack(zlib.crc32(name) % SLOTS)
+    return binary.numbered(b"", b"", zlib.crc32(name) % SLOTS, 2)
 
 
 def slot_of_row(row_key: bytes) -> int:
@@ -142,14 +145,12 @@ def next_slot(row_key: bytes) -> bytes:
 
 
 def _owned(kind: bytes, owner: str) -> bytes:
-    name = owner.encode()
-    return _OWNED + _slot(name) + kind + name + _END
+    return binary.named(binary.joined(_OWNED, _slot(owner.encode())), kind, owner, _END)
 
 
-@lru_cache(maxsize=8192)  # each message accesses several rows of one user
 def user_key(user_id: str) -> bytes:
     """Returns the key of a user's row, which is the prefix of all the user's rows."""
-    return _owned(_USER, user_id)
+    return _USER_KEYS.get(user_id) or binary.cached(_USER_KEYS, user_id, _owned(_USER, user_id))
 
 
 def owner_of_row(row_key: bytes) -> str:
@@ -179,11 +180,11 @@ def user_range(user_id: str) -> tuple[bytes, bytes]:
 
 
 def blocked_key(user_id: str, other: str) -> bytes:
-    return user_key(user_id) + b"b" + other.encode()
+    return binary.named(user_key(user_id), b"b", other)
 
 
 def contact_key(user_id: str, contact_id: str) -> bytes:
-    return user_key(user_id) + b"c" + contact_id.encode()
+    return binary.named(user_key(user_id), b"c", contact_id)
 
 
 def contact_change_key(user_id: str, revision: int, contact_id: str) -> bytes:
@@ -206,7 +207,7 @@ def user_group_key(user_id: str, group_id: str) -> bytes:
 
 
 def session_key(user_id: str, device_id: str) -> bytes:
-    return user_key(user_id) + b"s" + device_id.encode()
+    return binary.named(user_key(user_id), b"s", device_id)
 
 
 def of_user_range(user_id: str, tag: bytes) -> tuple[bytes, bytes]:
@@ -251,15 +252,14 @@ def prekey_taker_key(prekeys: bytes, hour: int, actor_id: str = "") -> bytes:
     return prekeys + b"t" + _GENERATION.pack(hour) + actor
 
 
-@lru_cache(maxsize=8192)
 def queue_key(user_id: str, device_id: str) -> bytes:
     """Returns the key of a queue's row, which is the prefix of all its rows."""
-    return user_key(user_id) + b"q" + device_id.encode() + _END
+    return binary.named(user_key(user_id), b"q", device_id, _END)
 
 
 def entry_key(queue: bytes, seq: int) -> bytes:
     """Returns the key of a message. `queue` is a `queue_key`."""
-    return queue + b"e" + _U64.pack(seq)
+    return binary.numbered(queue, b"e", seq)
 
 
 def entry_range(queue: bytes, first: int, after: int | None = None) -> tuple[bytes, bytes]:
@@ -278,11 +278,11 @@ def dead_letter_range(queue: bytes, first: int = 0) -> tuple[bytes, bytes]:
 
 def seq_of_row(row_key: bytes) -> int:
     """Returns the sequence number at the end of the key of a message or dead letter."""
-    return int(_U64.unpack_from(row_key, len(row_key) - 8)[0])
+    return binary.number_at(row_key, len(row_key) - 8)
 
 
 def collapse_row_key(queue: bytes, collapse_key: str) -> bytes:
-    return queue + b"k" + collapse_key.encode()
+    return binary.named(queue, b"k", collapse_key)
 
 
 def share_key(queue: bytes, source: bytes) -> bytes:
@@ -319,14 +319,13 @@ def expiry_of_row(row_key: bytes) -> tuple[int, int]:
     return expire_ms, seq
 
 
-@lru_cache(maxsize=1024)
 def group_key(group_id: str) -> bytes:
     """Returns the key of a group's row, which is the prefix of its members' rows."""
-    return _owned(_GROUP, group_id)
+    return _GROUP_KEYS.get(group_id) or binary.cached(_GROUP_KEYS, group_id, _owned(_GROUP, group_id))
 
 
 def member_key(group_id: str, user_id: str) -> bytes:
-    return group_key(group_id) + b"m" + user_id.encode()
+    return binary.named(group_key(group_id), b"m", user_id)
 
 
 def member_range(group_id: str, after: str = "") -> tuple[bytes, bytes]:
@@ -337,12 +336,15 @@ def member_range(group_id: str, after: str = "") -> tuple[bytes, bytes]:
 
 def body_key(owner: str, body_id: int) -> bytes:
     """Returns the key of a body shared by the queues of `owner`, or of several users if `owner` is empty."""
-    return (_owned(_BODY, owner) if owner else _SHARED_BODY) + _U64.pack(body_id)
+    if not owner:
+        return binary.numbered(_SHARED_BODY, b"", body_id)
+    user = user_key(owner)
+    return binary.numbered(binary.joined(user[:_SLOT_BYTES], _BODY), user[_SLOT_BYTES + 1 :], body_id)
 
 
 def body_references_key(body: bytes) -> bytes:
     """Returns the key of a body's reference count. `body` is a `body_key`."""
-    return body + b"r"
+    return binary.joined(body, b"r")
 
 
 def body_of_row(row_key: bytes) -> tuple[bytes, bool]:
@@ -367,20 +369,19 @@ def sent_keys(
 ) -> tuple[bytes, bytes]:
     """Returns the keys of a message's deduplication record in this generation and the previous one (equal in
     generation 0). They contain a digest, so they are short and no ID outlives its user."""
-    name, ids, hashed = destination.encode(), f"{sender_id}\0{message_id}".encode(), _SENT_HASH.copy()
-    hashed.update(b"".join((_GROUP if kind == _GROUP[0] else _USER, name, _END, ids)))
-    suffix = _slot(name) + hashed.digest()
-    return _sent_prefix(generation) + suffix, _sent_prefix(generation and generation - 1) + suffix
+    owner, hashed = group_key(destination) if kind == _GROUP[0] else user_key(destination), _SENT_HASH.copy()
+    hashed.update(binary.named(binary.named(owner[_SLOT_BYTES:], b"", sender_id), _END, message_id))
+    suffix = binary.joined(owner[1:_SLOT_BYTES], hashed.digest())
+    return _sent_key(generation, suffix), _sent_key(max(0, generation - 1), suffix)
 
 
-@lru_cache(maxsize=4)
-def _sent_prefix(generation: int) -> bytes:
-    return _SENT + _GENERATION.pack(generation)
+def _sent_key(generation: int, suffix: bytes) -> bytes:
+    return binary.numbered(_SENT, b"", generation, 4, suffix)
 
 
 def sent_before(generation: int) -> tuple[bytes, bytes]:
     """Returns the range of the deduplication records of all earlier generations."""
-    return _SENT, _sent_prefix(generation)
+    return _SENT, _sent_key(generation, b"")
 
 
 def due_key(due_ms: int, user_id: str, device_id: str) -> bytes:
@@ -403,7 +404,7 @@ def queue_of_due_row(row_key: bytes) -> tuple[int, str, str]:
 
 
 def due_slot_key(due_ms: int, slot: int) -> bytes:
-    """Returns the key of a slot in the index of slots by earliest deadline."""
+    """Returns the key of a slot in the index of slots by deadline."""
     return _DUE_SLOT + _U64.pack(due_ms) + _SLOT.pack(slot)
 
 
@@ -507,6 +508,7 @@ AUTH = _AUTH
 """The key of the row that records whether auth is enabled."""
 QUOTAS = _AUTH + b"q"
 """Among the auth rows, because every cell has a copy of those."""
+POLICY = _AUTH + b"p"
 SUBSCRIPTIONS = _AUTH + b"s"
 ROLES = (_ROLE, prefix_end(_ROLE))
 PRINCIPALS = (_PRINCIPAL, prefix_end(_PRINCIPAL))
@@ -524,7 +526,7 @@ def principal_key(name: str) -> bytes:
 
 
 def rights_change_key(principal: str) -> bytes:
-    return _PERMISSION_CHANGE + principal.encode()
+    return binary.named(_PERMISSION_CHANGE, b"", principal)
 
 
 def issuer_key(name: str) -> bytes:

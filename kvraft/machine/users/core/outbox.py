@@ -20,12 +20,17 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
-from itertools import islice, takewhile
+from itertools import islice
 
+from kvraft.api import binary
+from kvraft.api.binary import Layout
 from kvraft.api.limits import OUTBOX_BYTES_MAX, OUTBOX_ENTRIES_MAX
-from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
+from kvraft.internal.v1.cell_pb2 import OutboxEntry
 from kvraft.machine import shards
 from kvraft.machine.keys import prefix_end
+from kvraft.machine.protowire import Reader
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.row_kinds import Kind
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
@@ -36,8 +41,6 @@ _PREFIXES = [shards.OWNERS + shards.first_slot(shard) for shard in range(shards.
 ENTRIES_MAX, BYTES_MAX = OUTBOX_ENTRIES_MAX, OUTBOX_BYTES_MAX
 _BODIES, _TEMPLATE = 0xFFFF, 0xFFFE
 _CHANNEL_KEY_BYTES = 6
-_CHANNEL = struct.Struct(">QQQ")
-_CHANNEL_BYTES = _CHANNEL.size
 _GAP = struct.Struct(">QQ")
 _CONFIRMED_AT_ONCE_MAX = 2_000
 _COUNT_MODULUS, _REVISIONS_PER_STEP = 1 << 24, 1 << 13
@@ -52,7 +55,7 @@ class Channel:
     last: int
     confirmed: int
     size_bytes: int
-    gaps: bytes
+    gaps: bytes = b""
     """Pairs of numbers, after and through which a restore has skipped. An entry precedes each gap."""
 
     def count(self) -> int:
@@ -63,16 +66,24 @@ class Channel:
                 count -= through - after
         return count
 
+    def encode(self) -> bytes:
+        """Returns the row."""
+        return binary.joined(_CHANNEL.encode(self), self.gaps)
+
     def restored_last(self) -> int:
         """Returns `last` as `renumber` left it, if nothing has been confirmed since."""
         return int.from_bytes(self.gaps[-8:]) or self.confirmed
 
 
+_CHANNEL = Layout(Channel, ">QQQ")
+
+
 def _channel(row: bytes | None) -> Channel:
     if row is None:
         return Channel(0, 0, 0, b"")
-    last, confirmed, size_bytes = _CHANNEL.unpack_from(row)
-    return Channel(last, confirmed, size_bytes, row[_CHANNEL_BYTES:])
+    channel: Channel = _CHANNEL.decode(row)
+    channel.gaps = row[_CHANNEL.size :]
+    return channel
 
 
 def _numbers(channel: Channel, after: int = 0) -> Iterator[int]:
@@ -85,7 +96,7 @@ def _numbers(channel: Channel, after: int = 0) -> Iterator[int]:
 
 
 def _key(source: int, destination: int) -> bytes:
-    return _PREFIXES[source] + KIND + destination.to_bytes(2)
+    return binary.numbered(_PREFIXES[source], KIND, destination, 2)
 
 
 def channel_range(source: int, destinations: range) -> tuple[bytes, bytes]:
@@ -100,8 +111,9 @@ def confirmed_of(row: bytes) -> int:
 
 def inbox_key(source: int, destination: int) -> bytes:
     """Returns the key of a channel's other end (`cells.inbox`)."""
-    prefix = shards.HOME_INBOX if destination == shards.HOME else _PREFIXES[destination] + INBOX_KIND
-    return prefix + source.to_bytes(2)
+    if destination == shards.HOME:
+        return binary.numbered(shards.HOME_INBOX, b"", source, 2)
+    return binary.numbered(_PREFIXES[destination], INBOX_KIND, source, 2)
 
 
 def has_received(state: StateReader, source: int, destination: int) -> bool:
@@ -110,11 +122,10 @@ def has_received(state: StateReader, source: int, destination: int) -> bool:
 
 
 def _index_key(source: int, destination: int) -> bytes:
-    return shards.CHANNELS + destination.to_bytes(2) + source.to_bytes(2)
+    return binary.numbered(shards.CHANNELS, b"", destination << 16 | source, 4)
 
 
-def index_key_of(row_key: bytes, row: bytes) -> bytes | None:
-    """Returns the index row that a row of this kind needs, if any."""
+def _index_key_of(row_key: bytes, row: bytes) -> bytes | None:
     if len(row_key) != _CHANNEL_KEY_BYTES:
         return None
     channel, source = _channel(row), shards.of_row(row_key) or 0
@@ -145,25 +156,26 @@ def is_full(state: StateReader, source: int, destination: int) -> bool:
     return channel.count() >= ENTRIES_MAX or channel.size_bytes >= BYTES_MAX
 
 
-def share_message(space: UserSpace, source: int, effect: Effect, channels: int) -> None:
-    """Stores the message of an effect separately, if it will be posted to several channels."""
-    if channels > 1 and effect.message:
-        effect.body_id = _add_body(space, source, effect.message, channels)
-        effect.message = b""
+def share_message(space: UserSpace, source: int, message: bytes, channels: int) -> int:
+    """Stores the message of an effect separately, if it will be posted to several channels. Returns
+    `Effect.body_id`, or 0."""
+    return _add_body(space, source, message, channels) if channels > 1 and message else 0
 
 
-def post(space: UserSpace, source: int, destination: int, effect: Effect) -> None:
-    """Appends an effect to a channel."""
+def post(space: UserSpace, source: int, destination: int, row: bytes, body_id: int) -> None:
+    """Appends an encoded effect to a channel."""
     space.touched.posted[destination] = None
-    row, key = effect.SerializeToString(deterministic=True), _key(source, destination)
+    key = _key(source, destination)
     previous = space.get(key)
     channel = _channel(previous or space.get(_key(source, _TEMPLATE)))
-    space.put(key + (channel.last + 1).to_bytes(8), row, None)
-    size_bytes = channel.size_bytes + len(row)
-    if effect.body_id:
-        size_bytes += len(space.get(_body_key(source, effect.body_id)) or b"")
-    space.put(key, _CHANNEL.pack(channel.last + 1, channel.confirmed, size_bytes) + channel.gaps, previous)
-    if channel.last == channel.confirmed:
+    was_empty = channel.last == channel.confirmed
+    channel.last += 1
+    channel.size_bytes += len(row)
+    space.put(binary.numbered(key, b"", channel.last), row, None)
+    if body_id:
+        channel.size_bytes += len(space.get(_body_key(source, body_id)) or b"")
+    space.put(key, channel.encode(), previous)
+    if was_empty:
         space.put(_index_key(source, destination), b"", None)
 
 
@@ -198,25 +210,35 @@ def confirm(space: UserSpace, source: int, destination: int, through: int) -> in
     key = _key(source, destination)
     previous = space.get(key)
     channel = _channel(previous)
-    last, gaps, size_bytes = channel.last, channel.gaps, channel.size_bytes
-    numbers = list(islice(takewhile(through.__ge__, _numbers(channel)), _CONFIRMED_AT_ONCE_MAX))
-    if not numbers:
-        return 0
-    posted_ms, through = 0, numbers[-1]
-    while gaps and _GAP.unpack_from(gaps)[0] <= through:
-        through, gaps = max(through, _GAP.unpack_from(gaps)[1]), gaps[_GAP.size :]
-    for seq in numbers:
-        row = space.get(key + seq.to_bytes(8))
-        assert row is not None, f"entry {seq} of channel {source} to {destination} is missing"
-        space.delete(key + seq.to_bytes(8), row)
-        size_bytes -= len(row)
-        effect = Effect.FromString(row)
-        posted_ms = posted_ms or effect.clock_ms
-        if effect.body_id:
-            size_bytes -= _release_body(space, _body_key(source, effect.body_id))
-    space.put(key, _CHANNEL.pack(last, through, size_bytes) + gaps, previous)
-    if through == last:
-        space.delete(_index_key(source, destination), b"")
+    posted_ms = count = 0
+    while channel.confirmed < min(through, channel.last) and count < _CONFIRMED_AT_ONCE_MAX:
+        channel.confirmed += 1
+        count += 1
+        entry_ms = _remove_entry(space, source, binary.numbered(key, b"", channel.confirmed), channel)
+        posted_ms = posted_ms or entry_ms
+        while channel.gaps and binary.number_at(channel.gaps, 0) <= channel.confirmed:
+            channel.confirmed = max(channel.confirmed, binary.number_at(channel.gaps, 8))
+            channel.gaps = channel.gaps[_GAP.size :]
+    if count:
+        space.put(key, channel.encode(), previous)
+        if channel.confirmed == channel.last:
+            space.delete(_index_key(source, destination), b"")
+    return posted_ms
+
+
+def _remove_entry(space: UserSpace, source: int, entry_key: bytes, channel: Channel) -> int:
+    """Deletes an entry, and subtracts its size from the channel's. Returns when it was posted."""
+    row = space.get(entry_key)
+    assert row is not None, f"outbox entry {entry_key.hex()} is missing"
+    space.delete(entry_key, row)
+    channel.size_bytes -= len(row)
+    reader = Reader(row)
+    reader.skip(1)  # owner_ids
+    reader.integer(2)  # revision
+    posted_ms = reader.integer(3)
+    reader.skip(4)  # message
+    if body_id := reader.integer(5):
+        channel.size_bytes -= _release_body(space, _body_key(source, body_id))
     return posted_ms
 
 
@@ -229,23 +251,23 @@ def renumber(space: UserSpace, source: int, incarnation: int) -> None:
         channel, start = _channel(found[1]), prefix_end(found[0])
         last = max(channel.last, floor + channel.last % _COUNT_MODULUS)
         if channel.last == channel.confirmed:
-            row = _CHANNEL.pack(last, last, 0)
+            row = Channel(last, last, 0).encode()
         else:
             gaps = channel.gaps
             if gaps[-8:] == channel.last.to_bytes(8):
                 gaps = gaps[:-8] + last.to_bytes(8)
             else:
                 gaps += _GAP.pack(channel.last, last)
-            row = _CHANNEL.pack(last, channel.confirmed, channel.size_bytes) + gaps
+            row = Channel(last, channel.confirmed, channel.size_bytes, gaps).encode()
         space.put(found[0], row, found[1])
     template = _key(source, _TEMPLATE)
-    space.put(template, _CHANNEL.pack(floor, floor, 0), space.get(template))
+    space.put(template, Channel(floor, floor, 0).encode(), space.get(template))
 
 
 def restore_revision(seq: int) -> int:
     """Returns a revision at or just below the incarnation for which `renumber` chose a sequence number, or 0
     if its source was never restored."""
-    return max(0, seq // _COUNT_MODULUS - 1) * _REVISIONS_PER_STEP
+    return 0 if seq < _COUNT_MODULUS else (seq // _COUNT_MODULUS - 1) * _REVISIONS_PER_STEP
 
 
 def first_number(state: StateReader, source: int) -> int:
@@ -292,3 +314,6 @@ def entries(
                 continue
         if entry.effect.revision:
             yield entry
+
+
+Kind(keys.RowKind.OUTBOX, b"", "outbox", index_key=_index_key_of).declare()

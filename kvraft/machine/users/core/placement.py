@@ -18,6 +18,7 @@ from kvraft.machine.shards import (
     TABLE,
     first_slot,
     is_moving,
+    of_owner,
     of_row,
     range_of,
     served,
@@ -45,7 +46,7 @@ _OWNER_KINDS = (keys.RowKind.USER, keys.RowKind.GROUP, keys.RowKind.GROUP_HISTOR
 
 def serves(space: UserSpace, owner_id: str) -> bool:
     """Returns whether the rows of a user or group are in this cell."""
-    return space.shards is None or space.shards[shard_of(owner_id)] in SERVED
+    return space.shards is None or space.shards[of_owner(owner_id)] in SERVED
 
 
 def serves_shard(space: UserSpace, shard: int) -> bool:

@@ -18,9 +18,10 @@ from operator import itemgetter
 from sortedcontainers import SortedDict
 
 from kvraft.api.shards import shard_of
-from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
+from kvraft.internal.v1.cell_pb2 import Effect
 from kvraft.machine import features, shards, work
 from kvraft.machine.keys import prefix_end
+from kvraft.machine.plain import Delivery, Posted, posted
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users.core import effects, keys, outbox
 from kvraft.machine.users.core.space import Touched, UserSpace
@@ -42,7 +43,7 @@ def _prefix(user_id: str) -> bytes:
     return _shard_prefix(shard_of(user_id)) + user_id.encode() + b"\0"
 
 
-def _key(user_id: str, entry: OutboxEntry) -> bytes:
+def _key(user_id: str, entry: Delivery) -> bytes:
     return _prefix(user_id) + entry.source.to_bytes(2) + entry.seq.to_bytes(8)
 
 
@@ -51,12 +52,12 @@ def marker_key(user_id: str, name: bytes) -> bytes:
     return _prefix(user_id) + _MARKERS + name
 
 
-def is_visible(effect: Effect) -> bool:
+def is_visible(effect: Posted) -> bool:
     """Returns whether an effect changes its owners' history or list of groups."""
-    return effect.WhichOneof("effect") in _VISIBLE or effect.enqueue.log_number > 0
+    return effect.kind in _VISIBLE or (effect.kind == "enqueue" and effect.body.log_number > 0)
 
 
-def add(space: UserSpace, entry: OutboxEntry, effect: Effect) -> None:
+def add(space: UserSpace, entry: Delivery, effect: Effect) -> None:
     """Stores a preview of an entry for each owner of `effect`."""
     own = Effect()
     own.CopyFrom(effect)
@@ -66,7 +67,7 @@ def add(space: UserSpace, entry: OutboxEntry, effect: Effect) -> None:
         space.put(_key(user_id, entry), row, None)
 
 
-def take(space: UserSpace, entry: OutboxEntry) -> Iterator[tuple[int, Effect]]:
+def take(space: UserSpace, entry: Delivery) -> Iterator[tuple[int, Effect]]:
     """Deletes the previews of an entry, and yields them with their revisions of arrival."""
     for user_id in entry.effect.owner_ids:
         if (row := space.get(_key(user_id, entry))) is not None:
@@ -74,7 +75,7 @@ def take(space: UserSpace, entry: OutboxEntry) -> Iterator[tuple[int, Effect]]:
             yield _decode(row)
 
 
-def take_before(space: UserSpace, entry: OutboxEntry) -> list[tuple[int, Effect]]:
+def take_before(space: UserSpace, entry: Delivery) -> list[tuple[int, Effect]]:
     """Like `take`, for all earlier entries of the same channel, in their order."""
     prefix, source, found = _shard_prefix(entry.destination), entry.source.to_bytes(2), []
     for row_key, row in list(space.state.scan(prefix, prefix_end(prefix))):
@@ -104,9 +105,16 @@ def of_user(state: StateReader, user_id: str) -> list[tuple[int, Effect]]:
     return list(map(_decode, rows))
 
 
+def may_exist(space: UserSpace, user_id: str, source_id: str) -> bool:
+    """Returns whether a user may have previews from the shard of an owner."""
+    return space.shards is not None and outbox.has_received(
+        space.state, shards.of_owner(source_id), shards.of_owner(user_id)
+    )
+
+
 def of_channel(space: UserSpace, user_id: str, source_id: str) -> Iterator[tuple[int, Effect]]:
     """Like `of_user`, for a command: yields those from the shard of one owner, and counts the work."""
-    if space.shards is not None and outbox.has_received(space.state, shard_of(source_id), shard_of(user_id)):
+    if may_exist(space, user_id, source_id):
         prefix = _prefix(user_id) + shard_of(source_id).to_bytes(2)
         for _, row in space.state.scan(prefix, prefix_end(prefix)):
             space.looked_at += _DECODING_WORK + work.of_row(row)
@@ -169,7 +177,7 @@ def _apply(copy: _Overlay, revision: int, effect: Effect, level: int, clock_ms: 
     """Returns the work."""
     space = UserSpace(KvSpace(copy, revision), max(clock_ms, effect.clock_ms), Touched(), level)
     space.shards, space.is_preview = copy.get(shards.TABLE), True
-    for _ in effects.receive(space, effect, revision):
+    for _ in effects.receive(space, posted(effect), revision):
         pass
     return _DECODING_WORK + space.work
 

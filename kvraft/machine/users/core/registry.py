@@ -7,16 +7,17 @@ from typing import Any, NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
-from kvraft.machine.results import Failed
+from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
-Steps = Generator[int, None, Message | SendResult | Failed]
+Outcome = Message | SendResult | UserDataResult | Failed
+Steps = Generator[int, None, Outcome]
 """A handler that may take longer than a heartbeat interval yields where it can pause. Its first yield
 precedes any change and gives an upper bound of the work ahead. A later one gives work just done that
 `UserSpace.work` does not count, which only decides when to pause."""
-Handler = Callable[[UserSpace, Any], Message | SendResult | Failed | Steps]
+Handler = Callable[[UserSpace, Any], Outcome | Steps]
 HandlerT = TypeVar("HandlerT", bound=Handler)
 Estimate = int | Callable[[StateReader, Any], int]
 Reads = Callable[[Any], Callable[[StateReader], object] | None]

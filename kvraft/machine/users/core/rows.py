@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import lru_cache
 
+from kvraft.api import binary
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
@@ -13,6 +13,9 @@ from kvraft.v1 import session_pb2
 
 Device = tuple[str, str]
 """User ID and device ID."""
+_DECODED: dict[bytes, tuple[tuple[str, ...], int]] = {}
+_UNQUEUED: dict[bytes, tuple[str, ...]] = {}
+"""Caches. Every message reads these values from a row that rarely changes."""
 
 
 def find_user(state: StateReader, user_id: str) -> tuple[row_pb2.UserRow, bytes] | None:
@@ -55,12 +58,30 @@ def put_user(space: UserSpace, user_id: str, user: row_pb2.UserRow, previous: by
     space.put(keys.user_key(user_id), user.SerializeToString(deterministic=True), previous)
 
 
-@lru_cache(maxsize=8192)  # every message reads these from a row that rarely changes
 def devices_and_blocks(user_row: bytes) -> tuple[tuple[str, ...], int]:
     """Returns a user's device IDs, and the number of users whom they block."""
+    if (known := _DECODED.get(user_row)) is not None:
+        return known
     user = row_pb2.UserRow.FromString(user_row)
     assert user.devices, "the last device of a user stays until the user is erased"
-    return tuple(device.device_id for device in user.devices), user.blocked
+    return binary.cached(_DECODED, user_row, (tuple([each.device_id for each in user.devices]), user.blocked))
+
+
+def unqueued_receipt_devices(user_row: bytes) -> tuple[str, ...]:
+    """Returns the IDs of a user's devices whose read receipts are not queued."""
+    if (known := _UNQUEUED.get(user_row)) is not None:
+        return known
+    device_ids = row_pb2.UserRow.FromString(user_row).unqueued_receipt_device_ids
+    return binary.cached(_UNQUEUED, user_row, tuple(device_ids))
+
+
+def choose_receipts(user: row_pb2.UserRow, device_id: str, *, are_ephemeral: bool) -> bool:
+    """Records how a device gets its read receipts. Returns whether the row has changed."""
+    device_ids = user.unqueued_receipt_device_ids
+    if are_ephemeral == (device_id in device_ids):
+        return False
+    (device_ids.append if are_ephemeral else device_ids.remove)(device_id)
+    return True
 
 
 def devices_of(state: StateReader, user_id: str, except_device_id: str = "") -> list[Device]:

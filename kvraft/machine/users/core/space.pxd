@@ -1,18 +1,34 @@
-from kvraft.machine.space cimport KvSpace
+cimport cython
+from libc.stdint cimport int64_t
 
+from kvraft.machine.space cimport KvSpace
+from kvraft.storage cimport row_access
+from kvraft.storage.row_access cimport RowAccess
+
+@cython.final
 cdef class Touched:
     cdef public object cells, dropped, erased, evicted, lost_shards, revocations
     cdef public dict posted, queues, received, sessions, visibility
+    cdef public list receipts
 
+@cython.final
+@cython.freelist(4)
+@cython.no_gc
 cdef class UserSpace:
     cdef public KvSpace space
     cdef public Touched touched
-    cdef public object clock_ms, foreign, level, migrated, revision, shards, state
+    cdef public object foreign, level, migrated, state
+    cdef public bytes shards
+    cdef public int64_t clock_ms, revision
     cdef public Py_ssize_t looked_at
     cdef public bint has_foreign_rows, is_preview, lacks_foreign_rows, needs_result
     cdef object _bodies
+    cdef RowAccess _rows
     cdef Py_ssize_t _written
 
-    cpdef get(self, row_key)
-    cpdef put(self, row_key, row, previous)
-    cpdef delete(self, row_key, previous)
+    cpdef advance_to(self, int64_t revision)
+    @cython.locals(revision=object)
+    cpdef new_body_id(self)
+    cpdef bytes get(self, bytes row_key)
+    cpdef put(self, bytes row_key, bytes row, bytes previous)
+    cpdef delete(self, bytes row_key, bytes previous)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 from kvraft.machine.space import KvSpace
+from kvraft.storage import row_access
 from kvraft.storage.interfaces import StateReader, StateTransaction
 
 ROW_WORK = 3
@@ -32,6 +33,7 @@ class Touched:
         "lost_shards",
         "posted",
         "queues",
+        "receipts",
         "received",
         "revocations",
         "sessions",
@@ -41,6 +43,8 @@ class Touched:
     def __init__(self) -> None:
         self.queues: dict[tuple[str, str], None] = {}
         """(user, device) of each queue that changed, in order."""
+        self.receipts: list[tuple[tuple[str, str], bytes]] = []
+        """(user, device) and encoded event of each read receipt that is not queued."""
         self.sessions: dict[tuple[str, str], SessionEnd | None] = {}
         """(user, device) of each session that began (None) or ended."""
         self.visibility: dict[str, None] = {}
@@ -67,6 +71,7 @@ class UserSpace:
 
     __slots__ = (
         "_bodies",
+        "_rows",
         "_written",
         "clock_ms",
         "foreign",
@@ -89,8 +94,9 @@ class UserSpace:
     ) -> None:
         self.space = space
         """Records the changes that can be watched."""
-        self.state: StateTransaction = space.state
-        self.revision = space.revision
+        self.state: StateTransaction = self.space.state
+        self._rows = row_access.of(self.state)
+        self.revision = self.space.revision
         self.clock_ms = clock_ms
         self.touched = touched
         self.level = level
@@ -130,17 +136,18 @@ class UserSpace:
     def new_body_id(self) -> int:
         """Returns an ID for a new body: the revision, and the body's ordinal within the command."""
         self._bodies += 1
-        return self.revision << 16 | self._bodies
+        revision = self.revision  # a Python integer, because the result may exceed 64 bits
+        return revision << 16 | self._bodies
 
     def get(self, row_key: bytes) -> bytes | None:
-        return self.state.get(row_key)
+        return self._rows.get(row_key)
 
     def put(self, row_key: bytes, row: bytes, previous: bytes | None) -> None:
         """Writes a row whose current value is `previous` (None if it is new)."""
-        self.state.put(row_key, row, previous)
+        self._rows.put(row_key, row, previous)
         self._written += 1
 
     def delete(self, row_key: bytes, previous: bytes) -> None:
         """Deletes a row whose current value is `previous`."""
-        self.state.delete(row_key, previous)
+        self._rows.delete(row_key, previous)
         self._written += 1

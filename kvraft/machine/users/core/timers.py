@@ -35,18 +35,8 @@ Handler = Callable[[UserSpace, bytes], None]
 """Receives the row key of a timer that has just been deleted, and may set a new one. It does a bounded
 amount of work."""
 
-_HANDLERS: dict[bytes, Handler] = {}
-
-
-def fires(kind: bytes) -> Callable[[Handler], Handler]:
-    """Registers the handler of a kind of timer. The kind is one byte, and is stored."""
-
-    def add(handler: Handler) -> Handler:
-        assert kind not in _HANDLERS, f"timer kind {kind!r} already has a handler"
-        _HANDLERS[kind] = handler
-        return handler
-
-    return add
+HANDLERS: dict[bytes, Handler] = {}
+"""By kind of timer, which is one stored byte. `row_kinds.Kind.declare` adds them."""
 
 
 def in_background(due_ms: int) -> int:
@@ -112,5 +102,5 @@ def _fire(space: UserSpace, clock_ms: int, work_max: int) -> Iterator[int]:
         if space.get(timer) is not None:  # an earlier handler may have cancelled it
             space.delete(timer, row)
             _, kind, row_key = parts(timer)
-            _HANDLERS[kind](space, row_key)
+            HANDLERS[kind](space, row_key)
             yield 0

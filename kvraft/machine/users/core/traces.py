@@ -13,6 +13,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator
 
+from kvraft.api import binary
 from kvraft.machine import features
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader, StateTransaction
@@ -32,7 +33,7 @@ def is_enabled(space: UserSpace) -> bool:
 
 
 def _key(user: bytes) -> bytes:
-    return _BUCKETS + (int.from_bytes(user[:2]) >> 2).to_bytes(2)
+    return binary.numbered(_BUCKETS, b"", binary.number_at(user, 0, 2) >> 2, 2)
 
 
 def has(state: StateReader, user: bytes) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, row_kinds
 from kvraft.machine.users.core.invariants import COUNTER_LAW, DANGLING_REFERENCE, UNREADABLE_ROW, Report
 from kvraft.machine.users.groups import departures, schedules
 from kvraft.v1 import group_pb2
@@ -45,7 +45,7 @@ class GroupCheck:
             if report.state.get(keys.member_key(self._group_id, user_id)) is None:
                 detail = f"has the schedule of {user_id!r}, who is not a member"
                 report.found(DANGLING_REFERENCE, self.subject, detail)
-        elif rest:
+        elif rest and (keys.RowKind.GROUP, rest[:1]) not in row_kinds.KINDS:
             report.found(UNREADABLE_ROW, self.subject, f"row {rest.hex()} has an unknown kind")
 
     def finish(self) -> None:

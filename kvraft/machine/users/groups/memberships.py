@@ -8,20 +8,13 @@ from kvraft.api.limits import DEVICES_MAX, GROUPS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features, work
-from kvraft.machine.plain import outgoing
+from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, conversation_settings, fanout
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import (
-    conversation_rows,
-    effects,
-    group_rows,
-    incarnations,
-    journal,
-    keys,
-    timers,
-)
+from kvraft.machine.users.core import conversation_rows, effects, group_rows, incarnations, journal, keys
 from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures, schedules
@@ -160,7 +153,6 @@ def forget_departure(space: UserSpace, user_id: str, group_id: str) -> None:
     effects.send(space, user_id, [group_id], Effect(space, "erased", member))
 
 
-@timers.fires(departures.TAG)
 def _departure_expired(space: UserSpace, row_key: bytes) -> None:
     group_id = keys.last_part(row_key, keys.owner_prefix(row_key) + departures.TAG)
     forget_departure(space, keys.owner_of_row(row_key), group_id)
@@ -229,8 +221,12 @@ def announce(
         event.event.membership.CopyFrom(change)
     else:
         event.event.group_update.CopyFrom(change)
-    effect = Effect(space, "enqueue", fanout.Order(), outgoing(event))
+    effect = Effect(space, "enqueue", Order(), outgoing(event))
     members = group_rows.member_ids(space.state, group.group_id)  # without any, its history is deleted
     if members and isinstance(change, Change):  # released clients expect no other event in history
         history.add_to_group(space, effect)
     yield from effects.Route(space, group.group_id, [*members, *departed]).send(effect)
+
+
+_TIMER = Timer(departures.TAG, departures.deadline, _departure_expired)
+Kind(USER, departures.TAG, "groups", [_TIMER]).declare()

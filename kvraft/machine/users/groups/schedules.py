@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
-from kvraft.machine.users.core import effects, group_rows, keys
+from kvraft.machine.users.core import effects, group_rows, keys, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import locators, purges
@@ -48,7 +48,7 @@ def senders_among(space: UserSpace, group_id: str, user_ids: Iterable[str]) -> l
 
 def cancel(space: UserSpace, group_id: str, sender_ids: Sequence[str]) -> Iterator[int]:
     """Removes the scheduled messages of former members from the queues of the members, in steps."""
-    if sender_ids:
+    if sender_ids and not policy.is_legacy(space):
         body = cell_pb2.Effect.Cancellation(group_id=group_id, sender_ids=sender_ids)
         route = effects.Route(space, group_id, group_rows.member_ids(space.state, group_id))
         yield from route.send(Effect(space, "cancellation", body))

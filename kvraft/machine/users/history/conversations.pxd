@@ -1,10 +1,13 @@
 cimport cython
+from libc.stdint cimport int64_t
 
 from kvraft.machine.protowire cimport Reader, Writer
 from kvraft.machine.users.history cimport history_rows, unread
 from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread, decode_thread
 
 @cython.final
+@cython.freelist(4)
+@cython.no_gc
 cdef class Conversation:
     cdef public object state
     cdef public Place place
@@ -12,7 +15,7 @@ cdef class Conversation:
     cdef public Place log_place
     cdef public Thread log
 
-    cpdef floor_revision(self)
+    cpdef int64_t floor_revision(self) except? -1
     @cython.locals(view=Thread, found=Entry)
     cpdef Entry last_entry(self, after, through)
     cpdef unread_count(self)
@@ -26,5 +29,5 @@ cpdef Conversation find(state, Place place)
 @cython.locals(reader=Reader, writer=Writer, place=Place, conversation=Conversation)
 cpdef bytes encoded_unread(state, str user_id, bytes message)
 @cython.locals(view=Thread, log=Thread)
-cdef Conversation _without_log(state, Place place)
+cdef Conversation _without_log(state, Place place, str user_id, str group_id)
 cpdef show(Entry entry, result)

@@ -184,9 +184,7 @@ def encoded_unread(state: StateReader, user_id: str, message: bytes) -> bytes:
     group_id = reader.text(5)
     place = history_rows.view_of(user_id, recipient_id if sender_id == user_id else sender_id, group_id)
     is_local = not group_id or placement.is_served(state, group_id)
-    if not is_local and state.get(keys.user_group_key(user_id, group_id)) is None:
-        return b""  # a former member's view hears of no deletion
-    conversation = find(state, place) if is_local else _without_log(state, place)
+    conversation = find(state, place) if is_local else _without_log(state, place, user_id, group_id)
     if conversation is None:
         return b""
     count, is_exact = conversation._count_unread(_DELIVERY_ROWS_MAX)
@@ -200,12 +198,17 @@ def encoded_unread(state: StateReader, user_id: str, message: bytes) -> bytes:
     return writer.take()
 
 
-def _without_log(state: StateReader, place: Place) -> Conversation | None:
-    """Returns a group conversation, if its view is enough to count the unread messages."""
-    row = state.get(place.thread())
-    if row is None:
+def _without_log(state: StateReader, place: Place, user_id: str, group_id: str) -> Conversation | None:
+    """Returns a group conversation, if its view is enough to count the unread messages.
+
+    A view from an earlier membership may be stale, or belong to a deleted group with the same ID. It is
+    current again only with the first entry of the new membership."""
+    row, joined = state.get(place.thread()), state.get(keys.user_group_key(user_id, group_id))
+    if row is None or joined is None:
         return None
     view, log = decode_thread(row), Thread()
+    if view.last_revision < int.from_bytes(joined):
+        return None
     log.messages_from = view.messages_from
     first_unread = view.seen_number + 1
     is_known = view.last_number < first_unread or 0 < view.messages_from <= first_unread

@@ -30,7 +30,7 @@ def find(state: StateReader, log: Place, revision: int) -> Entry | None:
         block = Block(log, found[1])
         entry = block.entry(block.index(revision))
     else:
-        entry = decode_entry(*found)
+        entry = decode_entry(found[0], found[1])
     return entry if entry.revision == revision else None
 
 

@@ -78,7 +78,6 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
         eviction.enforce(space, place, has_grown=True, is_delivered=True)
 
 
-@effects.handler("keep_for_sender", for_users=True)
 def _keep_for_sender(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
     for user_id in user_ids:
         add_direct(space, user_id, effect.message.user_id, effect, True)
@@ -86,6 +85,9 @@ def _keep_for_sender(space: UserSpace, user_ids: Sequence[str], effect: Effect) 
         removals.report(
             space, direct(user_id, effect.message.user_id), effect.revision, effect.message.encoded
         )
+
+
+effects.handler("keep_for_sender", for_users=True)(_keep_for_sender)
 
 
 def add_to_group(space: UserSpace, effect: Effect) -> None:
@@ -112,13 +114,14 @@ def add_to_group(space: UserSpace, effect: Effect) -> None:
 def show(space: UserSpace, user_id: str, group_id: str, log: Thread, is_own: bool) -> None:
     """Extends a member's view by the last entry of a log, which arrived at `log.active_revision`."""
     place = group_view(user_id, group_id)
-    previous = space.get(place.thread())
+    row_key = place.thread()
+    previous = space.get(row_key)
     view = _new_view(space, user_id, place) if previous is None else decode_thread(previous)
     if previous is None:
         if space.level >= features.SYNCHRONIZATION:
             view.trimmed_revision = log.last_revision - 1
         view.due_ms = space.clock_ms + retention.VIEW_CHECK_MS
-        timers.put(space, view.due_ms, TIMER, place.thread())
+        timers.put(space, view.due_ms, TIMER, row_key)
     _move_to_front(space, place, view, log.last_revision, log.active_revision)
     before = log.last_number - 1
     if view.last_revision <= log.floor_revision():
@@ -133,7 +136,7 @@ def show(space: UserSpace, user_id: str, group_id: str, log: Thread, is_own: boo
         view.messages_from = log.messages_from
     if is_own or log.last_revision <= view.read_revision:  # the user may have read its preview
         view.seen_number = log.last_number
-    space.put(place.thread(), view.encode(), previous)
+    space.put(row_key, view.encode(), previous)
 
 
 def note_deletion(space: UserSpace, place: Place, entry: Entry) -> None:

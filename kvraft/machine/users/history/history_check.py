@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from kvraft.machine.users.core import keys, timers
+from kvraft.machine.users.core import keys, row_kinds
 from kvraft.machine.users.core.invariants import (
     COUNTER_LAW,
     DANGLING_REFERENCE,
@@ -29,16 +29,6 @@ from kvraft.machine.users.history.history_rows import (
     Thread,
 )
 from kvraft.v1 import message_pb2
-
-
-def deadline(row: bytes) -> int:
-    """Returns the deadline of the timer of a `Thread` row."""
-    return history_rows.decode_thread(row).due_ms
-
-
-def packing_deadline(row: bytes) -> int:
-    """Returns the deadline of its background timer."""
-    return history_rows.decode_thread(row).packing_ms
 
 
 def further_entries(row_key: bytes, row: bytes) -> int:
@@ -95,7 +85,7 @@ class HistoryCheck:
             pools = sizes.usage(self._report.state, self._owner)
             for pool, stored, actual in zip(("strangers'", "known"), pools, self._blocks, strict=True):
                 self._report.compare(self.subject, f"the size of {pool} conversations", stored, actual)
-        else:
+        elif tag == history_rows.UNREAD or row_kinds.of_row(self._owner + rest) is None:
             self._report.found(UNREADABLE_ROW, self.subject, f"row {rest.hex()} has an unknown kind")
 
     def finish(self) -> None:
@@ -125,11 +115,6 @@ class HistoryCheck:
 
     def _head(self, place: Place, thread: Thread) -> None:
         state = self._report.state
-        if state.get(timers.key(thread.due_ms, history_rows.TIMER, place.thread())) is None:
-            self._found(MISPLACED_INDEX, place, "has no retention timer")
-        packing_timer = timers.key(thread.packing_ms, history_rows.PACKING_TIMER, place.thread())
-        if thread.packing_ms and state.get(packing_timer) is None:
-            self._found(MISPLACED_INDEX, place, "has no packing timer")
         if place.name and state.get(place.activity(thread.listed_revision())) is None:
             self._found(MISPLACED_INDEX, place, "is missing from the conversation list")
         if place.name.startswith(history_rows.DIRECT):

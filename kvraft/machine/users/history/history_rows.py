@@ -29,8 +29,10 @@ import struct
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from kvraft.api import binary
+from kvraft.api.binary import Layout
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.users.core import keys, timers
+from kvraft.machine.users.core import keys
 
 TIMER, PACKING_TIMER = b"h", b"k"
 DIRECT, GROUP = b"u", b"g"
@@ -40,7 +42,7 @@ ENTRY, MARKER, SPAN, SILENT = b"e", b"r", b"s", b"x"
 DISAPPEARING, GAP = b"d", b"g"
 MEMBERSHIPS, MISSED, VERSIONS, VERSION = b"m", b"o", b"v", b"w"
 
-BLOCK_BYTES = 1024
+BLOCK_BYTES = _BLOCK_BYTES = 1024
 """The unit in which a log is charged to a quota."""
 COUNTED = 1
 """`Thread.sized_from` of a log whose size is known."""
@@ -51,13 +53,8 @@ BLOCK = 3
 """In place of the kind: the row has several entries (`entry_blocks`)."""
 _UNNUMBERED, _HAS_VERSIONS = 0x80, 0x40
 
-# Little-endian, with the fields that are usually 0 last: trailing zeros are omitted.
-_THREAD = struct.Struct("<16Q?4Q")
-_THREAD_BYTES = _THREAD.size
-_ENTRY = struct.Struct("<QQB")
-_ENTRY_BYTES = _ENTRY.size
+_GROUP_HISTORY = bytes((keys.RowKind.GROUP_HISTORY,))
 _SPAN = struct.Struct("<4Q")
-_U64 = struct.Struct(">Q")
 
 
 @dataclass
@@ -119,7 +116,7 @@ class Thread:
 
     def blocks(self) -> int:
         """Returns the size of a log in blocks."""
-        return (self.size_bytes + BLOCK_BYTES - 1) // BLOCK_BYTES
+        return (self.size_bytes + _BLOCK_BYTES - 1) // _BLOCK_BYTES
 
     def is_sized(self, revision: int) -> bool:
         """Returns whether the size of a log covers the entry at a revision."""
@@ -127,43 +124,17 @@ class Thread:
 
     def encode(self) -> bytes:
         """Returns the row."""
-        return _THREAD.pack(
-            self.last_number,
-            self.last_revision,
-            self.due_ms,
-            self.trimmed_revision,
-            self.seen_number,
-            self.read_revision,
-            self.floor_number,
-            self.cleared_revision,
-            self.after_number,
-            self.after_revision,
-            self.active_revision,
-            self.unnumbered,
-            self.unread,
-            self.messages_from,
-            self.size_bytes,
-            self.sized_from,
-            self.is_known,
-            self.rank_revision,
-            self.packed_revision,
-            self.packing_ms,
-            self.vanished,
-        ).rstrip(b"\0")
+        return _THREAD.encode(self)
+
+
+_THREAD = Layout(Thread, "<16Q?4Q", True)
+"""The fields that are usually 0 come last, because trailing zeros are omitted."""
 
 
 def decode_thread(row: bytes) -> Thread:
     """Decodes a row. Raises struct.error."""
-    # fmt: off
-    (
-        last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late, unread, plain,
-        size, sized, known, ranked, packed, packing, vanished,
-    ) = _THREAD.unpack(row.ljust(_THREAD_BYTES, b"\0"))
-    return Thread(
-        last, revision, due, trimmed, seen, read, floor, cleared, after, start, active, late, unread, plain,
-        size, sized, known, ranked, packed, packing, vanished,
-    )
-    # fmt: on
+    decoded: Thread = _THREAD.decode(row)
+    return decoded
 
 
 class Span(NamedTuple):
@@ -211,17 +182,32 @@ class Entry:
         return encode_entry(self.number, self.accept_ms, kind, self.message, self.is_numbered)
 
 
+@dataclass
+class _EntryHead:
+    """The fixed part of an entry's row. The message follows."""
+
+    number: int
+    accept_ms: int
+    kind_and_flags: int
+
+
+_ENTRY_HEAD = Layout(_EntryHead, "<QQB")
+
+
 def encode_entry(number: int, accept_ms: int, kind: int, message: bytes, is_numbered: bool = True) -> bytes:
     """Returns the row of an entry."""
-    return _ENTRY.pack(number, accept_ms, kind if is_numbered else kind | _UNNUMBERED) + message
+    head = _EntryHead(number, accept_ms, kind if is_numbered else kind | _UNNUMBERED)
+    return binary.joined(_ENTRY_HEAD.encode(head), message)
 
 
 def decode_entry(row_key: bytes, row: bytes) -> Entry:
     """Decodes a row. Raises struct.error."""
-    number, accept_ms, kind = _ENTRY.unpack_from(row)
-    revision, message = keys.seq_of_row(row_key), row[_ENTRY_BYTES:]
+    head = _ENTRY_HEAD.decode(row)
+    revision, message, kind = keys.seq_of_row(row_key), row[_ENTRY_HEAD.size :], head.kind_and_flags
     is_numbered, has_versions = kind < _UNNUMBERED, kind & _HAS_VERSIONS != 0
-    return Entry(revision, number, accept_ms, kind % _HAS_VERSIONS, message, is_numbered, has_versions)
+    return Entry(
+        revision, head.number, head.accept_ms, kind % _HAS_VERSIONS, message, is_numbered, has_versions
+    )
 
 
 @dataclass
@@ -237,19 +223,22 @@ class Place:
 
     def thread(self) -> bytes:
         """Returns the key of the `Thread` row."""
-        return self.owner + THREAD + self.name
+        return binary.joined(self.owner, THREAD, self.name)
 
     def activity(self, revision: int) -> bytes:
         """Returns the key of a view in its user's conversation list."""
-        return self.owner + ACTIVITY + _U64.pack(revision) + self.name
+        return binary.numbered(self.owner, ACTIVITY, revision, 8, self.name)
+
+    def _rows(self) -> bytes:
+        return binary.joined(self.owner, ROWS, self.name, b"\0")
 
     def prefix(self, tag: bytes) -> bytes:
         """Returns the prefix of one kind of rows, or of all if `tag` is empty."""
-        return b"".join((self.owner, ROWS, self.name, b"\0", tag))
+        return binary.joined(self._rows(), tag)
 
     def key(self, tag: bytes, position: int) -> bytes:
         """Returns the key of a row by revision or number."""
-        return self.prefix(tag) + _U64.pack(position)
+        return binary.numbered(self._rows(), tag, position)
 
     def between(self, tag: bytes, after: int, through: int) -> tuple[bytes, bytes]:
         """Returns the range of the rows with `after` < position <= `through`."""
@@ -262,11 +251,11 @@ class Place:
 
     def disappearing(self, due_ms: int, revision: int) -> bytes:
         """Returns the key of an entry in the index by disappear time."""
-        return self.key(DISAPPEARING, due_ms) + _U64.pack(revision)
+        return binary.numbered(self.key(DISAPPEARING, due_ms), b"", revision)
 
     def marker(self, user_id: str) -> bytes:
         """Returns the key of a participant's read marker."""
-        return self.prefix(MARKER) + user_id.encode()
+        return binary.named(self._rows(), MARKER, user_id)
 
     def log(self) -> Place:
         """Returns the log that this thread shows."""
@@ -275,18 +264,18 @@ class Place:
 
 def direct(user_id: str, peer_id: str) -> Place:
     """Returns a user's side of a direct conversation."""
-    return Place(keys.user_key(user_id), DIRECT + peer_id.encode())
+    return Place(keys.user_key(user_id), binary.named(DIRECT, b"", peer_id))
 
 
 def group_view(user_id: str, group_id: str) -> Place:
     """Returns a member's view of a group."""
-    return Place(keys.user_key(user_id), GROUP + group_id.encode())
+    return Place(keys.user_key(user_id), binary.named(GROUP, b"", group_id))
 
 
 def group_log(group_id: str) -> Place:
     """Returns the log of a group. It has its own kind of row, because it briefly outlives the group."""
     group = keys.group_key(group_id)
-    return Place(group[:3] + bytes((keys.RowKind.GROUP_HISTORY,)) + group[4:], b"")
+    return Place(binary.joined(group[:3], _GROUP_HISTORY, group[4:]), b"")
 
 
 def view_of(user_id: str, peer_id: str, group_id: str) -> Place:
@@ -304,13 +293,6 @@ def log_of_entries(row_key: bytes) -> Place | None:
     owner = keys.owner_prefix(row_key)
     name, _, rest = row_key[len(owner) :].partition(b"\0")
     return Place(owner, name[1:]) if name.startswith(ROWS) and rest.startswith(ENTRY) else None
-
-
-def timers_of(thread_key: bytes, row: bytes) -> list[bytes]:
-    """Returns the keys of the timers of a `Thread` row."""
-    thread = decode_thread(row)
-    packing = [timers.key(thread.packing_ms, PACKING_TIMER, thread_key)] if thread.packing_ms else []
-    return [timers.key(thread.due_ms, TIMER, thread_key), *packing]
 
 
 def place_of(thread_key: bytes) -> Place:

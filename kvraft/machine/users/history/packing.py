@@ -60,8 +60,8 @@ def cancel(space: UserSpace, place: Place, log: Thread) -> None:
         log.packing_ms = 0
 
 
-@timers.fires(PACKING_TIMER)
-def _pack(space: UserSpace, thread_key: bytes) -> None:
+def pack(space: UserSpace, thread_key: bytes) -> None:
+    """Handles the background timer of a log."""
     place, previous = place_of(thread_key), space.get(thread_key)
     assert previous is not None, f"thread {thread_key.hex()} is missing"
     log = decode_thread(previous)

@@ -7,14 +7,15 @@ thread's timer, which may fire early but never late. A thread is deleted with it
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from functools import lru_cache
 from itertools import islice
 
+from kvraft.api import binary
 from kvraft.api.limits import DAY_MS, HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import features
 from kvraft.machine.users.core import effects, journal, keys, placement, timers
 from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import (
     entries,
@@ -47,12 +48,16 @@ _ROWS_AT_ONCE = 200
 
 Limits = tuple[int, int]
 """Maximum age in milliseconds, and maximum number of entries."""
+_OF_USERS: dict[bytes, Limits] = {}
+"""A cache. Every send with history reads two user rows, which rarely change."""
 
 
-@lru_cache(maxsize=8192)  # every send with history reads two user rows, which rarely change
 def of_user(user_row: bytes) -> Limits:
     """Returns the limits in a user's row."""
-    return _limits(row_pb2.UserRow.FromString(user_row).settings.history_retention)
+    if (known := _OF_USERS.get(user_row)) is not None:
+        return known
+    retention = row_pb2.UserRow.FromString(user_row).settings.history_retention
+    return binary.cached(_OF_USERS, user_row, _limits(retention))
 
 
 def of_group(state: StateReader, group_id: str) -> Limits:
@@ -118,11 +123,9 @@ def catch_up(space: UserSpace, place: Place) -> None:
     _expire(space, place.thread())
 
 
-def cancel_timers(space: UserSpace, user_id: str) -> Iterator[int]:
-    """Cancels the timers of a user who is being erased, and reports their entries as removed, in steps."""
-    for row_key, row in queues.rows_in_steps(space.state, *keys.of_user_range(user_id, history_rows.THREAD)):
-        for timer in history_rows.timers_of(row_key, row):
-            space.delete(timer, keys.NO_ROW)
+def _report_erased(space: UserSpace, user_id: str) -> Iterator[int]:
+    """Reports the entries of a user who is being erased as removed, in steps."""
+    for row_key, _ in queues.rows_in_steps(space.state, *keys.of_user_range(user_id, history_rows.THREAD)):
         yield 0
         place = history_rows.place_of(row_key)
         for each in queues.rows_in_steps(space.state, *place.all(ENTRY)):
@@ -131,7 +134,6 @@ def cancel_timers(space: UserSpace, user_id: str) -> Iterator[int]:
                 yield 1
 
 
-@timers.fires(TIMER)
 def _expire(space: UserSpace, row_key: bytes) -> None:
     place = history_rows.place_of(row_key)
     thread, previous = threads.load(space, place)
@@ -206,3 +208,18 @@ def _trim_view(space: UserSpace, place: Place, view: Thread, floor: int) -> int:
     if len(rows) == _ROWS_AT_ONCE:
         return space.clock_ms
     return 0 if view.last_revision <= floor else space.clock_ms + VIEW_CHECK_MS
+
+
+_TIMERS = (
+    Timer(TIMER, lambda row: history_rows.decode_thread(row).due_ms, _expire),
+    Timer(
+        history_rows.PACKING_TIMER,
+        lambda row: history_rows.decode_thread(row).packing_ms or None,
+        packing.pack,
+    ),
+)
+_THREADS = Kind(USER, history_rows.THREAD, "history", _TIMERS)
+_THREADS._replace(on_erase=(1, _report_erased)).declare()
+_THREADS._replace(owner=keys.RowKind.GROUP_HISTORY).declare()
+for _tag in (history_rows.ACTIVITY, history_rows.ROWS, history_rows.UNREAD):
+    Kind(USER, _tag, "history", is_estimated=True).declare()

@@ -13,6 +13,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 
+from kvraft.api import binary
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import keys, quotas
 from kvraft.machine.users.core.space import UserSpace
@@ -35,7 +36,6 @@ STRANGERS_SHARE = 16
 """Known conversations leave this fraction of a quota to those of strangers."""
 _COUNTING_WORK = 500
 _RANK_BITS = 3
-_USAGE = struct.Struct(">QQ")
 _RANK = struct.Struct(">?QQ")
 
 
@@ -46,8 +46,11 @@ def history_bytes(state: StateReader, user_id: str) -> int:
 
 def usage(state: StateReader, owner: bytes) -> list[int]:
     """Returns the blocks of a user's two pools, indexed by `Thread.is_known`."""
-    row = state.get(owner + USAGE)
-    return [0, 0] if row is None else list(_USAGE.unpack(row))
+    return _pools(state.get(binary.joined(owner, USAGE)))
+
+
+def _pools(row: bytes | None) -> list[int]:
+    return [0, 0] if row is None else [binary.number_at(row, 0), binary.number_at(row, 8)]
 
 
 def quota_of(state: StateReader, place: Place) -> int:
@@ -91,8 +94,9 @@ def is_with_contact(state: StateReader, place: Place) -> bool:
 
 
 def _charge(space: UserSpace, place: Place, log: Thread, before: int, is_known: bool) -> None:
-    blocks, pools = log.blocks(), usage(space.state, place.owner)
-    previous = _USAGE.pack(*pools) if any(pools) else None
+    row_key = binary.joined(place.owner, USAGE)
+    previous = space.get(row_key)
+    blocks, pools = log.blocks(), _pools(previous)
     pools[log.is_known] -= before
     if is_known or _rank(blocks) != _rank(before):
         if before:
@@ -102,21 +106,26 @@ def _charge(space: UserSpace, place: Place, log: Thread, before: int, is_known: 
         if blocks:
             space.put(rank_key(place, log, blocks), keys.NO_ROW, None)
     pools[log.is_known] += blocks
-    if any(pools):
-        space.put(place.owner + USAGE, _USAGE.pack(*pools), previous)
+    if pools[0] or pools[1]:
+        space.put(row_key, binary.numbered(binary.numbered(b"", b"", pools[0]), b"", pools[1]), previous)
     elif previous is not None:
-        space.delete(place.owner + USAGE, previous)
+        space.delete(row_key, previous)
 
 
 def _rank(blocks: int) -> int:
     """Rounds down by less than 25 %, so that the index rarely changes."""
-    shift = max(0, blocks.bit_length() - _RANK_BITS)
+    shift = 0
+    while blocks >> shift >> _RANK_BITS > 0:
+        shift += 1
     return blocks >> shift << shift
 
 
 def rank_key(place: Place, log: Thread, blocks: int) -> bytes:
     """Returns the key of a direct conversation in its user's index by size."""
-    return place.owner + RANKS + _RANK.pack(log.is_known, _rank(blocks), log.rank_revision) + place.name
+    by_size = binary.numbered(
+        binary.joined(place.owner, RANKS), b"\1" if log.is_known else b"\0", _rank(blocks)
+    )
+    return binary.numbered(by_size, b"", log.rank_revision, 8, place.name)
 
 
 def ranked(owner: bytes, row_key: bytes) -> tuple[int, Place]:

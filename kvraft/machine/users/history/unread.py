@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from itertools import islice
 
+from kvraft.api import binary
 from kvraft.machine import features
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core.space import UserSpace
@@ -32,11 +33,17 @@ from kvraft.storage.interfaces import StateReader
 COUNTED_AT_ONCE = 32
 """Conversations that one write counts for the first time."""
 _SUM_BYTES = 8
+_KEYS: dict[bytes, bytes] = {}
+"""A cache. Every message and read marker needs the sum several times."""
+
+
+def _key(owner: bytes) -> bytes:
+    return _KEYS.get(owner) or binary.cached(_KEYS, owner, owner + UNREAD)
 
 
 def find(state: StateReader, owner: bytes) -> tuple[int, bytes]:
     """Returns a user's sum, and the name from which conversations are not counted; empty if all are."""
-    row = state.get(owner + UNREAD)
+    row = state.get(_key(owner))
     return (0, DIRECT) if row is None else (int.from_bytes(row[:_SUM_BYTES]), row[_SUM_BYTES:])
 
 
@@ -52,7 +59,7 @@ def catch_up(space: UserSpace, owner: bytes) -> None:
     """Counts the next of a user's uncounted conversations. It writes their threads."""
     if space.level < features.UNREAD_COUNTS:
         return
-    previous = space.get(owner + UNREAD)
+    previous = space.get(_key(owner))
     if previous is not None and len(previous) == _SUM_BYTES:
         return
     total, name = find(space.state, owner)
@@ -66,17 +73,21 @@ def catch_up(space: UserSpace, owner: bytes) -> None:
             total += thread.unread
             space.put(row_key, thread.encode(), row)
     name = place_of(rows[-1][0]).name if len(rows) > COUNTED_AT_ONCE else b""
-    space.put(owner + UNREAD, total.to_bytes(_SUM_BYTES) + name, previous)
+    space.put(_key(owner), total.to_bytes(_SUM_BYTES) + name, previous)
 
 
 def add(space: UserSpace, place: Place, thread: Thread, change: int) -> None:
     """Changes a conversation's count, if it is counted, and its user's sum. The caller writes `thread`."""
-    row_key = place.owner + UNREAD
-    row = space.get(row_key) if change and space.level >= features.UNREAD_COUNTS else None
+    if not change or space.level < features.UNREAD_COUNTS:
+        return
+    row_key = _key(place.owner)
+    row = space.get(row_key)
     if row is not None and (len(row) == _SUM_BYTES or place.name < row[_SUM_BYTES:]):
         thread.unread += change
-        total = int.from_bytes(row[:_SUM_BYTES]) + change
-        space.put(row_key, total.to_bytes(_SUM_BYTES) + row[_SUM_BYTES:], row)
+        total = binary.number_at(row, 0)
+        total += change
+        assert total >= 0, f"the unread sum {row_key.hex()} is less than its parts"
+        space.put(row_key, binary.numbered(b"", b"", total, _SUM_BYTES, row[_SUM_BYTES:]), row)
 
 
 def through(state: StateReader, place: Place, thread: Thread, number: int) -> int:

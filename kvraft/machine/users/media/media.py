@@ -13,12 +13,16 @@ from hashlib import sha256
 
 from kvraft.api.limits import MEDIA_FILES_MAX, MEDIA_REFERENCES_MAX
 from kvraft.api.reasons import Reason
+from kvraft.internal.v1 import cell_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaRow
 from kvraft.machine import features, work
+from kvraft.machine.caller import END_USER
 from kvraft.machine.results import Failed
-from kvraft.machine.users.core import effects, keys, placement, timers
+from kvraft.machine.users.auth import rbac
+from kvraft.machine.users.core import effects, keys, placement, policy, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import command
+from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import ROW_WORK, UserSpace
 from kvraft.machine.users.media import media_holds, media_links, media_rows
 from kvraft.storage.interfaces import StateReader
@@ -98,20 +102,41 @@ def _deletion_reads(request: media_pb2.DeleteMediaRequest) -> Callable[[StateRea
     return lambda state: media_links.of_forward(state, request.user_id, request.media_id)
 
 
-def _deletion_awaits(_: StateReader, request: media_pb2.DeleteMediaRequest) -> list[int]:
-    message = media_rows.forwarding_message(request.media_id)
-    return [] if message is None else [media_rows.shard_of_message(message)]
+def _deletion_awaits(state: StateReader, request: media_pb2.DeleteMediaRequest) -> list[str | int]:
+    if (message := media_rows.forwarding_message(request.media_id)) is None:
+        return []
+    owner_ids = [keys.owner_of_row(link.file) for _, link in media_links.links_of(state, message)]
+    return [media_rows.shard_of_message(message), *owner_ids]
 
 
 @command("delete_media", work=_REMOVE_WORK_MAX, reads=_deletion_reads, awaits=_deletion_awaits)
-def delete(space: UserSpace, request: media_pb2.DeleteMediaRequest) -> media_pb2.DeleteMediaResponse:
-    """Deletes a file or an unfinished upload. For the URI of a forward, it ends that message's share."""
+def delete(space: UserSpace, request: media_pb2.DeleteMediaRequest) -> media_pb2.DeleteMediaResponse | Failed:
+    """Deletes a file or an unfinished upload. The URI of a forward ends only that message's share, unless the
+    request asks for the whole file or, under the legacy policy, comes from a service."""
     file = media_rows.file_key(request.user_id, request.media_id)
     row = media_rows.find(space.state, file)
     if row is not None:
         remove(space, file, row)
         return media_pb2.DeleteMediaResponse(deleted=not row.withdrawn_create_ms)
-    return media_pb2.DeleteMediaResponse(deleted=media_links.revoke(space, request.user_id, request.media_id))
+    if (forward := media_links.of_forward(space.foreign, request.user_id, request.media_id)) is None:
+        return media_pb2.DeleteMediaResponse()
+    (link_key, link), caller = forward, space.space.caller
+    if request.whole_file or (policy.is_legacy(space) and not caller.name.startswith(END_USER)):
+        owner_id = keys.owner_of_row(link.file)
+        if not rbac.may_write_user(space.state, caller, owner_id):
+            return Failed(Reason.FORBIDDEN)
+        body = cell_pb2.Effect.MediaShare(file=link.file, object_name=media_rows.object_of_link(link_key))
+        effects.send(space, request.user_id, [owner_id], Effect(space, "media_deletion", body))
+    else:
+        media_links.revoke(space, request.user_id, link_key, link)
+    return media_pb2.DeleteMediaResponse(deleted=True)
+
+
+@effects.handler("media_deletion", early=True)
+def _on_deletion(space: UserSpace, _: object, effect: Effect) -> None:
+    row = media_rows.find(space.state, effect.body.file)
+    if row is not None and row.object_name == effect.body.object_name:
+        remove(space, effect.body.file, row)
 
 
 @command("bind_media_store")
@@ -135,7 +160,6 @@ def forget(space: UserSpace, command: media_pb2.ForgetMediaCommand) -> media_pb2
     return media_pb2.ForgetMediaResponse()
 
 
-@timers.fires(media_rows.TAG)
 def _expire(space: UserSpace, file: bytes) -> None:
     row = media_rows.find(space.state, file)
     assert row is not None, f"the timer of file {file.hex()} outlived it"
@@ -187,13 +211,13 @@ def unlink(space: UserSpace, file: bytes, message: bytes, object_name: bytes) ->
 
 
 def erasure_work(state: StateReader, user_id: str) -> int:
-    """Returns an upper bound of the work of `erase`."""
+    """Returns an upper bound of the work of `_erase`."""
     if any(media_rows.prefixed(state, media_rows.hold_key(user_id))):
         return work.ENDLESS  # their number is not recorded
     return media_rows.usage(state, media_rows.usage_key(user_id)).files * _REMOVE_WORK_MAX
 
 
-def erase(space: UserSpace, user_id: str) -> Iterator[int]:
+def _erase(space: UserSpace, user_id: str) -> Iterator[int]:
     """Removes the holds and files of a user who is being erased, in steps."""
     yield from media_holds.erase(space, user_id)
     for media_id, row in media_rows.rows_of(space.state, user_id):
@@ -218,3 +242,28 @@ def add_usage(space: UserSpace, row_key: bytes, files: int, size_bytes: int) -> 
         space.put(row_key, used.SerializeToString(deterministic=True), previous)
     elif previous is not None:
         space.delete(row_key, previous)
+
+
+def _object_key(row_key: bytes, row: bytes) -> bytes | None:
+    return media_rows.OBJECTS + MediaRow.FromString(row).object_name if media_rows.is_file(row_key) else None
+
+
+def _count_moved(space: UserSpace, row_key: bytes, row: bytes | None, previous: bytes | None) -> None:
+    for sign, each in ((-1, previous), (1, row)):
+        if each is not None and media_rows.is_file(row_key):
+            add_usage(space, media_rows.TOTAL, sign, sign * MediaRow.FromString(each).size_bytes)
+
+
+_TIMER = Timer(
+    media_rows.TAG, lambda row: MediaRow.FromString(row).due_ms or None, _expire, media_rows.is_file
+)
+Kind(
+    USER,
+    media_rows.TAG,
+    "media",
+    [_TIMER, media_holds.TIMER],
+    index_key=_object_key,
+    on_move=_count_moved,
+    on_erase=(2, _erase),
+    is_estimated=True,
+).declare()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvraft.internal.v1.media_row_pb2 import MediaRow, MediaShareRow, MediaStoreRow, MediaUsageRow
-from kvraft.machine.users.core import keys, placement, timers
+from kvraft.machine.users.core import keys, placement, row_kinds
 from kvraft.machine.users.core.invariants import (
     COUNTER_LAW,
     DANGLING_REFERENCE,
@@ -32,10 +32,7 @@ class MediaCheck:
     def row(self, user_id: str, rest: bytes, row: bytes) -> None:
         """Checks a row whose key continues with `rest` after the tag. Raises one of `UNREADABLE`."""
         self._user_id = user_id
-        if rest in (media_rows.USAGE, media_rows.READER):
-            return
-        if rest.startswith(media_rows.HOLD):
-            self._timer(f"user {user_id}", media_rows.hold_key(user_id, rest[1:]), row)
+        if rest in (media_rows.USAGE, media_rows.READER) or rest.startswith(media_rows.HOLD):
             return
         name, _, message = rest[1:].partition(b"\x00")
         subject, file = f"user {user_id}, file {name.decode()}", media_rows.file_key(user_id, name.decode())
@@ -57,7 +54,7 @@ class MediaCheck:
     def link(self, row_key: bytes, row: bytes) -> None:
         """Checks a link from a message to a file, or a sweep."""
         try:
-            self._timer(_SUBJECT, row_key, row)
+            row_kinds.check(self._report, _SUBJECT, row_key, row)
         except UNREADABLE as error:
             self._report.found(UNREADABLE_ROW, _SUBJECT, f"row {row_key.hex()}: {error}")
             return
@@ -65,10 +62,6 @@ class MediaCheck:
             return
         if self._get(media_rows.decode_link(row).file + media_rows.message_of_link(row_key)) is None:
             self._report.found(MISPLACED_INDEX, _SUBJECT, f"link {row_key.hex()} has no share")
-
-    def _timer(self, subject: str, row_key: bytes, row: bytes) -> None:
-        if (timer := media_rows.timer_of(row_key, row)) is not None and self._get(timer) is None:
-            self._report.found(MISPLACED_INDEX, subject, f"row {row_key.hex()} has no timer for its deadline")
 
     def finish_user(self) -> None:
         """Compares the usage of the user whose rows have ended."""
@@ -109,10 +102,6 @@ class MediaCheck:
             found(
                 REFERENCE_COUNT, subject, f"has {shares} shares, but its reference count is {row.references}"
             )
-        if self._get(media_rows.OBJECTS + row.object_name) is None:
-            found(MISPLACED_INDEX, subject, "its object is not listed as in use")
-        if row.due_ms and self._get(timers.key(row.due_ms, media_rows.TAG, file)) is None:
-            found(MISPLACED_INDEX, subject, f"has no timer for its deadline {row.due_ms}")
         if not row.due_ms and not row.references:
             found(DANGLING_REFERENCE, subject, "no message references it, but it never expires")
 

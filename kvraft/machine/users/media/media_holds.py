@@ -13,6 +13,7 @@ from kvraft.internal.v1.media_row_pb2 import MediaHoldRow
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import effects, keys, timers
 from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.row_kinds import Timer
 from kvraft.machine.users.core.rows import devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.media import media_rows
@@ -77,7 +78,6 @@ def _release(space: UserSpace, user_ids: Sequence[str], message: bytes, revision
         effects.send(space, user_ids[0], [media_rows.shard_of_message(message)], effect)
 
 
-@timers.fires(media_rows.HOLD_TIMER)
 def _check(space: UserSpace, row_key: bytes) -> None:
     previous = space.get(row_key) or b""
     hold, user_id = MediaHoldRow.FromString(previous), keys.owner_of_row(row_key)
@@ -102,3 +102,8 @@ def erase(space: UserSpace, user_id: str) -> Iterator[int]:
         space.delete(row_key, row)
         _release(space, [user_id], row_key.removeprefix(prefix), hold.revision)
         yield 0
+
+
+TIMER = Timer(
+    media_rows.HOLD_TIMER, lambda row: MediaHoldRow.FromString(row).due_ms or None, _check, media_rows.is_hold
+)

@@ -6,6 +6,8 @@ it ends with its last *holder*. Each log is one, and hands over to the users who
 
     media_removal (log to link) -> media_probe (link to users) -> media_release (`media_holds` to link)
 
+Under the legacy policy, only deletion and disappearance end a share.
+
 Only the link sends the share and its withdrawal to the file, so they arrive in order.
 """
 
@@ -16,10 +18,10 @@ from itertools import islice
 
 from kvraft.internal.v1 import cell_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaLinkRow, MediaShareRow, MediaSweepRow
-from kvraft.machine import features
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.users.core import effects, group_rows, keys, timers
+from kvraft.machine.users.core import effects, group_rows, keys, policy, timers
 from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.row_kinds import Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import removals
 from kvraft.machine.users.media import media_rows
@@ -128,7 +130,6 @@ def _advance(space: UserSpace, row_key: bytes, link: MediaLinkRow) -> None:
         _send(space, row_key, [keys.owner_of_row(link.file)], Effect(space, "media_share", body))
 
 
-@timers.fires(media_rows.LINK_TIMER)
 def _on_timer(space: UserSpace, row_key: bytes) -> None:
     link = media_rows.decode_link(space.get(row_key) or b"")
     link.due_ms = 0  # the timer that fired is gone
@@ -159,7 +160,7 @@ def _probe(space: UserSpace, row_key: bytes, link: MediaLinkRow, user_ids: list[
 
 @removals.listener
 def _report_removal(space: UserSpace, owner_id: str, revision: int, message: message_pb2.Message) -> None:
-    if not media_rows.has_file(message):
+    if not media_rows.has_file(message) or policy.is_legacy(space):
         return
     body = _Copies(message=media_rows.digest_of(message), revision=revision, group_id=message.group_id)
     body.logs = 1 if message.group_id or message.user_id == message.sender_id else 2
@@ -209,14 +210,11 @@ def _release(space: UserSpace, row_key: bytes, link: MediaLinkRow, user_ids: lis
         _advance(space, row_key, link)
 
 
-def revoke(space: UserSpace, user_id: str, media_id: str) -> bool:
-    """Ends the share of a forward on behalf of its sender. Returns whether there was one."""
-    if (found := of_forward(space.foreign, user_id, media_id)) is None:
-        return False
-    body = _Copies(message=media_rows.message_of_link(found[0]), revision=found[1].share.revision)
+def revoke(space: UserSpace, user_id: str, row_key: bytes, link: MediaLinkRow) -> None:
+    """Ends the share of a forward on behalf of its sender."""
+    body = _Copies(message=media_rows.message_of_link(row_key), revision=link.share.revision)
     effect = Effect(space, "media_revocation", body)
     effects.send(space, user_id, [media_rows.shard_of_message(body.message)], effect)
-    return True
 
 
 @effects.handler("media_revocation", early=True)
@@ -228,7 +226,7 @@ def _on_revocation(space: UserSpace, _: object, effect: Effect) -> None:
 def end_group(space: UserSpace, group_id: str) -> None:
     """Starts to withdraw the shares of a group that is being deleted."""
     prefix = media_rows.links_prefix(keys.group_key(group_id))
-    if space.level >= features.MESSAGE_LIFETIME and any(media_rows.prefixed(space.state, prefix)):
+    if not policy.is_legacy(space) and any(media_rows.prefixed(space.state, prefix)):
         row_key = media_rows.sweep_key(group_id, space.revision)
         _put_sweep(space, row_key, MediaSweepRow(group_id=group_id, after=prefix))
 
@@ -239,7 +237,6 @@ def _put_sweep(space: UserSpace, row_key: bytes, sweep: MediaSweepRow) -> None:
     space.put(row_key, sweep.SerializeToString(deterministic=True), space.get(row_key))
 
 
-@timers.fires(media_rows.SWEEP_TIMER)
 def _sweep(space: UserSpace, row_key: bytes) -> None:
     """The slot also has the links of other owners, and those of a new group with the same ID."""
     previous = space.get(row_key) or b""
@@ -258,3 +255,18 @@ def _sweep(space: UserSpace, row_key: bytes) -> None:
         _put_sweep(space, row_key, sweep)
     else:
         space.delete(row_key, previous)
+
+
+_LINK_TIMER = Timer(
+    media_rows.LINK_TIMER,
+    lambda row: media_rows.decode_link(row).due_ms or None,
+    _on_timer,
+    lambda row_key: not media_rows.is_sweep(row_key),
+)
+_SWEEP_TIMER = Timer(
+    media_rows.SWEEP_TIMER,
+    lambda row: MediaSweepRow.FromString(row).due_ms or None,
+    _sweep,
+    media_rows.is_sweep,
+)
+Kind(keys.RowKind.MEDIA_LINK, b"", "media", [_LINK_TIMER, _SWEEP_TIMER]).declare()

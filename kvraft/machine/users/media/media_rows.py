@@ -19,22 +19,15 @@ on, its accept time. <object> is random, so the object store names no user.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import islice
 
 from kvraft.api import media_uris
-from kvraft.internal.v1.media_row_pb2 import (
-    MediaHoldRow,
-    MediaLinkRow,
-    MediaRow,
-    MediaStoreRow,
-    MediaSweepRow,
-    MediaUsageRow,
-)
+from kvraft.internal.v1.media_row_pb2 import MediaLinkRow, MediaRow, MediaStoreRow, MediaUsageRow
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.plain import Outgoing
-from kvraft.machine.users.core import keys, placement, timers
+from kvraft.machine.users.core import keys, placement
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import media_pb2, message_pb2
 
@@ -162,33 +155,14 @@ def is_sweep(row_key: bytes) -> bool:
 
 
 def is_file(row_key: bytes) -> bool:
-    """Returns whether a row in `keys.OWNED` is that of a file or unfinished upload."""
-    return _timer_kind(row_key) == TAG
+    """Returns whether a row of a user is that of a file or unfinished upload."""
+    rest = row_key[len(keys.owner_prefix(row_key)) :]
+    return rest.startswith(TAG + FILE) and not rest.partition(b"\0")[2]
 
 
-DEADLINES: dict[bytes, Callable[[bytes], int]] = {
-    TAG: lambda row: MediaRow.FromString(row).due_ms,
-    LINK_TIMER: lambda row: decode_link(row).due_ms,
-    HOLD_TIMER: lambda row: MediaHoldRow.FromString(row).due_ms,
-    SWEEP_TIMER: lambda row: MediaSweepRow.FromString(row).due_ms,
-}
-"""By kind of timer: reads the deadline in a row."""
-
-
-def timer_of(row_key: bytes, row: bytes) -> bytes | None:
-    """Returns the key of the timer of a row in `keys.OWNED`, if it is a media row that has one."""
-    kind = _timer_kind(row_key)
-    due_ms = DEADLINES[kind](row) if kind else 0
-    return timers.key(due_ms, kind, row_key) if due_ms else None
-
-
-def _timer_kind(row_key: bytes) -> bytes:
-    if row_key[3] == keys.RowKind.MEDIA_LINK:
-        return SWEEP_TIMER if is_sweep(row_key) else LINK_TIMER
-    rest = row_key[len(keys.owner_prefix(row_key)) :] if row_key[3] == keys.RowKind.USER else b""
-    if rest.startswith(TAG + HOLD):
-        return HOLD_TIMER
-    return TAG if rest.startswith(TAG + FILE) and not rest.partition(b"\0")[2] else b""
+def is_hold(row_key: bytes) -> bool:
+    """Returns whether a row of a user is a hold."""
+    return row_key.startswith(TAG + HOLD, len(keys.owner_prefix(row_key)))
 
 
 def ids_of(file: bytes) -> tuple[str, str]:

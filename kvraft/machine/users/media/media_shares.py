@@ -19,7 +19,7 @@ from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.accounts.fanout import Recipient
-from kvraft.machine.users.core import effects, group_rows, keys
+from kvraft.machine.users.core import effects, group_rows, keys, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import UserSpace
@@ -197,11 +197,12 @@ def _link(
         file=file, share=share, has_history=message.keep_history, expire_ms=message.disappear_ms
     )
     if not message.keep_history:
-        link.expire_ms = min(filter(None, (link.expire_ms, times[1])), default=0)
+        if times[1] and not policy.is_legacy(space):
+            link.expire_ms = min(link.expire_ms or times[1], times[1])
         return link
     link.holders = len(set(share.readers))  # the logs: a group's, or one for each side that has the message
     expire_ms = times[1]
-    if message.group_id:
+    if message.group_id and not policy.is_legacy(space):
         age_ms = retention.max_age_ms(space.state, "", message.group_id)
         expire_ms = retention.queue_expiry(expire_ms, space.clock_ms, age_ms)
     link.queued_until_ms = expire_ms or space.clock_ms + DEFAULT_TTL_MS

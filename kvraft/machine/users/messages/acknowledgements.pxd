@@ -1,25 +1,32 @@
 cimport cython
+from libc.stdint cimport int64_t
 
+from kvraft.api cimport binary
 from kvraft.machine.plain cimport Acknowledgement
+from kvraft.machine.protowire cimport Writer
+from kvraft.machine.results cimport UserDataResult
 from kvraft.machine.users.core cimport keys
+from kvraft.machine.users.core.space cimport UserSpace
 from kvraft.machine.users.queues cimport queues
 from kvraft.machine.users.queues.open_queue cimport OpenQueue
-from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow
-from kvraft.machine.users.core.space cimport UserSpace
 
+cdef dict _EPOCHS
+
+@cython.final
+@cython.freelist(2)
+@cython.no_gc
 cdef class _Acknowledging:
     cdef OpenQueue _queue
     cdef UserSpace _space
-    cdef object count
+    cdef int64_t count
     cdef readonly dict receipts
 
-    @cython.locals(queue=OpenQueue, row=QueueRow)
-    cpdef bint through(self, through_seq) except -1
-    @cython.locals(queue=OpenQueue)
-    cpdef finish(self, list seqs, list nacks)
-    cdef one(self, seq)
-    cdef _acknowledge(self, seq, bytes encoded)
+    @cython.locals(seq=int64_t, count_max=int64_t)
+    cpdef bint through(self, int64_t through_seq) except -1
+    cpdef UserDataResult finish(self, list seqs, list nacks)
+    cdef one(self, int64_t seq)
+    cdef _acknowledge(self, int64_t seq, bytes encoded)
 
-@cython.locals(queue=OpenQueue, acknowledging=_Acknowledging)
 cpdef apply(UserSpace space, Acknowledgement acknowledgement, list nacks)
-cdef _refused(UserSpace space, user_id, device_id, epoch)
+cdef _refused(UserSpace space, str user_id, str device_id, epoch)
+cdef _epoch_of(bytes session)

@@ -6,13 +6,12 @@ acknowledgements, then failures, then receipts, which are ordinary messages and 
 
 from __future__ import annotations
 
-from functools import lru_cache
-
+from kvraft.api import binary
 from kvraft.api.reasons import Reason
 from kvraft.machine import features, work
-from kvraft.machine.plain import Acknowledgement, outgoing
-from kvraft.machine.results import Failed
-from kvraft.machine.users.accounts.fanout import Order
+from kvraft.machine.plain import Acknowledgement, Order, outgoing
+from kvraft.machine.protowire import Writer
+from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import effects, keys
 from kvraft.machine.users.core.effects import Effect
@@ -29,12 +28,14 @@ RECEIPT_MESSAGES_MAX = 1_000
 STEP_MESSAGES_MAX = 500
 """A command that acknowledges more goes in steps of this size."""
 _HONORING_BLOCKS = Order(honors_blocks=True)
+_EPOCHS: dict[bytes, int] = {}
+"""A cache. Every acknowledgement reads its session, which rarely changes."""
 
 
 @command("acknowledge_messages")
 def acknowledge(
     space: UserSpace, request: message_pb2.AcknowledgeMessagesRequest
-) -> message_pb2.AcknowledgeMessagesResponse | Failed | Steps:
+) -> UserDataResult | Failed | Steps:
     """Deletes the acknowledged messages, and counts failures of the first remaining one."""
     # Slices, because iterating over a repeated field ends with a costly IndexError.
     acknowledgement = Acknowledgement(
@@ -45,7 +46,7 @@ def acknowledge(
 
 def apply(
     space: UserSpace, acknowledgement: Acknowledgement, nacks: list[message_pb2.Nack]
-) -> message_pb2.AcknowledgeMessagesResponse | Failed | Steps:
+) -> UserDataResult | Failed | Steps:
     """Like `acknowledge`, for a decoded request."""
     user_id, device_id = acknowledgement.user_id, acknowledgement.device_id
     refused = _refused(space, user_id, device_id, acknowledgement.epoch)
@@ -95,9 +96,10 @@ def _refused(space: UserSpace, user_id: str, device_id: str, epoch: int) -> Fail
     return None
 
 
-@lru_cache(maxsize=8192)  # every acknowledgement reads its session, which rarely changes
 def _epoch_of(session: bytes) -> int:
-    return session_pb2.Session.FromString(session).epoch
+    return _EPOCHS.get(session) or binary.cached(
+        _EPOCHS, session, session_pb2.Session.FromString(session).epoch
+    )
 
 
 class _Acknowledging:
@@ -129,9 +131,7 @@ class _Acknowledging:
         queue.taken_through(through_seq)
         return True
 
-    def finish(
-        self, seqs: list[int], nacks: list[message_pb2.Nack]
-    ) -> message_pb2.AcknowledgeMessagesResponse:
+    def finish(self, seqs: list[int], nacks: list[message_pb2.Nack]) -> UserDataResult:
         """Acknowledges single messages, counts the failures, and writes the queue."""
         queue = self._queue
         for seq in seqs:
@@ -144,11 +144,11 @@ class _Acknowledging:
                 dead += dead_letters.count_failure(self._space, queue, nack.reason)
         if self.count or failures:
             queue.close()
-        response = message_pb2.AcknowledgeMessagesResponse()  # keyword arguments cost more than assignments
-        response.acknowledged, response.ack_floor = self.count, queue.row.ack_floor
-        if dead:
-            response.dead = dead
-        return response
+        response = Writer()  # an AcknowledgeMessagesResponse
+        response.integer(2, self.count)
+        response.integer(3, queue.row.ack_floor)
+        response.integer(4, dead)
+        return UserDataResult("acknowledge_messages", response.take())
 
     def send_receipts(self, sender_id: str) -> None:
         """Queues the receipts for a sender, unless they are unknown, have a full queue or block the user."""

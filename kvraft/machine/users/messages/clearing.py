@@ -6,7 +6,7 @@ from collections.abc import Callable, Generator
 
 from kvraft.api.reasons import Reason
 from kvraft.machine import work
-from kvraft.machine.plain import outgoing
+from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.core import cleared_rows, effects, journal, keys, previews
@@ -62,7 +62,7 @@ def clear(space: UserSpace, request: ClearConversationRequest) -> Steps:
         journal.add(space, place.owner, place.name, journal.RESET)
         event = fanout.new_event(space, user_id, request.device_id, peer_id, group_id)
         event.event.cleared.through_revision = last
-        order = fanout.Order(collapse_key=collapse_keys.internal("clear", peer_id, group_id))
+        order = Order(collapse_key=collapse_keys.internal("clear", peer_id, group_id))
         effects.send(space, user_id, [user_id], Effect(space, "enqueue", order, outgoing(event)))
     return ClearConversationResponse(through_revision=last)
 

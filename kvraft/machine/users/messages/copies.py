@@ -12,9 +12,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from kvraft.api.limits import DEVICES_MAX
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features, work
-from kvraft.machine.plain import outgoing
+from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.users.accounts import blocks, fanout
-from kvraft.machine.users.core import cleared_rows, effects, keys
+from kvraft.machine.users.core import cleared_rows, effects, keys, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
@@ -74,7 +74,7 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
     is_split = effect.body.is_kept and not event.group_id
     for side in [[each] for each in user_ids] if is_split else [user_ids]:
         held = [each for device, each in found.items() if not is_split or device[0] in side]
-        order: fanout.Order | None = fanout.Order()
+        order: Order | None = Order()
         if is_edit and space.level >= features.MESSAGE_LIFETIME:
             order = _edit_order(space, effect.body, side, held, search.edit_key)
         if order is not None:
@@ -84,27 +84,25 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
 
 def _edit_order(
     space: UserSpace, change: cell_pb2.Effect.Change, user_ids: Sequence[str], held: list[Versions], key: str
-) -> fanout.Order | None:
+) -> Order | None:
     """Returns how an `edited` event is queued, or None if the message is older than its history allows."""
+    if policy.is_legacy(space):
+        return Order(expire_ms=change.expire_ms, collapse_key=key, is_expendable=change.accept_ms > 0)
     # The command may not know the TTL of an old message, but its copies do.
     times = [change.expire_ms, *(each.copy.entry.expire_ms for each in held if each.copy)]
     expire_ms = min([each for each in times if each > space.clock_ms], default=times[0])
     if not change.is_kept:
-        return fanout.Order(expire_ms=expire_ms, collapse_key=key, is_expendable=change.accept_ms > 0)
+        return Order(expire_ms=expire_ms, collapse_key=key, is_expendable=change.accept_ms > 0)
     end_ms = change.accept_ms + (change.max_age_ms or retention.max_age_ms(space.state, user_ids[0]))
     if end_ms > (expire_ms or space.clock_ms + DEFAULT_TTL_MS):
-        return fanout.Order(expire_ms=expire_ms, collapse_key=key)
-    return (
-        fanout.Order(expire_ms=end_ms, collapse_key=key, is_expendable=True)
-        if end_ms > space.clock_ms
-        else None
-    )
+        return Order(expire_ms=expire_ms, collapse_key=key)
+    return Order(expire_ms=end_ms, collapse_key=key, is_expendable=True) if end_ms > space.clock_ms else None
 
 
 def _notify(
     space: UserSpace,
     effect: Effect,
-    order: fanout.Order,
+    order: Order,
     devices: list[Device],
     payloads: Mapping[Device, bytes],
 ) -> Iterator[int]:

@@ -1,13 +1,19 @@
 cimport cython
 
+from kvraft.api cimport binary
 from kvraft.machine.plain cimport Outgoing
 from kvraft.machine.send_result cimport SendResult
 from kvraft.machine.users.core cimport keys
 from kvraft.machine.users.core.space cimport UserSpace
 
 @cython.locals(payload=bytes, conversation=bytes)
-cpdef fingerprint(Outgoing message)
+cpdef bytes fingerprint(Outgoing message)
 
+cdef tuple _keys_of(UserSpace space, Outgoing message)
+
+@cython.final
+@cython.freelist(2)
+@cython.no_gc
 cdef class SendRecord:
     cdef UserSpace _space
     cdef Outgoing _message

@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 import xxhash
 
+from kvraft.api import binary
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.machine import features, sweeps
@@ -58,13 +59,22 @@ def fingerprint(message: Outgoing) -> bytes:
     """Returns a 64-bit hash of a message's content, without its times and TTL. It does not depend on the
     protobuf encoding, which may differ between library versions, because all nodes must agree."""
     payload, conversation = message.payload, message.conversation_id.encode()
-    content = _CONTENT.pack(message.content_type, len(payload), len(conversation)) + payload + conversation
+    content = binary.joined(
+        _CONTENT.pack(message.content_type, len(payload), len(conversation)), payload, conversation
+    )
     media = message.media
     if media is not None:
         uri, mime_type, sha256 = media.uri.encode(), media.mime_type.encode(), media.sha256
         lengths = _MEDIA.pack(media.size_bytes, len(uri), len(mime_type), len(sha256))
         content += lengths + uri + mime_type + sha256
     return xxhash.xxh3_64_digest(content)
+
+
+def _keys_of(space: UserSpace, message: Outgoing) -> tuple[bytes, bytes]:
+    kind, destination = (_GROUP, message.group_id) if message.group_id else (_USER, message.user_id)
+    return keys.sent_keys(
+        space.clock_ms // REMEMBERED_MS, kind, destination, message.sender_id, message.message_id
+    )
 
 
 class SendRecord:
@@ -78,14 +88,7 @@ class SendRecord:
         self._fingerprint = fingerprint(message)
         self._previous: bytes | None = None
         """A void record that the new one replaces."""
-        group_id = message.group_id
-        self._row_key, self._row_key_before = keys.sent_keys(
-            space.clock_ms // REMEMBERED_MS,
-            _GROUP if group_id else _USER,
-            group_id or message.user_id,
-            message.sender_id,
-            message.message_id,
-        )
+        self._row_key, self._row_key_before = _keys_of(space, message)
 
     def answer(self) -> SendResult | Failed | None:
         """Returns the original result of a duplicate, a failure if the ID was reused, or None if it is
@@ -134,7 +137,7 @@ class SendRecord:
         if (times[0] or times[1]) and self._space.level >= features.MESSAGE_LIFETIME:
             self._remember_with_lifetime(result, times)
         else:
-            self._space.put(self._row_key, self._fingerprint + result.packed, self._previous)
+            self._space.put(self._row_key, binary.joined(self._fingerprint, result.packed), self._previous)
 
     def _remember_with_lifetime(self, result: SendResult, times: tuple[int, int]) -> None:
         space, message = self._space, self._message

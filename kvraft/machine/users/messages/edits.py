@@ -17,7 +17,7 @@ from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import effects, group_rows, incarnations, keys
+from kvraft.machine.users.core import effects, group_rows, incarnations, keys, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command, reading
 from kvraft.machine.users.core.rows import Device
@@ -88,7 +88,8 @@ def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
     route = yield from _route(space, request, target)
     if route.is_full():
         return Failed(Reason.OUTBOX_FULL)
-    expire_ms = target.event_expiry(space.clock_ms) if space.level >= features.MESSAGE_LIFETIME else 0
+    has_one_lifetime = target.lifetime.disappear_ms or not policy.is_legacy(space)
+    expire_ms = target.event_expiry(space.clock_ms) if has_one_lifetime else 0
     if target.is_deleted or expire_ms is None or _is_cancelled(space, request, target):
         return _NOT_FOUND
     given = device_payloads.by_device(request.device_payloads)
@@ -122,7 +123,9 @@ def _is_in_direct_history(space: UserSpace, request: Request, revision: int) -> 
 
 def _is_cancelled(space: UserSpace, request: Request, target: _Target) -> bool:
     """Returns whether the sender of a scheduled group message left before it was due (`groups.schedules`)."""
-    return bool(request.group_id) and departures.left_between(
+    if not request.group_id or policy.is_legacy(space):
+        return False
+    return departures.left_between(
         space.state, request.group_id, request.sender_id, target.revision, target.lifetime.due_ms
     )
 

@@ -1,17 +1,43 @@
 cimport cython
+from libc.stdint cimport int64_t, uint64_t
 
-from kvraft.machine.plain cimport Outgoing, outgoing
+from kvraft.api cimport binary
+from kvraft.machine cimport plain
+from kvraft.machine.plain cimport Marker, MarkRead, Order, Outgoing, Posted
+from kvraft.machine.protowire cimport Writer
+from kvraft.machine.results cimport UserDataResult
 from kvraft.machine.users.accounts cimport blocks
-from kvraft.machine.users.core cimport effects, journal
+from kvraft.machine.users.auth cimport revocations
+from kvraft.machine.users.core cimport effects, journal, keys
 from kvraft.machine.users.core.effects cimport Effect, Route
+from kvraft.machine.users.core.rows cimport devices_and_blocks
 from kvraft.machine.users.core.space cimport UserSpace
 from kvraft.machine.users.history cimport conversations, entries, history_rows, unread
 from kvraft.machine.users.history.conversations cimport Conversation
 from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread
 
-cdef _store(UserSpace space, str user_id, Place place, Thread view, unread_before)
+@cython.final
+@cython.freelist(2)
+@cython.no_gc
+cdef class _Move:
+    cdef readonly MarkRead request
+    cdef readonly Place place
+    cdef public Conversation conversation
+    cdef readonly list previewed
+    cdef readonly Thread view
+    cdef readonly int64_t before, unread_before
+    cdef public Entry last
+
+cpdef apply(UserSpace space, MarkRead request)
+cdef _share(UserSpace space, _Move move, bytes user)
+cdef Marker _group_marker(UserSpace space, _Move move)
+cdef _store(UserSpace space, _Move move)
+cdef bytes _marker_row(uint64_t revision)
 cdef Thread _waiting_view(UserSpace space, str user_id, Place place)
-cdef Outgoing _event(UserSpace space, request, through_revision)
-cdef bint _has_received(UserSpace space, Conversation conversation, after, Entry last, str user_id) except -1
+cdef bint _has_received(UserSpace space, Conversation conversation, int64_t after, Entry last, str user_id) except -1
+cdef list _previewed(UserSpace space, MarkRead request)
+cpdef bint _is_direct(Posted posted) except -1
+@cython.locals(marker=Marker)
+cpdef _receive(UserSpace space, owner_ids, Effect effect)
+cdef _newest_first(UserSpace space, Place log, after, through)
 cdef Effect _notification(UserSpace space, Outgoing event, bint honors_blocks)
-cdef str _sender_of(Entry entry)

@@ -7,13 +7,15 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, islice
 from typing import NamedTuple
 
+from kvraft.api import binary
 from kvraft.api.limits import DEVICES_MAX, MEMBERS_MAX, READ_RECEIPT_MESSAGES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
-from kvraft.machine import features, work
-from kvraft.machine.plain import Outgoing, outgoing
-from kvraft.machine.results import Failed
-from kvraft.machine.users.accounts import blocks, fanout
+from kvraft.machine import features, plain, work
+from kvraft.machine.plain import Marker, MarkRead, Order, Outgoing, Posted
+from kvraft.machine.protowire import Writer
+from kvraft.machine.results import Failed, UserDataResult
+from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import effects, group_rows, journal, keys, previews
 from kvraft.machine.users.core.effects import Effect, Route
@@ -47,66 +49,105 @@ def _reads(request: history_pb2.MarkReadRequest) -> Callable[[StateReader], None
 
 
 @command("mark_read", work=5 * PLAIN_WORK, reads=_reads)
-def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> Steps:
+def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> UserDataResult | Failed | Steps:
     """Moves the marker to the last visible entry up to the requested revision."""
-    user_id, group_id = request.user_id, request.group_id
-    user = space.get(keys.user_key(user_id))
+    ids = request.user_id, request.peer_id, request.group_id
+    return apply(space, MarkRead(*ids, request.through_revision, request.device_id, request.suppress_receipt))
+
+
+class _Move:
+    """A read marker that moves, with what its command has read."""
+
+    __slots__ = ("before", "conversation", "last", "place", "previewed", "request", "unread_before", "view")
+
+    def __init__(self, space: UserSpace, request: MarkRead) -> None:
+        self.request = request
+        self.place = history_rows.view_of(request.user_id, request.peer_id, request.group_id)
+        self.conversation = conversation = conversations.find(space.foreign, self.place)
+        self.previewed = [] if space.shards is None else _previewed(space, request)
+        self.view = (
+            _waiting_view(space, request.user_id, self.place) if conversation is None else conversation.view
+        )
+        self.before, self.unread_before = self.view.read_revision, self.view.unread
+        self.last: Entry | None = None
+        """The entry to which the marker moves, unless that is a preview."""
+
+
+def apply(space: UserSpace, request: MarkRead) -> UserDataResult | Failed | Steps:
+    """Like `mark_read`, for a decoded request."""
+    user = space.get(keys.user_key(request.user_id))
     if user is None:
-        return Failed(Reason.USER_NOT_FOUND, name=user_id)
-    place = history_rows.view_of(user_id, request.peer_id, group_id)
-    conversation = conversations.find(space.foreign, place)
-    previewed = [] if space.shards is None else _previewed(space, request)
-    if conversation is None and not previewed:
+        return Failed(Reason.USER_NOT_FOUND, name=request.user_id)
+    move = _Move(space, request)
+    if move.conversation is None and not move.previewed:
         return Failed(Reason.CONVERSATION_NOT_FOUND)
-    view = _waiting_view(space, user_id, place) if conversation is None else conversation.view
-    before, seen_before, unread_before = view.read_revision, view.seen_number, view.unread
-    response, last = history_pb2.MarkReadResponse(), None
-    if conversation is not None:
-        last = conversation.read_through(request.through_revision)
-        response.unread_count = conversation.unread_count()
-    if previewed:
-        _read_previews(space, request, previewed, view, response)
-    response.read_revision = view.read_revision
-    if view.read_revision == before:
-        return response
+    view, seen_before, unread_count = move.view, move.view.seen_number, 0
+    if move.conversation is not None:
+        move.last = move.conversation.read_through(request.through_revision)
+        unread_count = move.conversation.unread_count()
+    if move.previewed:
+        unread_count = _read_previews(space, request, move.previewed, view, unread_count)
+    response = Writer()  # a MarkReadResponse
+    response.integer(2, view.read_revision)
+    response.integer(3, unread_count)
+    result = UserDataResult("mark_read", response.take())
+    if view.read_revision == move.before:
+        return result
     # A view has no more senders than entries since the last marker, nor than a group has members.
-    senders_max = min(MEMBERS_MAX, view.seen_number - seen_before) if group_id else 1
-    yield work.ahead_for_queues(senders_max * DEVICES_MAX + len(previewed))
-    _store(space, user_id, place, view, unread_before)
-    journal.add(space, place.owner, place.name, journal.SUMMARY)
-    spans: list[int] = []
-    if group_id:
-        if before < view.after_revision and conversation is not None:
-            spans = _spans(space, conversation, max(before, conversation.floor_revision()))
-        before = max(
-            before, previewed[0].effect.revision - 1 if conversation is None else view.after_revision
+    senders_max = min(MEMBERS_MAX, view.seen_number - seen_before) if request.group_id else 1
+    work_ahead = work.ahead_for_queues(senders_max * DEVICES_MAX + len(move.previewed))
+    if work_ahead or move.previewed:
+        return _in_steps(space, move, user, work_ahead, result)
+    _store(space, move)
+    for _ in _share(space, move, user):
+        pass
+    return result
+
+
+def _in_steps(space: UserSpace, move: _Move, user: bytes, work_ahead: int, result: UserDataResult) -> Steps:
+    yield work_ahead
+    _store(space, move)
+    if move.previewed and not move.request.group_id:  # retention may drop older entries for them
+        found = [(each.arrival_revision, each.effect) for each in move.previewed]
+        conversation = move.conversation = conversations.find(
+            (yield from previews.applied(space, found)), move.place
         )
-    elif previewed:  # retention may drop older entries for them
-        state = yield from previews.applied(
-            space, [(each.arrival_revision, each.effect) for each in previewed]
+        move.last = (
+            None if conversation is None else conversation.last_entry(move.before, move.view.read_revision)
         )
-        conversation = conversations.find(state, place)
-        last = None if conversation is None else conversation.last_entry(before, view.read_revision)
-    event = _event(space, request, view.read_revision)
+    yield from _share(space, move, user)
+    return result
+
+
+def _share(space: UserSpace, move: _Move, user: bytes) -> Iterable[int]:
+    """Notifies the user's other devices, and the peer or group. Returns steps, which the caller must run."""
+    request, user_id, group_id = move.request, move.request.user_id, move.request.group_id
+    marker = _group_marker(space, move) if group_id else Marker(move.before, False, (), ())
+    event = plain.read_event(space.revision, request, move.view.read_revision)
     device_ids, blocked = devices_and_blocks(user)
     if device_ids != (event.sender_device_id,):
         effects.send(space, user_id, [user_id], _notification(space, event, False))
     is_blocking = not group_id and blocks.scope(space.state, user_id, blocked, event.user_id) is not None
     if request.suppress_receipt or is_blocking or event.user_id == user_id:
-        return response
-    marker = cell_pb2.Effect.Marker()
-    marker.after_revision = before
-    if spans:
-        marker.spans.extend(spans)
+        return ()
     if not group_id:
-        marker.notifies = _has_received(space, conversation, before, last, user_id)
+        marker.notifies = _has_received(space, move.conversation, move.before, move.last, user_id)
     elif space.shards is not None and blocked:  # the group's cell may not have the reader's rows
-        marker.blocked_ids.extend([each.user_id for each in blocks.scan(space.state, user_id)])
+        marker.blocked_ids = [each.user_id for each in blocks.scan(space.state, user_id)]
         space.looked_at += len(marker.blocked_ids)
     effect = Effect(space, "marker", marker, event)
-    effect.is_optional, effect.prepared = True, view.read_revision
-    yield from Route(space, user_id, [group_id or event.user_id]).send(effect)
-    return response
+    effect.is_optional = True
+    return Route(space, user_id, [group_id or event.user_id]).send(effect)
+
+
+def _group_marker(space: UserSpace, move: _Move) -> Marker:
+    conversation = move.conversation
+    if conversation is None:
+        return Marker(max(move.before, move.previewed[0].effect.revision - 1), False, (), ())
+    if move.before >= move.view.after_revision:
+        return Marker(move.before, False, (), ())
+    spans = _spans(space, conversation, max(move.before, conversation.floor_revision()))
+    return Marker(move.view.after_revision, False, (), spans)
 
 
 def _spans(space: UserSpace, conversation: Conversation, after: int) -> list[int]:
@@ -128,17 +169,23 @@ def _spans(space: UserSpace, conversation: Conversation, after: int) -> list[int
     return list(chain.from_iterable(reversed(found)))
 
 
-def _store(space: UserSpace, user_id: str, place: Place, view: Thread, unread_before: int) -> None:
+def _store(space: UserSpace, move: _Move) -> None:
     """Writes a view whose marker has moved, or only the marker if the conversation has no row yet."""
-    row = space.get(place.thread())
+    place, view, row_key = move.place, move.view, move.place.thread()
+    row = space.get(row_key)
     if row is None:
-        marker_key = previews.marker_key(user_id, place.name)
-        space.put(marker_key, view.read_revision.to_bytes(8), space.get(marker_key))
-        return
-    change, view.unread = view.unread - unread_before, unread_before
-    unread.add(space, place, view, change)
-    space.put(place.thread(), view.encode(), row)
-    unread.catch_up(space, place.owner)
+        marker_key = previews.marker_key(move.request.user_id, place.name)
+        space.put(marker_key, _marker_row(view.read_revision), space.get(marker_key))
+    else:
+        change, view.unread = view.unread - move.unread_before, move.unread_before
+        unread.add(space, place, view, change)
+        space.put(row_key, view.encode(), row)
+        unread.catch_up(space, place.owner)
+    journal.add(space, place.owner, place.name, journal.SUMMARY)
+
+
+def _marker_row(revision: int) -> bytes:
+    return binary.numbered(b"", b"", revision)
 
 
 def _waiting_view(space: UserSpace, user_id: str, place: Place) -> Thread:
@@ -150,13 +197,9 @@ def _waiting_view(space: UserSpace, user_id: str, place: Place) -> Thread:
 
 
 def _read_previews(
-    space: UserSpace,
-    request: history_pb2.MarkReadRequest,
-    previewed: list[_Preview],
-    view: Thread,
-    response: history_pb2.MarkReadResponse,
-) -> None:
-    """Moves the marker of `view` over the previews that are read, and counts the others."""
+    space: UserSpace, request: MarkRead, previewed: list[_Preview], view: Thread, unread_count: int
+) -> int:
+    """Moves the marker of `view` over the previews that are read. Adds the others to an unread count."""
     own_revision = 0
     for _, effect, message in previewed:
         if effect.revision <= max(request.through_revision, view.read_revision):
@@ -164,20 +207,15 @@ def _read_previews(
         elif message.HasField("event"):
             continue
         elif message.sender_id != request.user_id:
-            response.unread_count += 1
+            unread_count += 1
         else:
-            response.unread_count, own_revision = 0, effect.revision
+            unread_count, own_revision = 0, effect.revision
     if own_revision and not request.group_id:  # the peer may have replied
         applied = conversations.find(space.foreign, history_rows.direct(request.user_id, request.peer_id))
         if applied is not None:
             applied.read_through(own_revision)
-            response.unread_count = applied.unread_count()
-
-
-def _event(space: UserSpace, request: history_pb2.MarkReadRequest, through_revision: int) -> Outgoing:
-    envelope = fanout.new_event(space, request.user_id, request.device_id, request.peer_id, request.group_id)
-    envelope.event.read.through_revision = through_revision
-    return outgoing(envelope)
+            return applied.unread_count()
+    return unread_count
 
 
 def _has_received(
@@ -187,7 +225,7 @@ def _has_received(
     the peer's ID does not count."""
     if conversation is None or last is None:
         return False
-    peer_id = _sender_of(last)
+    peer_id = plain.sender_of(last.message)
     if last.kind == history_rows.MESSAGE and peer_id != user_id:
         space.looked_at += work.of_row(last.message)
     else:
@@ -198,10 +236,13 @@ def _has_received(
     )
 
 
-def _previewed(space: UserSpace, request: history_pb2.MarkReadRequest) -> list[_Preview]:
+def _previewed(space: UserSpace, request: MarkRead) -> list[_Preview]:
     """Returns the previewed entries of the conversation, oldest first."""
-    user_id, found = request.user_id, []
-    for arrival_revision, effect in previews.of_channel(space, user_id, request.group_id or request.peer_id):
+    user_id, source_id = request.user_id, request.group_id or request.peer_id
+    found: list[_Preview] = []
+    if not previews.may_exist(space, user_id, source_id):
+        return found
+    for arrival_revision, effect in previews.of_channel(space, user_id, source_id):
         message = message_pb2.Message.FromString(effect.message)
         is_entry = effect.keep_for_sender or effect.enqueue.log_number
         if is_entry and (message.user_id, message.group_id) == (request.peer_id, request.group_id):
@@ -209,15 +250,14 @@ def _previewed(space: UserSpace, request: history_pb2.MarkReadRequest) -> list[_
     return found
 
 
-@effects.handler(
-    "marker", for_users=lambda posted: not message_pb2.Message.FromString(posted.message).group_id
-)
+def _is_direct(posted: Posted) -> bool:
+    return posted.message is None or not posted.message.group_id
+
+
 def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iterable[int] | None:
-    """Stores a marker with the log of the group or peer, and queues the receipts. `effect.prepared` may hold
-    the marker."""
+    """Stores a marker with the log of the group or peer, and queues the receipts."""
     event, marker = effect.message, effect.body
-    reader_id, group_id = event.sender_id, event.group_id
-    through = effect.prepared or message_pb2.Message.FromString(event.encoded).event.read.through_revision
+    reader_id, group_id, through = event.sender_id, event.group_id, event.read_revision
     if group_id:
         if not _is_member(space, group_id, reader_id, effect.revision):
             return None
@@ -241,10 +281,13 @@ def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iter
         user_ids = [event.user_id] if marker.notifies else []
     if space.get(log.thread()) is not None:
         marker_key = log.marker(reader_id)
-        space.put(marker_key, through.to_bytes(8), space.get(marker_key))
+        space.put(marker_key, _marker_row(through), space.get(marker_key))
         if not group_id:
             journal.add(space, log.owner, log.name, journal.SUMMARY)
     return Route(space, group_id or event.user_id, user_ids).send(_notification(space, event, True))
+
+
+effects.handler("marker", for_users=_is_direct)(_receive)
 
 
 def _in_spans(space: UserSpace, log: Place, spans: Sequence[int]) -> Iterator[Entry]:
@@ -264,20 +307,16 @@ def _newest_first(space: UserSpace, log: Place, after: int, through: int) -> Ite
 
 def _is_member(space: UserSpace, group_id: str, user_id: str, revision: int) -> bool:
     """Returns whether a user has been a member since a revision. The ID may have had another owner."""
-    member = group_rows.member(space.state, group_id, user_id)
-    return member is not None and (member.join_revision < revision or space.level < features.INCARNATIONS)
+    joined = group_rows.join_revision(space.state, group_id, user_id)
+    return joined is not None and (joined < revision or space.level < features.INCARNATIONS)
 
 
 def _notification(space: UserSpace, event: Outgoing, honors_blocks: bool) -> Effect:
     """Returns the effect that queues a `read` event. A later marker of the same reader replaces it."""
-    order = fanout.Order()  # keyword arguments cost more than assignments
+    order = Order()  # keyword arguments cost more than assignments
     order.collapse_key = collapse_keys.internal("read", event.sender_id, event.user_id, event.group_id)
     order.honors_blocks = honors_blocks
     return Effect(space, "enqueue", order, event)
-
-
-def _sender_of(entry: Entry) -> str:
-    return message_pb2.Message.FromString(entry.message).sender_id
 
 
 def _senders(space: UserSpace, read: Iterable[Entry], reader_id: str) -> Iterator[tuple[str, Entry]]:
@@ -285,7 +324,7 @@ def _senders(space: UserSpace, read: Iterable[Entry], reader_id: str) -> Iterato
     seen = {reader_id}
     for entry in islice(read, READ_RECEIPT_MESSAGES_MAX):
         space.looked_at += work.of_row(entry.message)
-        sender_id = _sender_of(entry)
+        sender_id = plain.sender_of(entry.message)
         if entry.kind == history_rows.MESSAGE and sender_id not in seen:
             seen.add(sender_id)
             yield sender_id, entry

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kvraft.machine import features
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, policy
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
@@ -16,10 +16,12 @@ def is_cancelled(space: UserSpace, user_id: str, entry: EntryRow) -> bool:
     if space.level < features.MESSAGE_LIFETIME:
         return False
     state, message = space.state, queues.message_of(space.state, entry)
+    if revocations.is_erased_since(state, message.sender_id, entry.accept_ms, entry.revision):
+        return True
+    if policy.is_legacy(space):
+        return False
     if message.group_id:
         joined = state.get(keys.user_group_key(user_id, message.group_id))
         if joined is None or int.from_bytes(joined) > entry.revision:
             return True
-    return blocks.rejects(state, user_id, message) or revocations.is_erased_since(
-        state, message.sender_id, entry.accept_ms, entry.revision
-    )
+    return blocks.rejects(state, user_id, message)

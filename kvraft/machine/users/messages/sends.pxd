@@ -1,12 +1,13 @@
 cimport cython
 
-from kvraft.machine.plain cimport Outgoing, outgoing
+from kvraft.machine.plain cimport Order, Outgoing, outgoing
 from kvraft.machine.send_result cimport SendResult, accepted
+from kvraft.machine.users.changes cimport recording
 from kvraft.machine.users.core cimport effects
 from kvraft.machine.users.core.effects cimport Effect, Route
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.history cimport history
-from kvraft.machine.users.messages cimport disappearing
+from kvraft.machine.users.history cimport history, retention
+from kvraft.machine.users.messages cimport disappearing, permissions
 from kvraft.machine.users.messages.deduplication cimport SendRecord
 from kvraft.machine.users.messages.recipients cimport recipients
 from kvraft.machine.users.queues cimport queues
@@ -18,9 +19,11 @@ cdef _send_to_user(UserSpace space, Outgoing message, SendRecord record, tuple t
 @cython.locals(queue=OpenQueue, accepting=list, full=list, result=SendResult)
 cdef SendResult _queue(UserSpace space, Outgoing message, tuple to, tuple times, collapse_key)
 cdef tuple _retained(UserSpace space, Outgoing message, tuple times)
+cdef _prepare_for_sender(UserSpace space, Outgoing message)
 cdef bint _knows_sender(UserSpace space, Outgoing message) except -1
 @cython.locals(effect=Effect)
 cdef _copy_to_sender(UserSpace space, Outgoing message, payloads, tuple times, collapse_key)
 @cython.locals(effect=Effect)
-cdef _keep(UserSpace space, Outgoing message, bint is_blocked)
+cdef _keep(UserSpace space, Outgoing message, bint is_blocked, bint has_copy)
+cdef bint _merges_copy(UserSpace space, Outgoing message) except -1
 cdef tuple _times(request, clock_ms)

@@ -15,13 +15,13 @@ from kvraft.api import media_uris
 from kvraft.api.limits import AHEAD_MS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine import features, work
-from kvraft.machine.plain import Outgoing, outgoing
+from kvraft.machine.plain import KEPT_COPY, Order, Outgoing, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.send_result import SendResult, accepted
 from kvraft.machine.users.accounts import fanout
-from kvraft.machine.users.accounts.fanout import Order, Recipient
+from kvraft.machine.users.accounts.fanout import Recipient
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import effects, group_rows, incarnations, keys, placement
+from kvraft.machine.users.core import effects, group_rows, incarnations, keys, placement, policy
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import Device
@@ -43,7 +43,7 @@ FULL_RESULTS_MAX = 100
 
 _QUEUED, _SCHEDULED = message_pb2.SEND_OUTCOME_QUEUED, message_pb2.SEND_OUTCOME_SCHEDULED
 _BLOCKED, _NO_RECIPIENTS = message_pb2.SEND_OUTCOME_BLOCKED, message_pb2.SEND_OUTCOME_NO_RECIPIENTS
-_PLAIN_COPY, _KEPT_COPY = Order(), Order(is_kept=True)
+_PLAIN_COPY = Order()
 
 _Times = tuple[int, int]
 """When a message is queued (0: now) and when it expires (0: after the default time), by replicated time."""
@@ -164,12 +164,16 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
         result = _queue(space, message, to[0], queued_times, collapse_key)
     if result is None:
         return Failed(Reason.QUEUE_FULL)
-    if message.copy_to_sender and sender_id != user_id:
+    has_copy = message.copy_to_sender and sender_id != user_id
+    is_merged = (
+        has_copy and not (payloads or collapse_key or times[0] or times[1]) and _merges_copy(space, message)
+    )
+    if has_copy and not is_merged:
         _copy_to_sender(space, message, payloads, times, collapse_key)
     if message.keep_history:
         if message.media is not None:
             media_shares.attach_early(space, message, to)
-        _keep(space, message, to[0][2])
+        _keep(space, message, to[0][2], is_merged)
     if message.media is not None:
         media_shares.attach(space, message, to)
     recording.sent(space, message, to[0][2], times[1])
@@ -186,7 +190,7 @@ def _retained(space: UserSpace, message: Outgoing, times: _Times) -> _Times:
         return times
     age_ms = retention.max_age_ms(space.state, message.user_id, message.group_id)
     expire_ms = retention.queue_expiry(times[1], space.clock_ms, age_ms)
-    return times if expire_ms == times[1] else (times[0], expire_ms)
+    return times if expire_ms == times[1] or policy.is_legacy(space) else (times[0], expire_ms)
 
 
 def _queue(
@@ -217,7 +221,7 @@ def _queue(
 
 def _needs_no_queue(space: UserSpace, message: Outgoing) -> bool:
     """Returns whether the devices can read a message from history instead."""
-    return message.keep_history and space.level >= features.FAIR_SHARES
+    return message.keep_history and not policy.is_legacy(space)
 
 
 def _queue_payloads(  # noqa: PLR0917
@@ -283,7 +287,7 @@ def _copy_to_sender(
     is_kept = bool(message.keep_history) and space.level >= features.MESSAGE_LIFETIME
     for owner_id, device_id in payloads or [(message.sender_id, "")]:
         if owner_id == message.sender_id:
-            order = _KEPT_COPY if is_kept else _PLAIN_COPY
+            order = KEPT_COPY if is_kept else _PLAIN_COPY
             if times[0] or times[1] or own_key or device_id:
                 order = Order(due_ms=times[0], expire_ms=times[1], collapse_key=own_key, device_id=device_id)
                 order.is_kept = is_kept
@@ -292,10 +296,18 @@ def _copy_to_sender(
             effects.send(space, message.user_id, (owner_id,), effect)
 
 
-def _keep(space: UserSpace, message: Outgoing, is_blocked: bool) -> None:
+def _merges_copy(space: UserSpace, message: Outgoing) -> bool:
+    """Returns whether a sender's copy without options can share the outbox entry of their history."""
+    is_possible = (
+        message.keep_history and message.media is None and space.level >= features.MERGED_SENDER_EFFECTS
+    )
+    return is_possible and not placement.serves(space, message.sender_id)
+
+
+def _keep(space: UserSpace, message: Outgoing, is_blocked: bool, has_copy: bool) -> None:
     """Appends a direct message to both sides of its conversation. A blocked sender keeps theirs."""
     effect = Effect(space, "keep_for_sender", True, message)
-    effect.knows_owners = _knows_sender(space, message)
+    effect.knows_owners, effect.has_copy = _knows_sender(space, message), has_copy
     if not is_blocked and message.sender_id != message.user_id:
         history.add_direct(space, message.user_id, message.sender_id, effect, False)
     effects.send(space, message.user_id, (message.sender_id,), effect)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
-from functools import cache, partial
+from functools import partial
 from itertools import islice, takewhile
 
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine import features, work
+from kvraft.machine import features, plain, work
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import conversation_rows, keys, placement
+from kvraft.machine.users.core import conversation_rows, keys, placement, policy
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversations, entries, history_rows, unread
 from kvraft.machine.users.history.conversations import Conversation
@@ -69,14 +69,20 @@ def _newest_unread(
     user_id = entry.user_id
     if revocations.suspension_end_ms(space.state, user_id, space.clock_ms):
         return None
+    is_legacy = policy.is_legacy(space)
+    muted: dict[missed.Conversation, bool] = {}
 
-    @cache
     def is_muted(conversation: missed.Conversation) -> bool:
-        return conversation_rows.is_muted(space.state, user_id, *conversation, space.clock_ms)
+        if conversation not in muted:
+            muted[conversation] = _is_muted(space, user_id, conversation, is_legacy=is_legacy)
+        return muted[conversation]
 
     for queued in _new_entries(space, entry, row):
         encoded = queues.encoded_message(space.state, queued)
         space.looked_at += 1 + work.of_row(encoded)
+        if plain.is_read_event(encoded):  # most entries of an offline device
+            yield 0
+            continue
         message = Message.FromString(encoded)
         if message.event.HasField("synchronize"):
             for each in _missed_conversations(space, user_id, message.event.synchronize, row):
@@ -86,15 +92,25 @@ def _newest_unread(
                 yield 0
         elif queued.expire_ms > space.clock_ms and _may_alert(space, user_id, message):
             conversation = missed.conversation_of(message, user_id)
-            if not is_muted(conversation) and not _is_read(space, user_id, conversation, queued):
+            if not is_muted(conversation) and (
+                is_legacy or not _is_read(space, user_id, conversation, queued)
+            ):
                 return _alert_of(message, queued.revision)
         yield 0
     return None
 
 
+def _is_muted(space: UserSpace, user_id: str, conversation: missed.Conversation, *, is_legacy: bool) -> bool:
+    if is_legacy:  # a contact's `mute_until` has no effect
+        settings = conversation_rows.load(space.state, user_id, conversation_rows.name_of(*conversation))
+        return settings.settings.mute_until.ToMilliseconds() > space.clock_ms
+    return conversation_rows.is_muted(space.state, user_id, *conversation, space.clock_ms)
+
+
 def _may_alert(space: UserSpace, user_id: str, message: Message) -> bool:
-    is_gone = 0 < message.disappear_time.ToMilliseconds() <= space.clock_ms
-    if message.content_type in _SILENT or message.sender_id == user_id or is_gone:
+    if message.content_type in _SILENT or message.sender_id == user_id:
+        return False
+    if message.HasField("disappear_time") and 0 < message.disappear_time.ToMilliseconds() <= space.clock_ms:
         return False
     return not _is_blocked(space.state, user_id, message)
 

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from itertools import islice
 
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users.core import effects, keys, placement, rows
+from kvraft.machine.users.core import effects, placement, rows
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.push import token_claims
@@ -33,12 +33,9 @@ def advance(space: UserSpace, user_id: str) -> None:
         effects.send(space, user_id, [user_id, *owners], Effect(space, "claim_old_tokens", True))
 
 
-def note_arrival(space: UserSpace, row_key: bytes, row: bytes) -> None:
+def note_arrival(space: UserSpace, _key: bytes, row: bytes | None, _previous: bytes | None) -> None:
     """Starts over if a row that arrives with its shard has a token without a claim."""
-    if not row_key.startswith(keys.OWNED[0]) or row_key[3] != keys.RowKind.USER:
-        return
-    is_token = row_key.startswith(push_feed.TAG, len(keys.owner_prefix(row_key)))
-    is_unclaimed = is_token and push_feed.is_unclaimed(row_pb2.PushRow.FromString(row))
+    is_unclaimed = row is not None and push_feed.is_unclaimed(row_pb2.PushRow.FromString(row))
     if is_unclaimed and (progress := space.get(PROGRESS)) is not None:
         space.put(PROGRESS, b"\0", progress)
 

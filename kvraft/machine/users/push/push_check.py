@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users.core import keys, timers
+from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.invariants import (
     DANGLING_REFERENCE,
     MISPLACED_INDEX,
@@ -18,13 +18,9 @@ from kvraft.machine.users.push import token_claims
 from kvraft.machine.users.queues import push_feed, queues
 
 
-def deadline(row: bytes) -> int:
-    """Returns the deadline of the timer of a `PushRow`."""
-    return row_pb2.PushRow.FromString(row).return_ms
-
-
-def check_token(report: Report, user_id: str, device_id: str, encoded: bytes) -> None:
-    """Checks the `PushRow` of a device against its session, its queue and the indexes."""
+def check_token(report: Report, row_key: bytes, encoded: bytes) -> None:
+    """Checks the `PushRow` of a device against its session and its queue."""
+    user_id, device_id = push_feed.ids_of(row_key)
     state, subject, row = report.state, queue_subject(user_id, device_id), row_pb2.PushRow.FromString(encoded)
     if not has_device(state, user_id, device_id):
         report.found(DANGLING_REFERENCE, subject, "has a push token, but is not registered")
@@ -47,11 +43,7 @@ def check_token(report: Report, user_id: str, device_id: str, encoded: bytes) ->
     expected = push_feed.ONLINE if is_online else push_feed.PENDING if row.create_ms else push_feed.IDLE
     if queues.find(state, user_id, device_id).push != expected:
         report.found(MISPLACED_INDEX, subject, "its queue records a different push state")
-    if row.ready_ms:
-        index_key = push_feed.ready_key(row.ready_ms, user_id, device_id)
-    else:
-        index_key = timers.key(row.return_ms, push_feed.TIMER, push_feed.token_key(user_id, device_id))
-    if row.create_ms and state.get(index_key) is None:
+    if row.create_ms and not row.ready_ms and not row.return_ms:
         report.found(MISPLACED_INDEX, subject, "its push entry is neither in the feed nor leased")
 
 

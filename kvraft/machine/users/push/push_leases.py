@@ -33,7 +33,7 @@ def lease(space: UserSpace, request: push_pb2.LeasePushEntriesRequest) -> Steps:
                 _delay(OpenPush(space, user_id, device_id))
             yield 0
         old_tokens.advance(space, chosen[0][1])
-    response = push_pb2.LeasePushEntriesResponse()
+    response, lease_ms = push_pb2.LeasePushEntriesResponse(), request.lease_duration.ToMilliseconds()
     for _, user_id, device_id in chosen:
         if has_claims and response.entries and space.work > work.COMMAND_WORK_MAX:
             break
@@ -41,7 +41,7 @@ def lease(space: UserSpace, request: push_pb2.LeasePushEntriesRequest) -> Steps:
         if not (row := push.row).ready_ms:  # its claim has lost, or is pending
             continue
         queue = queues.find(space.state, user_id, device_id)
-        push.hide(request.lease_duration.ToMilliseconds() or LEASE_MS_DEFAULT)
+        push.hide(lease_ms or LEASE_MS_DEFAULT)
         row.lease_revision, row.leased_seq = space.revision, queue.next_seq - 1
         row.attempts += 1
         entry = response.entries.add(

@@ -11,9 +11,10 @@ from kvraft.machine.results import Failed
 from kvraft.machine.users.core import effects, keys
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import command
+from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.push import old_tokens, token_claims
+from kvraft.machine.users.push import old_tokens, push_check, token_claims
 from kvraft.machine.users.push.token_claims import Claim
 from kvraft.machine.users.queues import push_feed
 from kvraft.machine.users.queues.open_queue import OpenQueue
@@ -171,3 +172,23 @@ def _reset(space: UserSpace, push: OpenPush) -> None:
         queue.row.push = push_feed.IDLE
     push.close()
     queue.close()
+
+
+def _ready_key(row_key: bytes, row: bytes) -> bytes | None:
+    ready_ms = row_pb2.PushRow.FromString(row).ready_ms
+    return push_feed.ready_key(ready_ms, *push_feed.ids_of(row_key)) if ready_ms else None
+
+
+_TIMER = Timer(
+    push_feed.TIMER, lambda row: row_pb2.PushRow.FromString(row).return_ms or None, push_feed.return_entry
+)
+Kind(
+    USER,
+    push_feed.TAG,
+    "push",
+    [_TIMER],
+    index_key=_ready_key,
+    on_move=old_tokens.note_arrival,
+    check=push_check.check_token,
+    is_estimated=True,
+).declare()

@@ -10,9 +10,9 @@ The ID of a cell's body is therefore derived from its content, and a body that i
 
 from __future__ import annotations
 
-import struct
 from hashlib import sha256
 
+from kvraft.api import binary
 from kvraft.machine import features
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
@@ -20,7 +20,6 @@ from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
-_REFERENCES = struct.Struct(">I")
 _ID_MAX = (1 << 64) - 1
 _ENTRY_TAGS = (b"e", b"l", b"v")
 
@@ -36,8 +35,12 @@ def add(space: UserSpace, owner: str, message: bytes, references: int) -> int:
             return body_id
     body_key = keys.body_key(owner, body_id)
     space.put(body_key, message, None)
-    space.put(keys.body_references_key(body_key), _REFERENCES.pack(references), None)
+    space.put(keys.body_references_key(body_key), _count_row(references), None)
     return body_id
+
+
+def _count_row(references: int) -> bytes:
+    return binary.numbered(b"", b"", references, 4)
 
 
 def _next_id(space: UserSpace, owner: str) -> int:
@@ -96,7 +99,7 @@ def retain(space: UserSpace, body_id: int, references: int) -> None:
     references_key = keys.body_references_key(keys.body_key("", body_id))
     row = space.get(references_key)
     assert row is not None, f"body {body_id} has no reference count"
-    space.put(references_key, _REFERENCES.pack(_REFERENCES.unpack(row)[0] + references), row)
+    space.put(references_key, _count_row(binary.number_at(row, 0, 4) + references), row)
 
 
 def release(space: UserSpace, owner: str, body_id: int) -> None:
@@ -105,9 +108,9 @@ def release(space: UserSpace, owner: str, body_id: int) -> None:
     references_key = keys.body_references_key(body_key)
     row = space.get(references_key)
     assert row is not None, f"an entry refers to body {body_id}, which is not there"
-    (references,) = _REFERENCES.unpack(row)
+    references = binary.number_at(row, 0, 4)
     if references > 1:
-        space.put(references_key, _REFERENCES.pack(references - 1), row)
+        space.put(references_key, _count_row(references - 1), row)
         return
     body = space.get(body_key)
     assert body is not None, f"body {body_id} is counted, but not there"

@@ -7,10 +7,10 @@ in either form.
 
 from __future__ import annotations
 
-from functools import lru_cache
 from hashlib import blake2b
 
-from kvraft.machine import features
+from kvraft.api import binary
+from kvraft.machine import features, plain
 from kvraft.machine.caller import END_USER
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
@@ -21,6 +21,9 @@ from kvraft.v1 import message_pb2
 _SUFFIX_BYTES = 64
 """Length of the sender's digest in a private key, which makes it longer than any key that a caller may
 give."""
+_DIGESTS: dict[tuple[str, ...], str] = {}
+_SUFFIXES: dict[str, str] = {}
+"""Caches. Every read receipt needs both values."""
 
 
 def stored(space: UserSpace, request: message_pb2.SendMessageRequest) -> str:
@@ -33,7 +36,8 @@ def stored(space: UserSpace, request: message_pb2.SendMessageRequest) -> str:
 
 def internal(purpose: str, *ids: str) -> str:
     """Returns a key for messages that the state machine generates. An end user's key cannot match it."""
-    return purpose + ":" + blake2b("\0".join(ids).encode(), digest_size=16).hexdigest()
+    digest = _DIGESTS.get(ids) or binary.cached(_DIGESTS, ids, _hex_digest("\0".join(ids), 16))
+    return f"{purpose}:{digest}"
 
 
 def of_edits(event: message_pb2.Message) -> str:
@@ -65,7 +69,7 @@ def find(space: UserSpace, queue_key: bytes, key: str) -> tuple[int, bytes] | No
     row = space.get(keys.collapse_row_key(queue_key, key))
     if row is None:
         return None
-    seq = int.from_bytes(row)
+    seq = binary.number_at(row, 0)
     encoded = space.get(keys.entry_key(queue_key, seq))
     assert encoded is not None, f"a collapse key names message {seq}, which is missing"
     return seq, encoded
@@ -79,9 +83,13 @@ def _is_senders(space: UserSpace, key: str, entry: EntryRow) -> bool:
 
 
 def _sender_suffix(space: UserSpace, entry: EntryRow) -> str:
-    return _suffix(queues.message_of(space.state, entry).sender_id)
+    return _suffix(plain.sender_of(queues.encoded_message(space.state, entry)))
 
 
-@lru_cache(maxsize=1024)
 def _suffix(sender_id: str) -> str:
-    return blake2b(sender_id.encode(), digest_size=_SUFFIX_BYTES // 2).hexdigest()
+    known = _SUFFIXES.get(sender_id)
+    return known or binary.cached(_SUFFIXES, sender_id, _hex_digest(sender_id, _SUFFIX_BYTES // 2))
+
+
+def _hex_digest(text: str, size_bytes: int) -> str:
+    return blake2b(text.encode(), digest_size=size_bytes).hexdigest()

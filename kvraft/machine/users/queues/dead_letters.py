@@ -1,8 +1,8 @@
 """Dead letters: a message whose delivery fails repeatedly is set aside, so that later ones are delivered.
 
 Only failures of the first message count. A device that crashes fails all its in-flight messages, and the one
-that caused the crash eventually becomes the first. A dead letter expires when the message would have, and a
-redrive does not extend that time.
+that caused the crash eventually becomes the first. Under the standard policy, a dead letter expires when the
+message would have, and a redrive does not extend that time.
 """
 
 from __future__ import annotations
@@ -10,10 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import islice
 
+from kvraft.api.limits import DAY_MS
 from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.results import Failed
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, policy
 from kvraft.machine.users.core.registry import command
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
@@ -84,7 +85,7 @@ def redrive(
     if not has_device(space.state, request.user_id, request.device_id):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     queue = OpenQueue(space, request.user_id, request.device_id)
-    has_one_lifetime, stored = space.level >= features.MESSAGE_LIFETIME, queue.row.dead_letters
+    stored = queue.row.dead_letters
     expire(space, queue)
     rows = _select(space, queue, request.seqs)
     redriven = 0
@@ -94,8 +95,10 @@ def redrive(
             break
         space.delete(row_key, encoded)
         entry.reason, entry.attempts, entry.dead_ms = "", 0, 0
-        if not has_one_lifetime:
-            entry.expire_ms, entry.collapse_key = 0, ""
+        if not _expires(space, entry):
+            entry.expire_ms = 0
+        if space.level < features.MESSAGE_LIFETIME:
+            entry.collapse_key = ""
         else:
             message = queues.message_of(space.state, entry)
             entry.collapse_key = collapse_keys.of_edits(message) if message.event.HasField("edited") else ""
@@ -115,11 +118,19 @@ def expire(space: UserSpace, queue: OpenQueue) -> int:
     space.looked_at += queue.row.dead_letters
     later = []
     for row_key, encoded in queues.rows_in_steps(space.state, *keys.dead_letter_range(queue.key)):
-        if (expire_ms := EntryRow.decode(encoded).expire_ms) > space.clock_ms:
-            later.append(expire_ms)
+        entry = EntryRow.decode(encoded)
+        if not _expires(space, entry):
+            later.append(space.clock_ms + DAY_MS)  # the policy may change
+        elif entry.expire_ms > space.clock_ms:
+            later.append(entry.expire_ms)
         else:
             _drop(space, queue, row_key, encoded)
     return min(later, default=0)
+
+
+def _expires(space: UserSpace, entry: EntryRow) -> bool:
+    """Returns whether a dead letter keeps the expiry of its message. A disappearing message always does."""
+    return not policy.is_legacy(space) or queues.message_of(space.state, entry).HasField("disappear_time")
 
 
 @command("delete_dead_letters")

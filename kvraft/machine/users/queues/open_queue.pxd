@@ -1,39 +1,43 @@
 cimport cython
+from libc.stdint cimport int64_t
 
+from kvraft.api cimport binary
 from kvraft.machine.plain cimport Outgoing
 from kvraft.machine.users.core cimport keys
-from kvraft.machine.users.queues cimport queues
-from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_entry, decode_queue, with_locator
 from kvraft.machine.users.core.space cimport UserSpace
+from kvraft.machine.users.queues cimport bodies, collapse_keys, queues
+from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_entry, decode_queue, with_locator
 
-cpdef set_expiry(EntryRow entry, clock_ms)
+cdef int64_t _DEFAULT_TTL_MS
 
+cpdef set_expiry(EntryRow entry, int64_t clock_ms)
+cdef bytes _seq_row(int64_t seq)
+
+@cython.final
+@cython.freelist(8)
+@cython.no_gc
 cdef class OpenQueue:
     cdef public str user_id, device_id
     cdef public bytes key
     cdef public QueueRow row
     cdef UserSpace _space
-    cdef object _previous
-    cdef bytes _sources
+    cdef bytes _previous, _sources
     cdef bint _appended, _removed
 
-    cpdef bint has_room(self, size_bytes) except -1
-    @cython.locals(row=QueueRow)
-    cpdef bint admits(self, Outgoing message, size_bytes) except -1
+    cpdef bint has_room(self, int64_t size_bytes) except -1
+    cpdef bint admits(self, Outgoing message, int64_t size_bytes) except -1
     cdef bytes _count(self, EntryRow entry, bytes encoded)
     cdef bytes _locate(self, EntryRow entry, bytes encoded)
-    cpdef append(self, EntryRow entry, bytes encoded)
-    cdef _collapse(self, EntryRow entry, seq)
-    cdef _add_deadline(self, due_ms)
-    @cython.locals(entry=EntryRow, row=QueueRow, space=UserSpace)
-    cpdef EntryRow take(self, seq, bytes encoded)
+    cpdef int64_t append(self, EntryRow entry, bytes encoded) except -1
+    cdef _collapse(self, EntryRow entry, int64_t seq)
+    cdef _add_deadline(self, int64_t due_ms)
+    cpdef EntryRow take(self, int64_t seq, bytes encoded)
     cpdef release(self, EntryRow entry)
-    cpdef taken_through(self, seq)
+    cpdef taken_through(self, int64_t seq)
     cpdef settle(self)
     cpdef close(self)
     cdef _update_push_entry(self)
 
-@cython.locals(entry=EntryRow)
-cpdef EntryRow new_entry(UserSpace space, Outgoing message, queue_count, tuple times=*, collapse_key=*)
+cpdef EntryRow new_entry(UserSpace space, Outgoing message, Py_ssize_t queue_count, tuple times=*, str collapse_key=*)
 @cython.locals(queue=OpenQueue)
-cpdef list enqueue(EntryRow entry, list into, due_ms=*)
+cpdef list enqueue(EntryRow entry, list into, int64_t due_ms=*)

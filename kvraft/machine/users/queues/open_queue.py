@@ -7,9 +7,9 @@ number is accounted for. A queue must not be open twice at the same time.
 
 from __future__ import annotations
 
-import struct
 from dataclasses import replace
 
+from kvraft.api import binary
 from kvraft.api.limits import QUEUE_UNCOUNTED_BYTES_MAX, QUEUE_UNCOUNTED_MESSAGES_MAX
 from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
@@ -29,20 +29,22 @@ from kvraft.machine.users.queues import (
 from kvraft.machine.users.queues.queue_rows import EntryRow, decode_entry, decode_queue, with_locator
 from kvraft.v1.message_pb2 import Message
 
-DEFAULT_TTL_MS = 30 * 24 * 60 * 60 * 1000
+DEFAULT_TTL_MS = _DEFAULT_TTL_MS = 30 * 24 * 60 * 60 * 1000
 """The TTL of a message whose sender sets none."""
-
-_SEQ = struct.Struct(">Q")
 
 
 def set_expiry(entry: EntryRow, clock_ms: int) -> None:
     """Sets the expiry of an entry that is queued now. Entries with the default TTL expire in queue order,
     because replicated time is monotonic."""
-    default_ms = clock_ms + DEFAULT_TTL_MS
+    default_ms = clock_ms + _DEFAULT_TTL_MS
     expire_ms = entry.expire_ms
     if not expire_ms:
         entry.expire_ms = default_ms
     entry.own_expiry = expire_ms not in (0, default_ms)
+
+
+def _seq_row(seq: int) -> bytes:
+    return binary.numbered(b"", b"", seq)
 
 
 class OpenQueue:
@@ -65,7 +67,7 @@ class OpenQueue:
         self.user_id = user_id
         self.device_id = device_id
         self.key = keys.queue_key(user_id, device_id)
-        self._previous = space.state.get(self.key)
+        self._previous = self._space.get(self.key)
         self.row = (
             sequences.new_queue(space.state, self.key)
             if self._previous is None
@@ -210,7 +212,7 @@ class OpenQueue:
             for older, encoded in collapse_keys.replaced(self._space, self.key, entry):
                 self.release(self.take(older, encoded))
                 self.row.collapsed += 1
-        self._space.put(keys.collapse_row_key(self.key, entry.collapse_key), _SEQ.pack(seq), None)
+        self._space.put(keys.collapse_row_key(self.key, entry.collapse_key), _seq_row(seq), None)
 
     def _add_deadline(self, due_ms: int) -> None:
         """Moves the queue's deadline to `due_ms` if that is earlier."""
@@ -239,7 +241,7 @@ class OpenQueue:
         if entry.own_expiry:
             space.delete(keys.expiry_key(self.key, entry.expire_ms, seq), keys.NO_ROW)
         if entry.collapse_key:
-            space.delete(keys.collapse_row_key(self.key, entry.collapse_key), _SEQ.pack(seq))
+            space.delete(keys.collapse_row_key(self.key, entry.collapse_key), _seq_row(seq))
         if entry.locator > entry.revision:
             space.delete(locators.late_key(self.key, entry.revision, seq), keys.NO_ROW)
         if entry.sources:

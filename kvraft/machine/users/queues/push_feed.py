@@ -35,6 +35,11 @@ def token_key(user_id: str, device_id: str) -> bytes:
     return keys.user_key(user_id) + TAG + device_id.encode()
 
 
+def ids_of(row_key: bytes) -> tuple[str, str]:
+    """Returns the user ID and device ID in a `token_key`."""
+    return keys.owner_of_row(row_key), keys.last_part(row_key, keys.owner_prefix(row_key) + TAG)
+
+
 def ready_key(ready_ms: int, user_id: str, device_id: str) -> bytes:
     """Returns the key of an entry in the index."""
     return _READY + ready_ms.to_bytes(8) + user_id.encode() + b"\0" + device_id.encode()
@@ -130,9 +135,10 @@ class OpenPush:
         if row.return_ms:
             timers.delete(self._space, row.return_ms, TIMER, self._key)
         row.ready_ms = row.return_ms = row.lease_revision = row.leased_seq = 0
-        for registration in (row.registration, row.voip_registration):
-            if registration.is_renewed:
-                registration.is_renewed = False
+        if row.registration.is_renewed:
+            row.registration.is_renewed = False
+        if row.HasField("voip_registration"):
+            row.voip_registration.is_renewed = False
 
     def close(self) -> None:
         """Writes the row."""
@@ -161,10 +167,9 @@ def remove_entry(space: UserSpace, user_id: str, device_id: str) -> None:
     push.close()
 
 
-@timers.fires(TIMER)
-def _return_entry(space: UserSpace, row_key: bytes) -> None:
-    user_id = keys.owner_of_row(row_key)
-    push = OpenPush(space, user_id, keys.last_part(row_key, keys.user_key(user_id) + TAG))
+def return_entry(space: UserSpace, row_key: bytes) -> None:
+    """Handles the timer of a leased or delayed entry."""
+    push = OpenPush(space, *ids_of(row_key))
     push.row.return_ms = 0
     push.make_ready()
     push.close()

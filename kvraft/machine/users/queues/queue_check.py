@@ -20,7 +20,7 @@ from kvraft.machine.users.core.invariants import (
     queue_subject,
     read_row,
 )
-from kvraft.machine.users.queues import bodies, locators, push_feed, queues, shares
+from kvraft.machine.users.queues import bodies, due_index, locators, push_feed, queues, shares
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.v1 import message_pb2
 
@@ -216,8 +216,7 @@ def check_due_index(report: Report) -> Iterator[None]:
     for row_key, _ in report.state.scan(*keys.DUE_SLOTS):
         yield
         due_ms, slot = keys.slot_of_due_row(row_key)
-        first = next(report.state.scan(*keys.due_range(slot)), None)
-        if first is None or keys.queue_of_due_row(first[0])[0] != due_ms:
+        if not due_index.has_deadline(report.state, slot, due_ms):
             report.found(
                 MISPLACED_INDEX, f"slot {slot}", f"is indexed at {due_ms}, which is not its deadline"
             )

@@ -1,32 +1,48 @@
-# The numbers are Python integers, so that a value out of range fails as it does in the interpreter.
-
 cimport cython
+from libc.stdint cimport int64_t, uint64_t
 
-cdef Py_ssize_t _BUSY_QUEUE_BYTES, _ENTRY_BYTES
-cdef bytes _PADDING
+from kvraft.api cimport binary
+from kvraft.api.binary cimport Layout
+
+cdef Layout _QUEUE, _ENTRY_HEAD
 
 @cython.final
+@cython.freelist(8)
 cdef class QueueRow:
-    cdef public object next_seq, due_ms, live, live_bytes, ack_floor, acked, default_from_seq
-    cdef public object expired, collapsed, dead, purged, scheduled, scheduled_bytes, dead_letters
-    cdef public object suspect_seq, attempts, skipped, skipped_after_seq, skipped_through_seq, push, dropped
-    cdef public object indexed
+    cdef public int64_t next_seq, due_ms, live, live_bytes, ack_floor, acked, default_from_seq
+    cdef public int64_t expired, collapsed, dead, purged, scheduled, scheduled_bytes, dead_letters
+    cdef public int64_t suspect_seq, attempts, skipped, skipped_after_seq, skipped_through_seq, push, dropped
+    cdef public int64_t indexed
 
     cpdef bytes encode(self)
 
 cpdef QueueRow decode_queue(bytes row)
 
 @cython.final
+@cython.freelist(2)
+cdef class _EntryHead:
+    cdef public int64_t size_bytes, revision, accept_ms, expire_ms
+    cdef public bint request_receipt
+    cdef public int64_t flags
+    cdef public uint64_t body_id, dead_ms_or_locator
+    cdef public int64_t attempts, owner_bytes, key_bytes, reason_bytes
+
+@cython.final
+@cython.freelist(8)
 cdef class EntryRow:
-    cdef public object size_bytes, revision, accept_ms, expire_ms, request_receipt, own_expiry
-    cdef public object body_id, dead_ms, attempts
+    cdef public int64_t size_bytes, revision, accept_ms, expire_ms
+    cdef public bint request_receipt, own_expiry
+    cdef public uint64_t body_id
+    cdef public int64_t dead_ms, attempts
     cdef public str body_owner, collapse_key, reason
     cdef public bytes message, sources
-    cdef public object was_scheduled, is_expendable, locator
+    cdef public bint was_scheduled, is_expendable
+    cdef public uint64_t locator
 
+    @cython.locals(head=_EntryHead, owner=bytes, key=bytes, reason=bytes)
     cpdef bytes encode(self)
 
-@cython.locals(owner=Py_ssize_t, key=Py_ssize_t, reason=Py_ssize_t, flags=Py_ssize_t)
-@cython.locals(key_at=Py_ssize_t, reason_at=Py_ssize_t, message_at=Py_ssize_t)
+@cython.locals(head=_EntryHead, entry=EntryRow)
 cpdef EntryRow decode_entry(bytes row)
-cpdef bytes with_locator(bytes row, locator)
+@cython.locals(head=_EntryHead)
+cpdef bytes with_locator(bytes row, uint64_t locator)

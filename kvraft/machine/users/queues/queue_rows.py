@@ -6,23 +6,10 @@ and an acknowledged message need not be parsed.
 
 from __future__ import annotations
 
-import struct
 from dataclasses import dataclass
 
-# The fields in order, little-endian. Those that are usually 0 come last, because trailing zeros are omitted.
-_QUEUE = struct.Struct("<QQIIQQQQQQQIIIQIQQQQQI")
-_QUEUE_BYTES = _QUEUE.size
-_BUSY_QUEUE = struct.Struct(_QUEUE.format[:7])
-"""The first six fields. Sending and acknowledging leave the others at 0."""
-_BUSY_QUEUE_BYTES = _BUSY_QUEUE.size
-_PADDING = bytes(_BUSY_QUEUE_BYTES)
-# The numbers and flags in order, and the lengths of the three strings. The strings, the sources and the
-# message follow. The second flag byte holds `own_expiry` in bit 0, `was_scheduled` in bit 1, and the length
-# of the sources, which is a multiple of 8. `locator` takes the place of `dead_ms` if `attempts` is 0.
-_ENTRY = struct.Struct("<IQQQ?BQQBBBH")
-_ENTRY_BYTES = _ENTRY.size
-_LOCATOR = struct.Struct("<Q")
-_LOCATOR_AT = struct.calcsize(_ENTRY.format[:8])
+from kvraft.api import binary
+from kvraft.api.binary import Layout
 
 
 @dataclass
@@ -81,55 +68,41 @@ class QueueRow:
 
     def encode(self) -> bytes:
         """Returns the row."""
-        if not (
-            (self.default_from_seq or self.expired or self.collapsed or self.dead or self.purged)
-            or (
-                self.scheduled
-                or self.scheduled_bytes
-                or self.dead_letters
-                or self.suspect_seq
-                or self.attempts
-                or self.dropped
-                or self.indexed
-            )
-            or (self.skipped or self.skipped_after_seq or self.skipped_through_seq or self.push)
-        ):
-            row = _BUSY_QUEUE.pack(
-                self.next_seq, self.due_ms, self.live, self.live_bytes, self.ack_floor, self.acked
-            )
-            return row.rstrip(b"\0")
-        return _QUEUE.pack(
-            self.next_seq,
-            self.due_ms,
-            self.live,
-            self.live_bytes,
-            self.ack_floor,
-            self.acked,
-            self.default_from_seq,
-            self.expired,
-            self.collapsed,
-            self.dead,
-            self.purged,
-            self.scheduled,
-            self.scheduled_bytes,
-            self.dead_letters,
-            self.suspect_seq,
-            self.attempts,
-            self.skipped,
-            self.skipped_after_seq,
-            self.skipped_through_seq,
-            self.push,
-            self.dropped,
-            self.indexed,
-        ).rstrip(b"\0")
+        return _QUEUE.encode(self)
+
+
+_QUEUE = Layout(QueueRow, "<QQIIQQQQQQQIIIQIQQQQQI", True)
+"""The fields that are usually 0 come last, because trailing zeros are omitted."""
 
 
 def decode_queue(row: bytes) -> QueueRow:
     """`QueueRow.decode` as a function, which compiled code calls directly."""
-    if len(row) <= _BUSY_QUEUE_BYTES:
-        next_seq, due_ms, live, live_bytes, ack_floor, acked = _BUSY_QUEUE.unpack_from(row + _PADDING)
-        return QueueRow(next_seq, due_ms, live, live_bytes, ack_floor, acked)
-    return QueueRow(*_QUEUE.unpack(row.ljust(_QUEUE_BYTES, b"\0")))
+    decoded: QueueRow = _QUEUE.decode(row)
+    return decoded
+
+
+@dataclass
+class _EntryHead:
+    """The fixed part of an `EntryRow`. The three strings, the sources and the message follow."""
+
+    size_bytes: int
+    revision: int
+    accept_ms: int
+    expire_ms: int
+    request_receipt: bool
+    flags: int
+    """`own_expiry`, `was_scheduled` and `is_expendable` in bits 0 to 2, plus the length of the sources, which
+    is a multiple of 8."""
+    body_id: int
+    dead_ms_or_locator: int
+    """The locator if `attempts` is 0."""
+    attempts: int
+    owner_bytes: int
+    key_bytes: int
+    reason_bytes: int
+
+
+_ENTRY_HEAD = Layout(_EntryHead, "<IQQQ?BQQBBBH")
 
 
 @dataclass
@@ -179,47 +152,47 @@ class EntryRow:
         owner = key = reason = b""
         if self.body_owner or self.collapse_key or self.reason:
             owner, key, reason = self.body_owner.encode(), self.collapse_key.encode(), self.reason.encode()
-        numbers = _ENTRY.pack(
+        head = _EntryHead.__new__(_EntryHead)
+        head.size_bytes, head.revision, head.request_receipt = (
             self.size_bytes,
             self.revision,
-            self.accept_ms,
-            self.expire_ms,
             self.request_receipt,
-            self.own_expiry + 2 * self.was_scheduled + 4 * self.is_expendable + len(self.sources),
-            self.body_id,
-            self.dead_ms if self.attempts else self.locator,
-            self.attempts,
-            len(owner),
-            len(key),
-            len(reason),
         )
-        return b"".join((numbers, owner, key, reason, self.sources, self.message))
+        head.accept_ms, head.expire_ms, head.attempts = self.accept_ms, self.expire_ms, self.attempts
+        head.flags = self.own_expiry + 2 * self.was_scheduled + 4 * self.is_expendable + len(self.sources)
+        head.body_id, head.dead_ms_or_locator = self.body_id, self.dead_ms if self.attempts else self.locator
+        head.owner_bytes, head.key_bytes, head.reason_bytes = len(owner), len(key), len(reason)
+        strings = binary.joined(owner, key, reason)
+        return binary.joined(_ENTRY_HEAD.encode(head), strings, self.sources, self.message)
 
 
 def decode_entry(row: bytes) -> EntryRow:
     """`EntryRow.decode` as a function, which compiled code calls directly."""
-    size, revision, accepted, expiry, receipt, flags, body, died, attempts, owner, key, reason = (
-        _ENTRY.unpack_from(row)
+    head, entry = _ENTRY_HEAD.decode(row), EntryRow.__new__(EntryRow)
+    entry.size_bytes, entry.revision, entry.request_receipt = (
+        head.size_bytes,
+        head.revision,
+        head.request_receipt,
     )
-    entry = EntryRow(size, revision, accepted, expiry, receipt, flags & 1 == 1, body, died, attempts)
-    if not attempts:
-        entry.locator, entry.dead_ms = died, 0
-    key_at = _ENTRY_BYTES + owner
-    reason_at = key_at + key
-    message_at = reason_at + reason
-    if message_at > _ENTRY_BYTES:
-        entry.body_owner = row[_ENTRY_BYTES:key_at].decode()
-        entry.collapse_key = row[key_at:reason_at].decode()
-        entry.reason = row[reason_at:message_at].decode()
-    if flags > 1:
-        entry.was_scheduled = flags & 2 == 2
-        entry.is_expendable = flags & 4 == 4
-        entry.sources = row[message_at : message_at + (flags & ~7)]
-        message_at += len(entry.sources)
+    entry.accept_ms, entry.expire_ms, entry.attempts = head.accept_ms, head.expire_ms, head.attempts
+    entry.own_expiry, entry.was_scheduled = head.flags & 1 == 1, head.flags & 2 == 2
+    entry.is_expendable, entry.body_id = head.flags & 4 == 4, head.body_id
+    entry.dead_ms = head.dead_ms_or_locator if head.attempts else 0
+    entry.locator = 0 if head.attempts else head.dead_ms_or_locator
+    key_at = _ENTRY_HEAD.size + head.owner_bytes
+    reason_at = key_at + head.key_bytes
+    sources_at = reason_at + head.reason_bytes
+    message_at = sources_at + (head.flags & ~7)
+    entry.body_owner = row[_ENTRY_HEAD.size : key_at].decode() if head.owner_bytes else ""
+    entry.collapse_key = row[key_at:reason_at].decode() if head.key_bytes else ""
+    entry.reason = row[reason_at:sources_at].decode() if head.reason_bytes else ""
+    entry.sources = row[sources_at:message_at] if message_at > sources_at else b""
     entry.message = row[message_at:]
     return entry
 
 
 def with_locator(row: bytes, locator: int) -> bytes:
     """Returns the row of an entry with another `locator`."""
-    return row[:_LOCATOR_AT] + _LOCATOR.pack(locator) + row[_LOCATOR_AT + _LOCATOR.size :]
+    head = _ENTRY_HEAD.decode(row)
+    head.dead_ms_or_locator = locator
+    return binary.joined(_ENTRY_HEAD.encode(head), row[_ENTRY_HEAD.size :])

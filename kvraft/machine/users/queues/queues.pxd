@@ -1,11 +1,15 @@
 cimport cython
+from libc.stdint cimport int64_t
 
 from kvraft.machine.plain cimport Outgoing
 from kvraft.machine.protowire cimport Writer
 from kvraft.machine.users.core cimport keys
+from kvraft.machine.users.queues cimport bodies
 from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_queue
 
-cpdef size_of(Outgoing message)
+cdef Py_ssize_t _OVERHEAD_BYTES
+
+cpdef int64_t size_of(Outgoing message) except -1
 cpdef QueueRow find_by_key(state, bytes queue)
 cpdef tuple first_from(state, bytes queue, seq, next_seq)
 cpdef bytes encoded_message(state, EntryRow entry)

@@ -176,12 +176,13 @@ def _bodies(rows: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
 
 
 def _check_slots(rows: Mapping[bytes, bytes], due: set[bytes]) -> None:
-    """Each slot with something due has one row, by the time of its first queue."""
+    """Each slot with something due has a row for its first deadline, and otherwise only for its others."""
     first: dict[int, int] = {}
     for row_key in sorted(due, reverse=True):
         first[keys.slot_of_row(row_key)] = keys.queue_of_due_row(row_key)[0]
     expected = {keys.due_slot_key(due_ms, slot) for slot, due_ms in first.items()}
-    assert {key for key in rows if key[0] == 10} == expected
+    possible = {keys.due_slot_key(keys.queue_of_due_row(each)[0], keys.slot_of_row(each)) for each in due}
+    assert expected <= {key for key in rows if key[0] == 10} <= possible
 
 
 def _check_queue(

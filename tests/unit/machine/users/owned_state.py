@@ -18,7 +18,7 @@ from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import effects, keys
 from kvraft.machine.users.core.registry import COMMANDS
-from kvraft.machine.users.messages import copies, sends
+from kvraft.machine.users.messages import copies, read_markers, sends
 from tests.unit.machine.plain_state import PlainState
 
 SLOT_AT = {4: 1, 5: 5, 6: 1}
@@ -82,7 +82,7 @@ def _is_allowed(frame: FrameType | None, is_read: bool) -> bool:
     allowed.add(fanout._receive_in_steps.__code__)  # its handler returns these steps
     allowed.add(recording._append.__code__)  # a partition has the first slot of its shard
     allowed |= {each.handler.__code__ for each in COMMANDS.values() if is_read and each.reads}
-    allowed |= {sends._send_to_group.__code__} if is_read else set()
+    allowed |= {sends._send_to_group.__code__, read_markers._in_steps.__code__} if is_read else set()
     allowed |= {copies.work_ahead.__code__} if is_read else set()  # for the local owners of an effect
     while frame is not None and frame.f_code not in allowed:
         frame = frame.f_back

@@ -253,7 +253,10 @@ def test_a_step_of_check_is_bounded_by_entries_and_not_by_blocks() -> None:
     assert check.checked_rows > 3 * 60  # each message is in two histories and one queue
 
 
-@pytest.mark.parametrize("damage", [lambda row: row[:-1], lambda row: row[:34] + b"\x09" + row[35:]])
+@pytest.mark.parametrize(
+    "damage",
+    [lambda row: row[:-1], lambda row: row[:34] + b"\x09" + row[35:], lambda row: b"\xff" * 8 + row[8:]],
+)
 def test_check_reports_a_damaged_block(damage) -> None:
     store, revisions = packed(3)
     store.state.rows[LOG.key(ENTRY, revisions[-1])] = damage(rows_of(store)[0])

@@ -6,8 +6,10 @@ from typing import Any
 
 import pytest
 
-from kvraft.v1 import admin_pb2, contact_pb2, history_pb2
+from kvraft.machine import features
+from kvraft.v1 import admin_pb2, contact_pb2, history_pb2, message_pb2, session_pb2
 from tests.unit.machine.users.message_store import MessageStore
+from tests.unit.machine.users.test_gateway_leases import connect
 
 
 def mark_read(store: MessageStore, user_id: str, revision: int, **conversation: str) -> Any:
@@ -74,3 +76,70 @@ def test_the_next_owner_of_an_id_gets_receipts_only_for_their_own_messages() -> 
     store.send(keep_history=True)
     mark_read(store, "bob", store.machine.revision, peer_id="ada")
     assert len(store.live("ada")) == 1
+
+
+def receipts_of(store: MessageStore, *, group_id: str = "") -> tuple[list[str], list[str]]:
+    """Lets bob read a new message. Returns ada's devices that get the receipt in their queue, and at once."""
+    destination, conversation = (
+        ({"group_id": group_id},) * 2 if group_id else ({"user_id": "bob"}, {"peer_id": "ada"})
+    )
+    store.send(keep_history=True, **destination)
+    revision = store.machine.revision
+    mark_read(store, "bob", revision, **conversation)
+    ephemeral = []
+    for (user_id, device_id), encoded in store.machine.touched.receipts:
+        event = message_pb2.Message.FromString(encoded)
+        assert (user_id, event.sender_id, event.event.read.through_revision) == ("ada", "bob", revision)
+        ephemeral.append(device_id)
+    queued = [
+        device_id
+        for device_id in ("phone", "tablet")
+        if any(each.message.event.read.through_revision == revision for each in store.live("ada", device_id))
+    ]
+    return queued, ephemeral
+
+
+@pytest.fixture
+def opted_in() -> MessageStore:
+    store = MessageStore(("ada", "phone"), ("ada", "tablet"), ("bob", "phone"), ("bob", "tablet"))
+    store.create_group("ada", "bob")
+    connect(store, "ada", ephemeral_read_receipts=True)
+    return store
+
+
+@pytest.mark.parametrize("group_id", ["", "g"])
+def test_only_a_device_that_asks_gets_ephemeral_receipts(opted_in: MessageStore, group_id: str) -> None:
+    assert receipts_of(opted_in, group_id=group_id) == (["tablet"], ["phone"])
+
+
+@pytest.mark.parametrize("group_id", ["", "g"])
+def test_a_block_suppresses_ephemeral_receipts(opted_in: MessageStore, group_id: str) -> None:
+    opted_in.block("ada", "bob")
+    assert receipts_of(opted_in, group_id=group_id) == ([], [])
+
+
+def test_a_users_own_read_events_are_still_queued(opted_in: MessageStore) -> None:
+    """Their push entry lets an offline device correct its badge."""
+    connect(opted_in, "bob", device_id="tablet", ephemeral_read_receipts=True)
+    receipts_of(opted_in)
+    assert opted_in.live("bob", "tablet")[-1].message.event.HasField("read")
+
+
+@pytest.mark.parametrize("then", ["connects without it", "opens a session", "is registered again"])
+def test_the_choice_ends_with_the_next_session_or_the_device(opted_in: MessageStore, then: str) -> None:
+    device = {"user_id": "ada", "device_id": "phone"}
+    if then == "connects without it":
+        connect(opted_in, "ada")
+    elif then == "opens a session":
+        opted_in.do("open_session", session_pb2.OpenSessionRequest(**device, lease_id=opted_in.grant()))
+    else:
+        opted_in.do("remove_device", session_pb2.RemoveDeviceRequest(**device))
+        opted_in.register("ada", "phone")
+    assert receipts_of(opted_in) == (["phone", "tablet"], [])
+
+
+def test_receipts_are_queued_below_level_4() -> None:
+    store = MessageStore(("ada", "phone"), ("ada", "tablet"), ("bob", "phone"))
+    store.level = features.EPHEMERAL_RECEIPTS - 1
+    connect(store, "ada", ephemeral_read_receipts=True)
+    assert receipts_of(store) == (["phone", "tablet"], [])

@@ -1,0 +1,77 @@
+"""Builds and reads keys and fixed-layout rows.
+
+`binary.pyx` is the native form of this module, and `tests/native` compares the two.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import struct
+from bisect import bisect_left
+from operator import attrgetter
+from typing import Any, TypeVar
+
+KeyT = TypeVar("KeyT")
+ValueT = TypeVar("ValueT")
+
+
+def joined(first: bytes, second: bytes, third: bytes = b"", fourth: bytes = b"") -> bytes:
+    """Returns the concatenation of the parts."""
+    return first + second + third + fourth
+
+
+def named(prefix: bytes, tag: bytes, name: str, suffix: bytes = b"") -> bytes:
+    """Returns a key that has a name in UTF-8 after its tag."""
+    return prefix + tag + name.encode() + suffix
+
+
+def numbered(prefix: bytes, tag: bytes, number: int, width: int = 8, suffix: bytes = b"") -> bytes:
+    """Returns a key that has a big-endian number of 1 to 8 bytes after its tag. Raises OverflowError."""
+    return prefix + tag + number.to_bytes(width) + suffix
+
+
+def number_at(data: bytes, at: int, width: int = 8) -> int:
+    """Returns the big-endian number of 1 to 8 bytes at a position. Raises struct.error."""
+    if not 0 <= at <= len(data) - width:
+        raise struct.error(f"no number of {width} bytes at position {at} of {len(data)}")
+    return int.from_bytes(data[at : at + width])
+
+
+def position(keys: list[bytes], key: bytes) -> int:
+    """Returns how many of the sorted keys are less than a key."""
+    return bisect_left(keys, key)
+
+
+def cached(cache: dict[KeyT, ValueT], key: KeyT, value: ValueT, size: int = 8_192) -> ValueT:
+    """Adds a value to a cache, which is emptied when it has `size` of them. Returns the value.
+
+    `cache.get(key) or cached(cache, key, f(key))` costs compiled code a third of `functools.lru_cache`."""
+    if len(cache) >= size:
+        cache.clear()
+    cache[key] = value
+    return value
+
+
+class Layout:
+    """Converts between the first fields of a dataclass and a `struct` format of the codes `?BHIQ`.
+
+    With `trims`, trailing zero bytes are omitted from a row. Without it, other data may follow the row.
+    The native form needs a compiled dataclass with 64-bit or boolean fields, and leaves further fields for
+    the caller to assign."""
+
+    def __init__(self, row_type: Any, form: str, trims: bool = False) -> None:
+        self._type, self._struct, self._trims = row_type, struct.Struct(form), trims
+        self.size = self._struct.size
+        count = len(self._struct.unpack(bytes(self.size)))
+        self._values = attrgetter(*[field.name for field in dataclasses.fields(row_type)][:count])
+
+    def encode(self, row: Any) -> bytes:
+        """Returns the bytes of a row. Raises struct.error."""
+        encoded = self._struct.pack(*self._values(row))
+        return encoded.rstrip(b"\0") if self._trims else encoded
+
+    def decode(self, encoded: bytes) -> Any:
+        """Returns a new row. Raises struct.error."""
+        if self._trims:
+            return self._type(*self._struct.unpack(encoded.ljust(self.size, b"\0")))
+        return self._type(*self._struct.unpack_from(encoded))

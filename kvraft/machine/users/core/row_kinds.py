@@ -1,0 +1,93 @@
+"""Declarations of the kinds of rows in `keys.OWNED`. Moves, the invariant check and erasure read them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
+
+from kvraft.machine.users.core import keys, timers
+from kvraft.machine.users.core.invariants import MISPLACED_INDEX, Report
+from kvraft.machine.users.core.space import UserSpace
+
+USER = keys.RowKind.USER
+_TAGGED = (USER, keys.RowKind.GROUP, keys.RowKind.GROUP_HISTORY)
+
+
+class Timer(NamedTuple):
+    """A kind of timer. `deadline` reads a row, and returns None if the timer is not set."""
+
+    kind: bytes
+    deadline: Callable[[bytes], int | None]
+    handler: timers.Handler
+    applies_to: Callable[[bytes], bool] = lambda _: True
+    """Selects by key the rows that can have this timer."""
+
+
+class Kind(NamedTuple):
+    """The rows with one tag. The tag is empty unless the owner is a user, a group or a group's history."""
+
+    owner: keys.RowKind
+    tag: bytes
+    size_class: str
+    """One of `KINDS` in `kvraft.storage.state.sizes`, whose tables a test compares with this."""
+    timers: Sequence[Timer] = ()
+    index_key: Callable[[bytes, bytes], bytes | None] | None = None
+    """Given a key and a row, returns the key of the row's entry in an index of the cell, if any."""
+    on_move: Callable[[UserSpace, bytes, bytes | None, bytes | None], None] | None = None
+    """Updates other rows of the cell after a move wrote a row. Receives its key, value and previous value."""
+    check: Callable[[Report, bytes, bytes], None] | None = None
+    """Given a key and a row, checks more than that the timers and the index entry exist."""
+    on_erase: tuple[int, Callable[[UserSpace, str], Iterable[int]]] | None = None
+    """A unique rank, which orders the effects, and steps that run before a user's rows are deleted."""
+    is_estimated: bool = False
+    """Whether `erasure` can estimate the work for these rows. If not, one row makes it proceed in steps."""
+
+    def declare(self) -> None:
+        """Registers this kind and the handlers of its timers."""
+        assert KINDS.setdefault((self.owner, self.tag), self) is self, f"tag {self.tag!r} is declared twice"
+        for timer in self.timers:
+            handler = timers.HANDLERS.setdefault(timer.kind, timer.handler)
+            assert handler is timer.handler, f"timer kind {timer.kind!r} already has a handler"
+
+
+KINDS: dict[tuple[int, bytes], Kind] = {}
+
+
+def of_row(row_key: bytes) -> Kind | None:
+    """Returns the declaration of any row of the state, if it has one."""
+    if not row_key.startswith(keys.OWNED[0]):
+        return None
+    tag_at = row_key.index(0, 4) + 1 if row_key[3] in _TAGGED else len(row_key)
+    return KINDS.get((row_key[3], row_key[tag_at : tag_at + 1]))
+
+
+def of_users() -> list[Kind]:
+    """Returns the kinds of a user's rows, in key order."""
+    return [KINDS[each] for each in sorted(KINDS) if each[0] == USER]
+
+
+def index_keys(row_key: bytes, row: bytes) -> list[bytes]:
+    """Returns the keys of the timers and the index entry of any row. Raises one of `UNREADABLE`."""
+    if (kind := of_row(row_key)) is None:
+        return []
+    found = [entry] if kind.index_key and (entry := kind.index_key(row_key, row)) else []
+    for timer in kind.timers:
+        if timer.applies_to(row_key) and (due_ms := timer.deadline(row)) is not None:
+            found.append(timers.key(due_ms, timer.kind, row_key))
+    return found
+
+
+def check(report: Report, subject: str, row_key: bytes, row: bytes) -> None:
+    """Checks a row against its declaration, if it has one. Raises one of `UNREADABLE`."""
+    for index_key in index_keys(row_key, row):
+        if report.state.get(index_key) is None:
+            what = "timer" if index_key.startswith(timers.ALL[0]) else "index entry"
+            report.found(MISPLACED_INDEX, subject, f"row {row_key.hex()} has no {what}")
+    if (kind := of_row(row_key)) is not None and kind.check:
+        kind.check(report, row_key, row)
+
+
+# The rows that `keys` defines for a user. They have no timers, and `account_check` checks them together.
+for _size_class, _tags in {"accounts": "bcdps", "groups": "g", "queues": "q"}.items():
+    for _tag in _tags:
+        Kind(USER, _tag.encode(), _size_class, is_estimated=True).declare()

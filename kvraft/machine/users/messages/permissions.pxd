@@ -1,0 +1,3 @@
+from kvraft.machine.users.auth cimport revocations
+
+cpdef refusal(state, message, clock_ms)

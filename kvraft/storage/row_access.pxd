@@ -1,0 +1,8 @@
+cdef class RowAccess:
+    cdef object _forwarded
+
+    cpdef bytes get(self, bytes key)
+    cpdef put(self, bytes key, bytes value, bytes previous)
+    cpdef delete(self, bytes key, bytes previous)
+
+cpdef RowAccess of(state)

@@ -1,0 +1,26 @@
+"""Access to single rows, which compiled code calls without a method lookup."""
+
+from __future__ import annotations
+
+from kvraft.storage.interfaces import StateTransaction
+
+
+class RowAccess:
+    """Forwards to a state. A state that is itself a subclass needs no forwarding."""
+
+    def __init__(self, state: StateTransaction) -> None:
+        self._forwarded = state
+
+    def get(self, key: bytes) -> bytes | None:
+        return self._forwarded.get(key)
+
+    def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
+        self._forwarded.put(key, value, previous)
+
+    def delete(self, key: bytes, previous: bytes) -> None:
+        self._forwarded.delete(key, previous)
+
+
+def of(state: StateTransaction) -> RowAccess:
+    """Returns the access to a state."""
+    return state if isinstance(state, RowAccess) else RowAccess(state)

@@ -1,0 +1,1 @@
+"""The native modules against their Python forms, under AddressSanitizer and UndefinedBehaviorSanitizer."""
