@@ -47,6 +47,7 @@ TOPICS = {
         "group": "group.group",
         "settings": "settings.user_settings",
         "quota": "quota.quota",
+        "policy": "policy.policy",
     },
     "Monitoring": {
         "status": "status.status",

@@ -54,6 +54,30 @@ def handled(action: Callable[[int, FrameType | None], None]) -> Iterator[None]:
             signal.signal(signum, handler)
 
 
+@contextmanager
+def postponed() -> Iterator[None]:
+    """Raises Interrupted after the block instead of in it, unless the block needs more than another second,
+    as a write to a full pipe may."""
+    import threading
+
+    received: list[tuple[int, threading.Timer]] = []
+
+    def postpone(signum: int, _frame: FrameType | None) -> None:
+        if received:
+            raise Interrupted(received[0][0])
+        received.append((signum, threading.Timer(1, os.kill, (os.getpid(), signum))))
+        received[0][1].start()
+
+    with handled(postpone):
+        try:
+            yield
+        finally:
+            for _, timer in received:
+                timer.cancel()
+    if received:
+        raise Interrupted(received[0][0])
+
+
 def _redeliver(otherwise: Callable[[sys.UnraisableHookArgs], object], lost: sys.UnraisableHookArgs) -> None:
     """Resends a signal that interrupted a finalizer, where Python would print a traceback and carry on."""
     if isinstance(lost.exc_value, Interrupted):

@@ -303,6 +303,7 @@ _NAMES = {
         "UploadPrekeysResult",
     ),
     "users.presence_watch": ("PresenceBatch", "PresenceWatch"),
+    "users.policy": ("LifetimePolicy", "LifetimePolicyPreview", "LifetimePolicyResult"),
     "users.quotas": ("Quotas", "QuotasResult", "UpdateQuotasResult", "UserStatus"),
     "users.session_results": (
         "CloseSessionResult",

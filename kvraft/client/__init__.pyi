@@ -251,6 +251,9 @@ from kvraft.client.users.prekeys import TakePrekeysResult
 from kvraft.client.users.prekeys import UploadPrekeysResult
 from kvraft.client.users.presence_watch import PresenceBatch
 from kvraft.client.users.presence_watch import PresenceWatch
+from kvraft.client.users.policy import LifetimePolicy
+from kvraft.client.users.policy import LifetimePolicyPreview
+from kvraft.client.users.policy import LifetimePolicyResult
 from kvraft.client.users.quotas import Quotas
 from kvraft.client.users.quotas import QuotasResult
 from kvraft.client.users.quotas import UpdateQuotasResult
@@ -410,6 +413,9 @@ __all__ = [
     "LeaseNotFound",
     "LeasePage",
     "LeasePushResult",
+    "LifetimePolicy",
+    "LifetimePolicyPreview",
+    "LifetimePolicyResult",
     "Linearizable",
     "Listing",
     "Load",

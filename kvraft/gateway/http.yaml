@@ -139,6 +139,8 @@ http:
     - {selector: kvraft.v1.AdminService.GetUserStatus, get: "/v1/users/{user_id}/status"}
     - {selector: kvraft.v1.AdminService.GetQuotas, get: "/v1/quotas"}
     - {selector: kvraft.v1.AdminService.UpdateQuotas, patch: "/v1/quotas", body: "*"}
+    - {selector: kvraft.v1.AdminService.GetLifetimePolicy, get: "/v1/lifetime-policy"}
+    - {selector: kvraft.v1.AdminService.UpdateLifetimePolicy, put: "/v1/lifetime-policy", body: "*"}
     - {selector: kvraft.v1.AuthService.WhoAmI, get: "/v1/me"}
     - {selector: kvraft.v1.ClusterService.Status, get: "/v1/status"}
 

@@ -39,11 +39,13 @@ def even_moves(owners: Sequence[int], cell_ids: Sequence[int]) -> Iterator[tuple
                 yield first, min(MOVE_SHARDS_MAX, end - first), destination
 
 
-def join_cells(cells: Sequence[Members], tls: TlsFiles | None, *, timeout_s: float) -> ShardMap:
+def join_cells(
+    cells: Sequence[Members], tls: TlsFiles | None, *, timeout_s: float, level: int = features.LATEST
+) -> ShardMap:
     """Adds the cells to cell 0, and spreads the shards evenly if an open cell has none. Idempotent.
-    `timeout_s` applies to each step. Raises KvraftError."""
+    It first waits for the feature `level`. `timeout_s` applies to each step. Raises KvraftError."""
     for members in cells:
-        _await_nodes(members, tls, timeout_s, _has_feature_level)
+        _await_nodes(members, tls, timeout_s, lambda node: node.cluster.status().feature_level >= level)
     with SyncClient(endpoints_of(cells[0]), tls=tls, timeout_s=timeout_s) as client:
         removed = {each.cell_id for each in client.cells.shard_map().cells if each.state is CellState.REMOVED}
         live = {cell_id: members for cell_id, members in enumerate(cells) if cell_id not in removed}
@@ -62,10 +64,6 @@ def join_cells(cells: Sequence[Members], tls: TlsFiles | None, *, timeout_s: flo
     for members in live.values():
         _await_nodes(members, tls, timeout_s, has_map)
     return shard_map
-
-
-def _has_feature_level(node: SyncClient) -> bool:
-    return node.cluster.status().feature_level >= features.LATEST
 
 
 def _await_nodes(

@@ -7,7 +7,7 @@ import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import IO
@@ -17,6 +17,7 @@ from kvraft.api.addresses import MemberAddresses
 from kvraft.local.ports import free_ports
 from kvraft.tls.files import TlsFiles
 
+PROGRAM = (sys.executable, "-m", "kvraft")
 _INHERITED = ("KVRAFT_TRANSPORT", "KVRAFT_PURE_PYTHON")
 """These select the implementation, not the cluster."""
 _PROXIES = {"http_proxy", "https_proxy", "grpc_proxy", "all_proxy", "no_proxy", "no_grpc_proxy"}
@@ -46,13 +47,16 @@ def loopback_members(nodes: int, base_port: int | None = None) -> dict[int, Memb
 
 
 def serve_command(
-    *, node_id: int, cluster_name: str, data_directory: Path, members: Mapping[int, MemberAddresses]
+    *,
+    node_id: int,
+    cluster_name: str,
+    data_directory: Path,
+    members: Mapping[int, MemberAddresses],
+    program: Sequence[str] = PROGRAM,
 ) -> list[str]:
     """Returns the command line of one node as a child process."""
     return [
-        sys.executable,
-        "-m",
-        "kvraft",
+        *program,
         "serve",
         f"--node-id={node_id}",
         f"--cluster-name={cluster_name}",
@@ -79,6 +83,7 @@ def start_node(
     members: Mapping[int, MemberAddresses],
     cell: int = 0,
     flags: Iterable[str] = (),
+    program: Sequence[str] = PROGRAM,
 ) -> subprocess.Popen[bytes]:
     """Starts a node with its data in `directory`/node*i* and its log appended to `directory`/node*i*.log.
 
@@ -90,6 +95,7 @@ def start_node(
         cluster_name=cluster_name,
         data_directory=directory / f"node{node_id}",
         members=members,
+        program=program,
     )
     if cell:
         command.append(f"--cell={cell}")
@@ -110,7 +116,7 @@ def start_gateway(
     stops as nodes do. `tls`: what it shows to them."""
     files = {} if tls is None else {"ca": tls.ca_file, "cert": tls.cert_file, "key": tls.key_file}
     command = [
-        *(sys.executable, "-m", "kvraft", "gateway", "--stop-at-eof", f"--listen={address}"),
+        *(*PROGRAM, "gateway", "--stop-at-eof", f"--listen={address}"),
         f"--endpoints={','.join(member.client_address for member in members.values())}",
         *(f"--{name}-file={path}" for name, path in files.items()),
         *(f"--allow-origin={origin}" for origin in origins),

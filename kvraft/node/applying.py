@@ -128,8 +128,7 @@ class Applying:
             members = Configuration.decode(entry.data) if entry.kind is EntryKind.CONFIGURATION else None
             if members is not None:
                 levels.check(members, replica.settings.build)
-                if members.level and not replica.store.applied.configuration.level:
-                    replica.machine.initialize(members.level)
+                replica.machine.initialize(members.level, replica.store.applied.configuration.level)
             replica.store.mark_applied(entry.index, entry.term, members)
             replica.trail.applied(entry.index)
             replica.membership.applied(entry, replica.store.applied.configuration)

@@ -11,8 +11,9 @@ when the cluster is there:
     a frame            is sent if `Configuration.level` allows it
 
 Until an operator raises the level there is a way back to the older version; afterwards that one does not
-start. A new cluster, including a restored or recovered one, starts at the highest level. A recovered cell
-keeps its level, because the cells of a sharded cluster are raised together (`kvraft.rpc.cells.upgrades`).
+start. A new cluster, including a restored or recovered one, starts at the highest level. A cell that is
+restored or recovered alone keeps its level, because the cells of a sharded cluster are raised together
+(`kvraft.rpc.cells.upgrades`).
 """
 
 from __future__ import annotations

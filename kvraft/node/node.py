@@ -4,6 +4,9 @@ What comes from peers and from the disk is served at once. Requests of clients g
 with its messages and its fsync costs about as much for one command as for a hundred, so the node lets
 a crowd come together for a few milliseconds, the longer the larger it is (adaptive group commit). A
 lone caller never waits for company.
+
+Other cells send many small batches at unrelated times, which a few milliseconds do not merge. While a busy
+leader has their commands, requests therefore also gather until its previous entry is applied.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ import contextvars
 import time
 from collections.abc import Callable, Mapping
 from functools import lru_cache
-from math import inf
+from math import exp, inf
 from types import MappingProxyType
 
 from kvraft.api import errors
@@ -54,6 +57,9 @@ LONE_CALLERS = 2
 CROWD_HALF_LIFE_S = 0.2
 """How soon a crowd that has gone is forgotten. Most of a crowd is always on its way, its answers or its
 next requests in some buffer, so the largest number seen waiting lately tells its size best."""
+BUSY_SHARE, BUSY_WINDOW_S = 0.3, 0.5
+"""A node is busy if turns have taken this share of the recent time. They are about half of its work. A node
+that mostly waits, as for distant followers, is better off with several entries in flight."""
 CHANGE_TIMEOUT_S = 10.0
 """How long the leader may take to change the members."""
 
@@ -106,6 +112,10 @@ class Node:
         """Ends the wait for more requests; None while turns take them."""
         self._arrived = 0
         """Requests since the last turn that took them."""
+        self._turn_share = self._turn_ended_s = 0.0
+        """The share of the recent time that turns have taken, and when the last one ended."""
+        self._is_behind_entry = False
+        """Whether requests may be waiting because of `_awaits_entry`."""
         self.pending_bytes = Share(self.replica.settings.waiting_bytes_max)
         """Of the bytes of commands that are not answered."""
         self.cells = Cells(self)
@@ -402,7 +412,8 @@ class Node:
             return
         replica, began_s = self.replica, time.perf_counter()
         try:
-            if take_requests := self._gathering is None:
+            self._is_behind_entry = self._awaits_entry
+            if take_requests := self._gathering is None and not self._is_behind_entry:
                 collectors, self._collectors, self._arrived = self._collectors, {}, 0
                 for submit in collectors:
                     submit()
@@ -410,14 +421,31 @@ class Node:
         except Exception as error:  # noqa: BLE001 - `own` raises it
             self.fail(error)
             return
-        self.turn_seconds.note(time.perf_counter() - began_s)
-        if replica.has_work:
+        self._note_turn(began_s, time.perf_counter())
+        if replica.has_work or (self._is_behind_entry and not self._awaits_entry):
             self.wake()
         elif (deadline_s := replica.deadline_ms / 1000) < self._timer_s:
             if self._timer is not None:
                 self._timer.cancel()
             self._timer = self._loop.call_at(deadline_s, self._on_timer, context=self._context)
             self._timer_s = deadline_s
+
+    def _note_turn(self, began_s: float, ended_s: float) -> None:
+        self.turn_seconds.note(ended_s - began_s)
+        share = self._turn_share * exp((self._turn_ended_s - began_s) / BUSY_WINDOW_S)
+        self._turn_share = 1 - (1 - share) * exp((began_s - ended_s) / BUSY_WINDOW_S)
+        self._turn_ended_s = ended_s
+
+    @property
+    def _awaits_entry(self) -> bool:
+        """Whether requests gather until this leader's previous entry is applied. If that cannot be committed,
+        the node soon stops being busy, which the turn of a heartbeat notices."""
+        return (
+            self.cells.endpoint.remote_writes > 0
+            and self._turn_share > BUSY_SHARE
+            and self.replica.proposals.has_pending
+            and self.replica.leads
+        )
 
     def gather(self, *, arrived: int = 1, callers: int = 0) -> None:
         """Requests were posted to the replica, by a client or on behalf of another node's: a turn will
@@ -442,7 +470,10 @@ class Node:
             self._gathering.cancel()
             self._gathering = None
             self._count_crowd()
-        self.wake()
+        if self._awaits_entry:
+            self._is_behind_entry = True
+        else:
+            self.wake()
 
     def _on_timer(self) -> None:
         self._timer, self._timer_s = None, inf

@@ -65,7 +65,7 @@ def size_refusal(command: bytes) -> RequestError | None:
     return RequestError.of(Reason.INVALID_ARGUMENT, what)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # a frozen one takes four times as long to create
 class Waiter:
     """A command and its callback."""
 
@@ -151,6 +151,11 @@ class Proposals:
     def has_waiting(self) -> bool:
         """Whether a command can be sent now."""
         return bool(self._waiting) or self._may_take_heavy
+
+    @property
+    def has_pending(self) -> bool:
+        """Whether a group has been sent to a leader and has no outcome yet."""
+        return bool(self._pending)
 
     @property
     def _may_take_heavy(self) -> bool:

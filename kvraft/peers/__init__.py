@@ -21,6 +21,7 @@ Modules:
 Between the cells of a sharded cluster:
 
     cell_links    outgoing calls
+    cell_stream   the stream that carries proposals and reads
     cell_tunnel   outgoing calls of clients
     cell_service  handlers for incoming calls
     cell_answers  conversion of command outcomes to and from protobuf

@@ -16,7 +16,6 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_peer_pb2
 from kvraft.internal.v1.cell_peer_pb2 import CellEnvelope, CellReply
-from kvraft.internal.v1.cell_peer_pb2_grpc import CellPeerServiceStub
 from kvraft.machine import shards
 from kvraft.machine.cells import directory, restores
 from kvraft.machine.results import Answer
@@ -25,7 +24,9 @@ from kvraft.node.cells.host import Proposed
 from kvraft.node.cells.retry import PATIENCE_S, TRANSIENT
 from kvraft.node.cells.tunnel import Tunnel
 from kvraft.peers import cell_answers, cell_tunnel, channels
+from kvraft.peers.cell_stream import Callee
 from kvraft.tls.credentials import CallerCredentials
+from kvraft.v1.cell_pb2 import ShardMap
 from kvraft.wire.transports import TransportSetting
 
 CALL_S = 3.0
@@ -42,7 +43,8 @@ BACKUP_PART_S = 60.0
 @dataclass(slots=True)
 class _Cell:
     listed: list[str] = field(default_factory=list)
-    """Its addresses in the map."""
+    """Its addresses in `shard_map`."""
+    shard_map: ShardMap | None = None
     addresses: list[str] = field(default_factory=list)
     preferred: str = ""
     failing_since_s: float | None = None
@@ -70,7 +72,7 @@ class CellLinks:
         self._accepted = Counter[str]()
         """Tunnels, by address."""
         self._known: dict[int, _Cell] = {}
-        self._stubs: dict[str, tuple[grpc.aio.Channel, CellPeerServiceStub]] = {}
+        self._callees: dict[str, Callee] = {}
         self._closing: set[asyncio.Task[None]] = set()
 
     async def propose(
@@ -150,8 +152,8 @@ class CellLinks:
             reading.cancel()
 
     async def backup(self, cell_id: int, partial_id: int = 0) -> AsyncGenerator[bytes, None]:
-        address, stub = await self.connect(cell_id)
-        call = stub.BackUp(
+        address, callee = await self.connect(cell_id)
+        call = callee.stub.BackUp(
             cell_peer_pb2.BackUpRequest(envelope=self.envelope(cell_id), partial_id=partial_id)
         )
         try:
@@ -176,9 +178,8 @@ class CellLinks:
         addresses, failure = list(peer_addresses), None
         for address in addresses:  # grows by the leader's
             try:
-                response: cell_peer_pb2.RejoinResponse = await (await self._stub(address)).Rejoin(
-                    request, timeout=CALL_S
-                )
+                callee = await self._callee(address)
+                response: cell_peer_pb2.RejoinResponse = await callee.call("Rejoin", request, CALL_S)
             except (TimeoutError, grpc.aio.BaseError):
                 continue
             if (error := cell_answers.error_of(response.reply)) is None:
@@ -212,39 +213,38 @@ class CellLinks:
                 envelope.incarnation = restores.incarnation_of(state, cell_id)
         return envelope
 
-    async def connect(self, cell_id: int) -> tuple[str, CellPeerServiceStub]:
+    async def connect(self, cell_id: int) -> tuple[str, Callee]:
         """Returns a node of a cell that accepts connections. Raises RequestError."""
         cell, started_s, had_patience = self._cell(cell_id), time.monotonic(), self._patience_s(cell_id) > 0
         for _ in cell.addresses:
             address = cell.preferred = cell.preferred or cell.addresses[0]
             try:
-                stub = await self._stub(address)
+                callee = await self._callee(address)
             except (TimeoutError, grpc.aio.BaseError):
                 self.note_failure(cell_id, address, started_s)
                 if had_patience and self._patience_s(cell_id) <= 0:
                     break
             else:
-                return address, stub
+                return address, callee
         remedy = "" if cell.addresses else "; after a restore, record the addresses with `kvctl cell add`"
         raise RequestError.of(Reason.NO_LEADER, f"no node of cell {cell_id} can be reached{remedy}")
 
-    async def _stub(self, address: str) -> CellPeerServiceStub:
+    async def _callee(self, address: str) -> Callee:
         """Connects to a node. Raises TimeoutError, grpc.aio.BaseError."""
-        if address not in self._stubs:
-            channel = self._open(address)
-            self._stubs[address] = channel, CellPeerServiceStub(channel)
-        channel, stub = self._stubs[address]
-        async with asyncio.timeout(CONNECT_S):
-            await channel.channel_ready()
-        return stub
+        if (callee := self._callees.get(address)) is None:
+            callee = self._callees[address] = Callee(self._open(address))
+        if not callee.has_stream:
+            async with asyncio.timeout(CONNECT_S):
+                await callee.channel.channel_ready()
+        return callee
 
     async def call(self, cell_id: int, method: str, request: Any, *, changes_state: bool = False) -> Any:
-        """Makes one unary call, whose messages have an `envelope` and a `reply`. Raises RequestError."""
-        address, stub = await self.connect(cell_id)
+        """Calls a unary method, whose messages have an `envelope` and a `reply`. Raises RequestError."""
+        address, callee = await self.connect(cell_id)
         request.envelope.CopyFrom(self.envelope(cell_id))
         started_s, timeout_s = time.monotonic(), max(PROBE_S, min(CALL_S, self._patience_s(cell_id)))
         try:
-            response = await getattr(stub, method)(request, timeout=timeout_s)
+            response = await callee.call(method, request, timeout_s)
         except grpc.aio.AioRpcError as error:
             self.note_failure(cell_id, address, started_s)
             what = f"the call to cell {cell_id} failed with {error.code().name}"
@@ -284,8 +284,11 @@ class CellLinks:
             cell.preferred = cell.addresses[(cell.addresses.index(address) + 1) % len(cell.addresses)]
 
     def _cell(self, cell_id: int) -> _Cell:
-        cell = self._known.setdefault(cell_id, _Cell())
-        found = directory.find_cell(self._cells.shard_map(), cell_id)
+        if (cell := self._known.get(cell_id)) is None:
+            cell = self._known[cell_id] = _Cell()
+        if (shard_map := self._cells.shard_map()) is cell.shard_map:
+            return cell
+        cell.shard_map, found = shard_map, directory.find_cell(shard_map, cell_id)
         listed = [] if found is None else [member.peer_address for member in found.members]
         if listed != cell.listed:
             cell.listed = cell.addresses = listed
@@ -295,22 +298,22 @@ class CellLinks:
     def connect_anew(self) -> None:
         """Makes later calls use new connections, with the current certificate."""
         self._tunnels.retire()
-        stubs, self._stubs = self._stubs, {}
-        for channel, _ in stubs.values():
-            task = asyncio.create_task(self._close_later(channel))
+        callees, self._callees = self._callees, {}
+        for callee in callees.values():
+            task = asyncio.create_task(self._close_later(callee))
             self._closing.add(task)
             task.add_done_callback(self._closing.discard)
 
     @staticmethod
-    async def _close_later(channel: grpc.aio.Channel) -> None:
+    async def _close_later(callee: Callee) -> None:
         try:
             await asyncio.sleep(CALL_S)
         finally:
-            await channel.close()
+            await callee.close()
 
     async def close(self) -> None:
         """Closes all connections."""
         for task in self._closing:
             task.cancel()
         await self._tunnels.close()
-        await asyncio.gather(*(channel.close() for channel, _ in self._stubs.values()))
+        await asyncio.gather(*(callee.close() for callee in self._callees.values()))

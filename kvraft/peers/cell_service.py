@@ -22,7 +22,7 @@ from kvraft.machine import shards
 from kvraft.machine.cells import restores
 from kvraft.node import ephemeral
 from kvraft.node.serving import Serving
-from kvraft.peers import cell_answers
+from kvraft.peers import cell_answers, cell_stream
 from kvraft.peers.cell_links import BACKUP_PART_S
 from kvraft.raft.types import Term
 from kvraft.v1 import message_pb2
@@ -56,7 +56,7 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
             )
             return cell_answers.encode(answer)
 
-        return await self._serve(request.envelope, propose, cell_peer_pb2.ProposeResponse)
+        return await self._serve_write(request.envelope, propose, cell_peer_pb2.ProposeResponse)
 
     async def ProposeAll(self, request: cell_peer_pb2.ProposeAllRequest, _context: Any) -> Any:
         async def propose() -> cell_peer_pb2.ProposeAllResponse:
@@ -68,13 +68,17 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
             self._check_commands([each.command for each in proposals], self._node.term)
             return cell_answers.encode_all(await self._node.cells.endpoint.propose_all(request))
 
-        return await self._serve(request.envelope, propose, cell_peer_pb2.ProposeAllResponse)
+        return await self._serve_write(request.envelope, propose, cell_peer_pb2.ProposeAllResponse)
 
     async def ReadRows(self, request: cell_peer_pb2.ReadRowsRequest, _context: Any) -> Any:
         endpoint = self._node.cells.endpoint
         return await self._serve(
             request.envelope, lambda: endpoint.read_rows(request), cell_peer_pb2.ReadRowsResponse
         )
+
+    async def Exchange(self, requests: AsyncIterator[cell_peer_pb2.ExchangeRequest], context: Any) -> None:
+        with suppress(grpc.aio.InternalError):  # the caller has gone
+            await cell_stream.serve(self, requests, context)
 
     async def Describe(self, request: cell_peer_pb2.DescribeRequest, _context: Any) -> Any:
         return await self._serve(
@@ -161,6 +165,19 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
             raise node.refusal
         if node.leader_id is None or (needs_leader and not node.knows_all_committed):
             raise RequestError.of(Reason.NOT_LEADER)
+
+    async def _serve_write(
+        self,
+        envelope: cell_peer_pb2.CellEnvelope,
+        call: Callable[[], Awaitable[Any]],
+        empty: Callable[[], Any],
+    ) -> Any:
+        endpoint = self._node.cells.endpoint
+        endpoint.remote_writes += 1
+        try:
+            return await self._serve(envelope, call, empty)
+        finally:
+            endpoint.remote_writes -= 1
 
     async def _serve(
         self,

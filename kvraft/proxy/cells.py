@@ -41,7 +41,7 @@ _OF_HOME = (
     *(f"/kvraft.v1.{name}Service/" for name in ("Kv", "Lease", "Cluster")),
     *(
         f"/kvraft.v1.AdminService/{name}"
-        for name in ("CheckState", "ForceRewrite", "GetErasure", "ListAuditEntries")
+        for name in ("CheckState", "ForceRewrite", "GetErasure", "ListAuditEntries", "PreviewLifetimePolicy")
     ),
 )
 

@@ -23,6 +23,7 @@ from kvraft.machine.cells import directory as shard_maps
 from kvraft.machine.machine import BATCH_VERSION, Machine, read_revision
 from kvraft.machine.new_beginning import await_rejoin, begin_anew, begin_incarnation
 from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import policy
 from kvraft.node import levels
 from kvraft.node.initial_members import new_incarnation
 from kvraft.raft.configuration import Configuration, Member, NodeId
@@ -92,7 +93,8 @@ def _found(log: SegmentedLog, state: LayeredState, target: Path) -> NewCluster:
     generation = _copy(state, target / "state")
     has_others = len(shard_maps.live_cells(shard_maps.read(state))) > 1
     rejoins = has_others and configuration.level >= features.CELL_RESTORE
-    revision = begin_cluster(target, generation, identity, log.recovered.hard_state.term, rejoins=rejoins)
+    term, level = log.recovered.hard_state.term, state.applied.configuration.level
+    revision = begin_cluster(target, generation, identity, term, previous_level=level, rejoins=rejoins)
     return NewCluster(
         identity=identity,
         member=configuration.records[0],
@@ -109,12 +111,14 @@ def begin_cluster(
     term: Term,
     commands: Iterable[bytes] = (),
     *,
+    previous_level: int,
     cell: BackupCell | None = None,
     rejoins: bool = False,
 ) -> int:
     """Makes a state that was copied into `target` the first one of another cluster, and the log that goes on
-    from it, durable; `commands` are applied first. `cell` is set for a restored cell, and `rejoins` if the
-    other cells keep their data. Returns the revision. Raises DataDirectoryError, StorageError."""
+    from it, durable; `commands` are applied first. `previous_level` is the feature level of the state. `cell`
+    is set for a restored cell, and `rejoins` if the other cells keep their data. Returns the revision. Raises
+    DataDirectoryError, StorageError."""
     with contextlib.closing(open_received(target / "state", generation)) as state:
         now_us = time.time_ns() // 1_000
         if cell is not None and not rejoins:
@@ -123,6 +127,8 @@ def begin_cluster(
         begin(state, first_revision(read_revision(state), now_us), now_us // 1_000)
         applied = state.applied
         machine = Machine(state)
+        machine.initialize(identity.founders.level, previous_level or identity.founders.level)
+        policy.after_restore(state, identity.founders.level, previous_level)
         batch = command_pb2.CommandBatch(
             version=BATCH_VERSION,
             time_ms=now_us // 1_000,  # by the clock that the cluster goes on with
@@ -160,6 +166,7 @@ def _apply_all(log: LogStorage, state: StateStore) -> None:
         members = Configuration.decode(entry.data) if entry.kind is EntryKind.CONFIGURATION else None
         if members is not None:
             levels.check(members, levels.OWN)
+            machine.initialize(members.level, state.applied.configuration.level)
         state.mark_applied(entry.index, entry.term, members)
 
 

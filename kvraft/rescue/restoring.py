@@ -28,7 +28,7 @@ from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup, read_parts, verify
 from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import shards
+from kvraft.machine import features, shards
 from kvraft.machine.users.auth import audit, rbac
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import keys
@@ -105,11 +105,8 @@ def restore(
                         moved_shards.Importer(state, oldest.clock).take(rows, config.cell, holders[cell_id])
                 erasures_again = list(_erasures(shards.served(state), erased))
                 revocations = [] if config.cell or rejoin else list(_revocations(state))
-            identity = _identity(config)
             commands = [*erasures_again, *revocations]
-            revision = begin_cluster(
-                target, generation, identity, Term(backup.term), commands, cell=backup.cell, rejoins=rejoin
-            )
+            identity, revision = _begin(target, generation, config, backup, commands, rejoin=rejoin)
         except BaseException:
             directory.abandon_exchange()
             raise
@@ -120,6 +117,25 @@ def restore(
         revision=revision,
         erased_users=len(erasures_again),
         ended_tokens=len(revocations),
+    )
+
+
+def _begin(
+    target: Path,
+    generation: int,
+    config: ServerConfig,
+    backup: Backup,
+    commands: list[bytes],
+    *,
+    rejoin: bool,
+) -> tuple[Identity, int]:
+    """Begins a cluster from a backup's state. Returns its identity and first revision."""
+    level = max(backup.feature_level, 1)  # 0.1.0 had none
+    # A cell must not be ahead of the cluster that it rejoins.
+    identity = _identity(config, max(level, features.CELL_RESTORE) if rejoin else levels.OWN.level_max)
+    term, cell = Term(backup.term), backup.cell
+    return identity, begin_cluster(
+        target, generation, identity, term, commands, previous_level=level, cell=cell, rejoins=rejoin
     )
 
 
@@ -245,7 +261,7 @@ def _command(user_data: user_data_pb2.UserDataCommand) -> bytes:
     return command_pb2.Command(user_data=user_data).SerializeToString()
 
 
-def _identity(config: ServerConfig) -> Identity:
+def _identity(config: ServerConfig, level: int) -> Identity:
     """Returns that of the first node, which votes alone until the others have come."""
     incarnation = new_incarnation()
     founders = first_members(config.initial_members)
@@ -259,5 +275,5 @@ def _identity(config: ServerConfig) -> Identity:
         cluster_name=config.cluster_name,
         node_id=config.node_id,
         incarnation=incarnation,
-        founders=replace(founders, records=members, level=levels.OWN.level_max),
+        founders=replace(founders, records=members, level=level),
     )

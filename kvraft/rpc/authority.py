@@ -5,7 +5,7 @@ Services and operators are principals with roles (`rights`); end users present a
 A call is authenticated when it begins. `_recheck` is the one rule for whether it may continue: it runs,
 through `Call.verify`, before each request is executed and before each response with data is sent. `look`
 applies the same rule to idle calls. A write admitted by a lagging node is rejected when it is applied
-(`kvraft.machine.users.auth.rbac.rights_changed`).
+(`kvraft.machine.users.auth.revocations.rights_changed`).
 """
 
 from __future__ import annotations

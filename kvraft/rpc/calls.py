@@ -157,6 +157,7 @@ class Call:
         "is_stream",
         "judgement",
         "lapse",
+        "last_tag",
         "latest",
         "level",
         "meters",
@@ -185,6 +186,8 @@ class Call:
         self.is_stream = False
         self.in_flight = 0
         """Batches or carried calls whose results have not been sent."""
+        self.last_tag: int | None = None
+        """Of the last request that a Pipeline has started, or 0 before the first. None for other calls."""
         self.latest: LatestCredentials | None = None
         self.recheck: Callable[[Call], Refused | None] | None = None
         """Returns why the call may not continue (`kvraft.rpc.authority`)."""

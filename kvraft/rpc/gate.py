@@ -29,7 +29,7 @@ from kvraft.api import errors, relay
 from kvraft.api.authorization import LEADER_PROBE_KEY
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, of_rpc, operations
-from kvraft.api.reasons import UNREAD, Reason
+from kvraft.api.reasons import LAST_TAG, UNREAD, Reason
 from kvraft.node import levels
 from kvraft.rpc import old_clients
 from kvraft.rpc.callers import Member, Refused
@@ -317,6 +317,7 @@ class Gate(grpc.GenericRpcHandler):
                 _authorize(operation, None, call)
             except RequestError as refusal:
                 raise _marked_unread(refusal) from None
+            call.last_tag = 0 if operation == _PIPELINE else None
             self.calls.streams.add(call)
             await _send_headers(context)
             if operation == _PIPELINE:  # verifies each batch itself, and counts those in flight
@@ -392,8 +393,24 @@ class _VerifiedRequests:
 def _final_status(error: RequestError) -> grpc.Status:
     """Returns the status that ends the running call. With results outstanding, the outcome is unknown."""
     call = CALL.get(None)
-    is_in_doubt = call is not None and call.in_flight and call.task is asyncio.current_task()
-    return to_status(visible_error(error.in_doubt() if is_in_doubt else error))
+    if call is not None and call.task is asyncio.current_task():
+        if call.last_tag is not None:
+            error = _with_metadata(error, LAST_TAG, str(call.last_tag))
+        if call.in_flight:
+            error = error.in_doubt()
+    return to_status(visible_error(error))
+
+
+def _with_metadata(error: RequestError, key: str, value: str) -> RequestError:
+    """Returns a copy of an error, because it may end other calls too."""
+    return RequestError(
+        error.reason,
+        str(error),
+        field=error.field,
+        metadata={**error.metadata, key: value},
+        applied=error.applied,
+        retry_after_ms=error.retry_after_ms,
+    )
 
 
 def _charged_bytes(encoded: bytes, context: object) -> int:

@@ -75,12 +75,13 @@ class PipelineServicer:
         """Serves a stream until the client asks for nothing more and everything is answered. Raises
         RequestError for what is no request; what came before it is answered all the same."""
         failure: RequestError | None = None
-        order, validating = Order(), asyncio.Lock()
+        call, order, validating = CALL.get(), Order(), asyncio.Lock()
         async with asyncio.TaskGroup() as under_way:
             try:
                 async for request in requests:
                     await outbox.window.acquire()
-                    CALL.get().in_flight += 1
+                    call.in_flight += 1
+                    call.last_tag = request.tag
                     under_way.create_task(self._answer(request, outbox, order, validating))
             except RequestError as error:
                 failure = error

@@ -13,7 +13,6 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-import pytest
 from redis import Redis
 
 from kvraft.local.ports import free_ports
@@ -22,8 +21,6 @@ from tests.cluster.harness import until
 
 @contextmanager
 def _server(directory: Path, port: int, program: str, *flags: object) -> Iterator[None]:
-    if shutil.which(program) is None:
-        pytest.skip(f"{program} is not installed (.ci/tools installs it)")
     log = directory / f"{port}.log"
 
     def listens() -> bool:

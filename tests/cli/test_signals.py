@@ -18,13 +18,14 @@ from tests.cli.served import Served
 
 ENDING = [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]
 CHILD = """
-import signal, sys
+import signal, sys, time
 def told(signum, frame):
     sys.exit(40 + signum)
 for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
     signal.signal(signum, told)
 print("ready", flush=True)
-signal.pause()
+while True:  # pause() would miss a signal that arrives just before it
+    time.sleep(0.05)
 """
 
 
@@ -116,6 +117,34 @@ def test_a_watch_ends_quietly(served: Served, kind: str, signum: int) -> None:
             assert process.returncode == 128 + signum
 
 
+def test_a_postponed_signal_lets_the_block_finish() -> None:
+    steps = []
+
+    def work() -> None:
+        with signals.postponed():
+            signal.raise_signal(signal.SIGTERM)
+            steps.append("finished")
+        steps.append("went on")
+
+    with signals.raised(), pytest.raises(signals.Interrupted) as raised:
+        work()
+    assert (steps, raised.value.signum) == (["finished"], signal.SIGTERM)
+
+
+def test_a_postponed_signal_interrupts_a_block_that_hangs() -> None:
+    steps = []
+
+    def work() -> None:
+        with signals.postponed():
+            signal.raise_signal(signal.SIGTERM)
+            time.sleep(60)
+            steps.append("finished")
+
+    with signals.raised(), pytest.raises(signals.Interrupted):
+        work()
+    assert steps == []
+
+
 def test_a_signal_during_a_finalizer_is_not_lost() -> None:
     class Finalized:
         def __del__(self) -> None:
@@ -135,7 +164,7 @@ def test_a_signal_while_a_command_starts_is_forwarded(
     served: Served, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     script = tmp_path / "child.py"
-    script.write_text(CHILD.replace("signal.pause()", "import time; time.sleep(20)"))
+    script.write_text(CHILD.replace("while True:", "for _ in range(400):"))
 
     class SignalledPopen(subprocess.Popen[bytes]):
         def __init__(self, command: list[str], **options: Any) -> None:

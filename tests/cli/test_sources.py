@@ -82,6 +82,7 @@ def redis(tmp_path: Path) -> Iterator[RedisServer]:
         yield server
 
 
+@pytest.mark.needs("redis")
 def test_a_redis_cluster_is_copied_whole_or_the_import_fails(
     served: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -113,6 +114,7 @@ def test_a_redis_cluster_is_copied_whole_or_the_import_fails(
         assert f"127.0.0.1:{third.port}" in fails()
 
 
+@pytest.mark.needs("redis")
 def test_a_redis_key_that_expires_after_the_scan_is_skipped(
     served: Served, redis: RedisServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -123,6 +125,7 @@ def test_a_redis_key_that_expires_after_the_scan_is_skipped(
     _assert_taken(served)
 
 
+@pytest.mark.needs("redis")
 def test_forbidden_keys_and_other_databases_are_reported(served: Served, redis: RedisServer) -> None:
     redis.do("ACL", "SETUSER", "reader", "on", ">pw", "~[abc]*", "+@read")
     result = served.run("import", redis.url("reader:pw@"))
@@ -132,6 +135,7 @@ def test_forbidden_keys_and_other_databases_are_reported(served: Served, redis: 
     assert served.run("import", redis.url() + "/3").stdout == "1 keys stored, 0 skipped\n"
 
 
+@pytest.mark.needs("redis")
 def test_redis_with_mutual_tls_and_a_prefix(served: Served, tmp_path: Path) -> None:
     (server, flags), (port,) = _certificates(tmp_path), free_ports(1)
     tls = ["--tls-port", port, "--tls-ca-cert-file", server / "client-ca.pem"]
@@ -143,6 +147,7 @@ def test_redis_with_mutual_tls_and_a_prefix(served: Served, tmp_path: Path) -> N
     assert _stored(served) == {b"[a]*1": (b"x", None)}
 
 
+@pytest.mark.needs("redis")
 def test_redis_gives_its_strings_and_names_the_rest(served: Served, redis: RedisServer) -> None:
     url = redis.url() + "/0"
     redis.lpush("list", "x")
@@ -192,6 +197,7 @@ def _fill(etcd: EtcdServer) -> None:
         etcd.call("kv/put", key=key, value=value, lease=lease if key == b"ends" else 0)
 
 
+@pytest.mark.needs("etcd")
 def test_etcd_is_read_at_one_revision(
     served: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -215,6 +221,7 @@ def test_etcd_is_read_at_one_revision(
 
 
 @pytest.mark.parametrize("mutual", [False, True], ids=["tls", "mtls"])
+@pytest.mark.needs("etcd")
 def test_a_secured_etcd_whose_tokens_become_invalid(
     served: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mutual: bool
 ) -> None:

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   podSelector:
@@ -44,7 +44,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   maxUnavailable: 1
@@ -62,7 +62,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 stringData:
   pod-1.toml: |
@@ -170,7 +170,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector: {kvraft/gateway: chat}
@@ -185,7 +185,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector:
@@ -203,7 +203,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
     kvraft/scraped: "true"
 spec:
@@ -225,7 +225,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector:
@@ -241,7 +241,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: gateway
-          image: "registry.example.org/kvraft:0.4.0"
+          image: "registry.example.org/kvraft:0.5.0"
           args:
             - gateway
             - --listen=[::]:8080
@@ -278,7 +278,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: chat-gateway}
@@ -306,7 +306,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   replicas: 4
@@ -325,7 +325,7 @@ spec:
       labels:
         app.kubernetes.io/name: kvraft
         app.kubernetes.io/instance: chat
-        app.kubernetes.io/version: "0.4.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
       annotations:
         # A configuration change triggers a rolling restart.
@@ -377,7 +377,7 @@ spec:
               app.kubernetes.io/instance: chat
       containers:
         - name: kvraft
-          image: "registry.example.org/kvraft:0.4.0"
+          image: "registry.example.org/kvraft:0.5.0"
           args: [serve]
           env:
             - name: POD
@@ -434,7 +434,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   secretName: chat-clients-tls
@@ -460,7 +460,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   secretName: chat-peers-tls
@@ -480,7 +480,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
     release: prometheus
 spec:
@@ -497,7 +497,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
     release: prometheus
 spec:
@@ -770,7 +770,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/instance: chat
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
     release: prometheus
 spec:

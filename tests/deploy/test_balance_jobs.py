@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.cli.served import run_at
-from tests.deploy.test_chart import needs_helm, rendered_with
+from tests.deploy.test_chart import rendered_with
 from tests.fakes.cell_service import fake_cells
+from tests.requirements import program
 
 SERVICE = Path(__file__).parents[2] / "deploy" / "systemd" / "kvraft-balance.service"
 
@@ -22,8 +23,8 @@ def assert_balances(commands: Iterable[Sequence[str]]) -> None:
     with fake_cells() as cells:
         run_at(cells.endpoints, "cell", "add", "1", "10.0.1.1:7002")
         cells.usage = {7: (0, 500), 700: (0, 500)}
-        for program, *words in 2 * list(commands):
-            assert Path(program).name == "kvctl"
+        for executable, *words in 2 * list(commands):
+            assert Path(executable).name == "kvctl"
             result = run_at(cells.endpoints, *words)
             assert result.exit_code == 0, result.output
         assert result.stdout == "moved 0 shards\n"
@@ -38,17 +39,17 @@ def test_the_service_balances_by_load(tmp_path: Path, monkeypatch: pytest.Monkey
     assert_balances(line.replace("$PLAN_FLAGS", flags).split() for line in lines)
 
 
-@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed")
+@pytest.mark.needs("systemd")
 def test_the_timer_starts_the_service(tmp_path: Path) -> None:
     timer = shutil.copy(SERVICE.with_suffix(".timer"), tmp_path)
-    service = SERVICE.read_text().replace("/opt/kvraft/bin/kvctl", shutil.which("true") or "/bin/true")
+    service = SERVICE.read_text().replace("/opt/kvraft/bin/kvctl", program("true"))
     (tmp_path / SERVICE.name).write_text(service)
     command = ["systemd-analyze", "verify", "--man=no", timer]
     verified = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (verified.returncode, SERVICE.stem in verified.stderr) == (0, False), verified.stderr
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 def test_the_cron_job_reaches_every_cell_and_balances_by_load(tmp_path: Path) -> None:
     found = rendered_with(
         "cells=2,balance.schedule=@hourly,balance.tokenSecret=secret",

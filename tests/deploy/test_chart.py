@@ -5,7 +5,6 @@ What it makes of each `*.values.yaml` lies beside it; `make chart` writes it ane
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -27,8 +26,6 @@ OF_OPERATORS = {"Certificate", "PodMonitor", "PrometheusRule", "ServiceMonitor"}
 KUBERNETES = "1.34"
 SCALED = "gateway.replicas=2,gateway.autoscaling.maxReplicas=8"
 
-needs_helm = pytest.mark.skipif(shutil.which("helm") is None, reason="helm is not installed")
-
 
 def made_of(values: Path) -> Path:
     return values.with_name(values.name.replace(".values", ""))
@@ -43,7 +40,7 @@ def template(*words: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 @pytest.mark.parametrize("values", VALUES, ids=lambda path: path.name)
 def test_what_lies_here_is_what_the_chart_makes(values: Path) -> None:
     rendered = template("--values", str(values))
@@ -51,7 +48,7 @@ def test_what_lies_here_is_what_the_chart_makes(values: Path) -> None:
     assert rendered.stdout == made_of(values).read_text(), "run make chart"
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 @pytest.mark.parametrize(
     ("setting", "problem"),
     [
@@ -179,7 +176,7 @@ def rendered_with(*settings: str) -> dict[str, Any]:
     return {f"{each['kind']}/{each['metadata']['name']}": each for each in found}
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 def test_command_line_values_reach_the_node(tmp_path: Path) -> None:
     found = rendered_with(
         "replicas=1,podAntiAffinity=required,podAnnotations.scrape=true,config.data_dir=/elsewhere",
@@ -201,7 +198,7 @@ def test_command_line_values_reach_the_node(tmp_path: Path) -> None:
     assert {"name": "ops", "port": 9700} in found["Service/chat-nodes"]["spec"]["ports"]
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 def test_the_gateway_gets_a_client_certificate() -> None:
     found = rendered_with(
         "tls.enabled=true,tls.clients.issuer.name=a,tls.peers.issuer.name=b,gateway.replicas=1",
@@ -218,7 +215,7 @@ def test_the_gateway_gets_a_client_certificate() -> None:
     assert {"chat.messages.svc.cluster.local", "*.chat-nodes.messages.svc.cluster.local"} <= names
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 def test_a_restore_fills_the_first_volume_while_no_node_runs() -> None:
     found = rendered_with("restore.file=monday.kvraft,backups.claimName=saved,backups.keySecret=key")
     nodes, pod = found["StatefulSet/chat"]["spec"], found["Job/chat-restore"]["spec"]["template"]["spec"]
@@ -237,7 +234,7 @@ def test_a_restore_fills_the_first_volume_while_no_node_runs() -> None:
     ]
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 def test_a_further_cell_restarts_no_existing_node() -> None:
     secured = "tls.enabled=true,tls.clients.issuer.name=a,tls.peers.issuer.name=b,gateway.replicas=1"
     one, two, three = (rendered_with(secured, f"cells={count}") for count in (1, 2, 3))
@@ -248,13 +245,14 @@ def test_a_further_cell_restarts_no_existing_node() -> None:
     assert "Certificate/chat-cell2-gateway" not in three
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 def test_the_gateway_runs_workers() -> None:
     found = rendered_with("gateway.replicas=1,gateway.workers=4")
     (gateway,) = found["Deployment/chat-gateway"]["spec"]["template"]["spec"]["containers"]
     assert "--workers=4" in gateway["args"]
 
 
+@pytest.mark.needs("helm")
 def test_the_gateway_lists_the_nodes_of_a_second_cell() -> None:
     found = rendered_with("gateway.replicas=1,cells=3,perCell.1.founders=5")
     (gateway,) = found["Deployment/chat-gateway"]["spec"]["template"]["spec"]["containers"]
@@ -264,7 +262,7 @@ def test_the_gateway_lists_the_nodes_of_a_second_cell() -> None:
     ]
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 def test_each_cell_is_its_own_raft_group(tmp_path: Path) -> None:
     found = rendered_with(
         "cells=3,replicas=4,invitations.4=INVITATION,backups.claimName=saved,monitoring.serviceMonitor=true",
@@ -297,7 +295,7 @@ def test_each_cell_is_its_own_raft_group(tmp_path: Path) -> None:
     assert jobs == set(names)
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 def test_all_cells_are_restored_together() -> None:
     found = rendered_with("cells=2,backups.claimName=saved,restore.file=monday")
     for name in ("chat", "chat-cell1"):
@@ -310,7 +308,7 @@ def test_all_cells_are_restored_together() -> None:
         ]
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 @pytest.mark.parametrize(
     ("cell", "restored", "running", "taken"),
     [(0, "chat", "chat-cell1", "7-9"), (1, "chat-cell1", "chat", "0")],
@@ -328,7 +326,7 @@ def test_one_cell_is_restored_while_the_others_run(
     assert (given["erasures"], given["rejoin"], given["taken"], extra) == (["/backups"], True, taken, [])
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 def test_the_autoscaler_owns_the_number_of_gateways() -> None:
     found = rendered_with(
         SCALED, "gateway.autoscaling.memoryPercent=0,gateway.autoscaling.streamsPerPod=8000"

@@ -157,7 +157,7 @@ class Simulation:
         )
         self.world.work_us = self._stream("work").choice((0, 200, 1_000))
         if kind_of(seed) is Kind.MAIL and seed % 20 != 15:
-            self.world.new_build = upgrades.NEWEST
+            self.world.new_build = upgrades.NEWEST if seed % 20 == 5 else upgrades.STANDARD_LIFETIMES
             self.world.command_work_max = 1_000  # retention trims a packed conversation in one step
             self.world.work_us //= 2  # the slowest nodes could not keep up with this level's additional work
         if chance.random() < 0.3:

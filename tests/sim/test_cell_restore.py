@@ -123,6 +123,33 @@ async def test_a_restored_group_delivers_new_messages_once_and_counts_them_as_un
 
 
 @story
+async def test_a_restored_member_who_is_erased_before_the_repair_leaves_the_group(chat: Story) -> None:
+    await chat.create_team()
+    backup = await chat.back_up(1)
+    await chat.site.apply(0, remove_group_members={"group_id": "team", "user_ids": [BOB]})
+    await chat.site.apply(0, add_group_members={"group_id": "team", "user_ids": [BOB]})
+    await chat.drain()
+    rollbacks.destroy(chat.world, 1)
+    await asyncio.sleep(1)
+    step, is_erased = references.Repair.step, asyncio.Event()
+
+    async def late_in_cell_1(repair: references.Repair) -> bool:
+        if repair._host.cell_id == 1:
+            await is_erased.wait()
+        return await step(repair)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(references.Repair, "step", late_in_cell_1)
+        rollbacks.restore(chat.world, 1, backup)
+        await asyncio.sleep(15)
+        await chat.site.apply(1, erase_user={"user_id": BOB})
+        is_erased.set()
+        await rollbacks.rejoined(chat.world, 1)
+    await chat.drain()
+    assert BOB not in chat.members()
+
+
+@story
 async def test_a_restored_member_gets_what_waited_and_reads_the_rest_from_history(chat: Story) -> None:
     await chat.create_team()
     await chat.post(ANN, "before")
@@ -395,7 +422,7 @@ async def test_a_cell_rejoins_while_a_third_is_down(chat: Story) -> None:
     assert [each.is_counted for each in report.restore.losses] == [True, False]
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 @story
 async def test_the_old_incarnation_is_fenced_when_it_returns(chat: Story) -> None:
     await chat.create_team()
@@ -438,7 +465,7 @@ async def test_a_direct_read_marker_returns_from_the_peer(chat: Story) -> None:
     assert (_repairs(report), await chat.unread(BOB)) == ({"read markers": 1}, [0])
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 @story
 async def test_a_push_token_stays_with_its_later_holder(chat: Story) -> None:
     token = push_pb2.PushToken(provider="fcm", token="shared")
@@ -495,7 +522,7 @@ async def test_messages_keep_disappearing_on_the_restored_side(chat: Story) -> N
     assert conversation_rows.find(chat.state_of(BOB), BOB, CY, "").disappear_after.seconds == 3_600
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 @story
 async def test_a_user_of_another_cell_stays_erased_in_groups_and_events(chat: Story) -> None:
     def rows_that_name_cy() -> list[bytes]:

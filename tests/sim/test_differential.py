@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.sim.cells.mutants import Mutant
+from tests.sim.differential import steps
 from tests.sim.differential.__main__ import main
 from tests.sim.differential.checker import Kind
 from tests.sim.differential.mutants import MUTANTS
+from tests.sim.differential.script import Script, named
 from tests.sim.differential.simulation import run
 
 FAULTS_OF_LEVEL_2 = {
@@ -34,6 +36,22 @@ def test_the_faults_of_feature_level_2_are_found(seed: int, kinds: set[Kind]) ->
     assert kinds <= result.kinds, result.describe()
     assert Kind.CRASH not in result.kinds, result.describe()
     assert [each for each in result.findings if each.cells == 1] == []
+
+
+def test_a_recreated_group_has_no_unread_messages() -> None:
+    """`Delivery.unread` of a message that is still queued, for a member in another cell than the group."""
+    ann, ben, club = named("ann", 1), named("ben", 5), named("club", 9)
+    creation = steps.CreateGroup(ann, club, (ben,))
+    script = [
+        *(steps.Register(each, "phone") for each in (ann, ben)),
+        creation,
+        *(steps.Send(ann, "phone", club, each, history=True) for each in ("m1", "m2")),
+        steps.DeleteGroup(ann, club),
+        creation,
+        steps.Drain(),
+    ]
+    result = run(1, script=Script(script))
+    assert not result.findings, result.describe()
 
 
 @pytest.mark.nightly

@@ -23,6 +23,7 @@ from tests.sim.cells.cluster import Cell, World
 from tests.sim.cells.mail import Mail
 from tests.sim.cells.nemesis import Operator
 from tests.sim.cells.simulation import run
+from tests.unit.machine.users.test_row_kinds import declare_reminders, reminder_rows
 
 GROUP = "club"
 MEMBERS = [f"member{number}" for number in range(20)]
@@ -303,3 +304,23 @@ def test_the_destination_rewrites_its_files_only_for_an_erased_user(erasure: str
         assert noted == [is_rewritten]
 
     play(story, seed=3)  # which has a short erasure delay
+
+
+def test_a_newly_declared_kind_of_row_moves_with_its_timer_and_index(monkeypatch: pytest.MonkeyPatch) -> None:
+    declare_reminders(monkeypatch)
+
+    async def story(site: Site) -> None:
+        def held_by(cell: Cell) -> dict[bytes, bytes]:
+            return {key: row for key in rows if (row := cell.state.get(key)) is not None}
+
+        site.create()
+        rows = reminder_rows(MEMBERS[0], site.home.time_ms() + 600_000)
+        for node in site.home.nodes:
+            node.state.rows.update(rows)
+        await site.add_cells()
+        await site.move([first_shard(MEMBERS[0])], 1)
+        assert (held_by(site.home), held_by(site.other)) == ({}, rows)
+        site.other.skew_ms += 600_000
+        await until(lambda: not held_by(site.other))
+
+    play(story)

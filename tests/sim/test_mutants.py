@@ -11,14 +11,18 @@ from kvraft.raft import membership
 from kvraft.raft.state import State
 from tests.sim import mutants
 from tests.sim.__main__ import shortened
+from tests.sim.cells import mutants as cell_mutants
+from tests.sim.differential import mutants as differential_mutants
 from tests.sim.mutants import MUTANTS, Mutant, checker_of, hunt
 from tests.sim.simulation import HEALED_S, REST_S, Result, run
+from tests.sim.synchronization import mutants as synchronization_mutants
 
 QUICK = {
     "read confirmed by a follower that was spared": "laws of Raft",
     "read served before its index is applied": "ledger",
     "group given to a leader twice": "ledger",
     "history trimmed but not told": "watches",
+    "an upgrade loses the legacy policy": "feature levels",
     "an election extends leases": "owners of leases",
     "lease expired by a deposed leader": "owners of leases",
     "of many keys of a lease some are left": "leases and the log",
@@ -41,6 +45,19 @@ def test_any_crash_of_the_node_counts_as_a_catch() -> None:
     with pytest.raises(KeyError) as crash:
         membership.has_caught_up(None, SimpleNamespace(progress={}), 5)
     assert checker_of(Result(1, failure=crash.value)) == "the node (membership.py)"
+
+
+def test_every_edit_of_a_function_still_fits() -> None:
+    """CI does not run most of these mutants, so a refactoring would disable them unnoticed."""
+    for mutant in (
+        *cell_mutants.MUTANTS,
+        *cell_mutants.RESTORE_MUTANTS,
+        *cell_mutants.TRACE_MUTANTS.values(),
+        *differential_mutants.MUTANTS,
+        *(each for _, each in synchronization_mutants.MUTANTS),
+    ):
+        with pytest.MonkeyPatch.context() as patch:
+            mutant.inject(patch)  # asserts that the text occurs once
 
 
 def test_a_patch_that_no_longer_fits_is_not_a_catch() -> None:

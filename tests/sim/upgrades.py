@@ -31,7 +31,9 @@ SHARE = 0.2
 OLD = Build("old", 1, 1)
 NEW = Build("new", 1, 2)
 NEWEST = Build("new", 1, features.LATEST)
-"""Replaces `NEW` in three of four messaging runs."""
+"""Replaces `NEW` in one of four messaging runs, which then has the legacy lifetime policy."""
+STANDARD_LIFETIMES = Build("new", 1, features.MESSAGE_LIFETIME)
+"""Replaces `NEW` in two of four messaging runs."""
 BROUGHT_BY_2 = mark(command_pb2.Command(unregister_client={"client_id": (1 << 64) - 2}), NO_OPERATION)
 """Stands for a command that old nodes do not know; it changes nothing."""
 

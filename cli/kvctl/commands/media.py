@@ -193,8 +193,13 @@ def list_(settings: Settings, *, user_id: str, usage: bool, consistency: Consist
 
 @media.command(cls=Command)
 @click.argument("uri")
+@click.option(
+    "--whole-file",
+    is_flag=True,
+    help="For the URI of a forwarded message, delete the file, not only the access that the message gave.",
+)
 @pass_settings
-def delete(settings: Settings, *, uri: str) -> None:
+def delete(settings: Settings, *, uri: str, whole_file: bool) -> None:
     """Delete a file for all readers, if it exists.
 
     Messages that reference the file are unchanged.
@@ -203,7 +208,7 @@ def delete(settings: Settings, *, uri: str) -> None:
     kvctl media delete kvraft://media/alice/avatar
     """
     with connect(settings) as client, checked():
-        result = client.media.delete(uri)
+        result = client.media.delete(uri, whole_file=whole_file)
     show(settings, result, "deleted" if result.deleted else "no such file")
 
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from kvctl import signals
 from kvctl.cells import fail_if_incomplete, reachable_pages
 from kvctl.commands.msg_dead import dead
 from kvctl.commands.msg_export import export
@@ -96,8 +97,9 @@ def receive(settings: Settings, *, user_id: str, device_id: str, follow: bool, w
             # Named, so that `with` closes it: a signal during its finalizer would print a traceback.
             messages = iter(receiver)
             for message in messages:
-                _show(settings, message.delivery)
-                message.ack_soon()
+                with signals.postponed():  # a printed message must not be printed again by the next run
+                    _show(settings, message.delivery)
+                    message.ack_soon()
 
 
 @msg.command(cls=Command)

@@ -111,7 +111,7 @@ export class Connection {
     const socket: Socket = new Socket(
       WebSocket,
       url,
-      { hello: { token, userId, deviceId, label, ...cursor } },
+      { hello: { token, userId, deviceId, label, ...cursor, ephemeralReadReceipts: true } },
       (frame) => {
         if (frame.ready) {
           readyTime = Date.now();

@@ -35,11 +35,11 @@ export class Inbox {
       if (!message) continue;
       const key = keyOfMessage(message, userId);
       const isFromOther = message.senderId !== userId;
-      if (!delivery.seq) {
+      if (!delivery.seq && !message.event) {
         if (isFromOther && textOf(message.payload) === TYPING_PAYLOAD) this.#setTyping(key, message.senderId, true);
         continue;
       }
-      seq = Number(delivery.seq);
+      seq = Number(delivery.seq) || seq;
       let isIncomplete = false;
       model.live(() => {
         isIncomplete = model.deliver(delivery);

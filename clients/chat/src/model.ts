@@ -72,7 +72,7 @@ export class Model {
     }
   }
 
-  /** Applies a queued message or event. Returns whether Synchronize is needed to learn the rest. */
+  /** Applies a queued message, or an event. Returns whether Synchronize is needed to learn the rest. */
   deliver(delivery: Delivery): boolean {
     const { message, unread } = delivery;
     if (!message) return false;
@@ -94,7 +94,7 @@ export class Model {
     else return true;
     if (unread) this.#setUnread(key, unread.count, unread.readRevision);
     const isUnknownGroup = key[0] === "g" && this.conversation(key).title === undefined;
-    return !unread || isUnknownGroup || Boolean(row?.membership) || event?.case === "cleared";
+    return (!unread && !delivery.ephemeral) || isUnknownGroup || Boolean(row?.membership) || event?.case === "cleared";
   }
 
   /** Applies one conversation of a Synchronize response. */

@@ -24,6 +24,9 @@ type Device struct {
 	Epoch uint64
 	// Window is the maximum number of unacknowledged messages, from 1 to 256. The default is 100.
 	Window uint32
+	// FailOnDisconnect counts the end of the receiver as a failed delivery of the oldest unanswered message, so
+	// that a message on which a worker keeps crashing becomes a dead letter.
+	FailOnDisconnect bool
 }
 
 // Message is a delivered message. It stays queued until it is acknowledged.

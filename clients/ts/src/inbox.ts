@@ -28,6 +28,11 @@ export interface Device {
   epoch?: bigint | undefined;
   /** The maximum number of unacknowledged messages, from 1 to 256. The default is 100. */
   windowMessages?: number | undefined;
+  /**
+   * Counts the end of the receiver as a failed delivery of the oldest unanswered message, so that a message on
+   * which a worker keeps crashing becomes a dead letter.
+   */
+  failOnDisconnect?: boolean | undefined;
 }
 
 /** The stream that an inbox is attached to. */
@@ -87,8 +92,8 @@ export class Inbox {
     }
     this.#delivered = 0n; // until the node says where it begins, nothing can be acknowledged
     if (this.#isLeaving) this.all.say(this);
-    const { userId, deviceId, epoch, windowMessages = 0 } = this.device;
-    const value = { attachmentId: this.id, userId, deviceId, epoch, windowMessages };
+    const { userId, deviceId, epoch, windowMessages = 0, failOnDisconnect = false } = this.device;
+    const value = { attachmentId: this.id, userId, deviceId, epoch, windowMessages, failOnDisconnect };
     return create(ReceiveCommandSchema, { command: { case: "attach", value } });
   }
 

@@ -62,8 +62,9 @@ const commands = {
     });
     return { revision: header?.revision, duplicate };
   },
-  async receive({ user_id, device_id }, { signal, tell, received }) {
-    for await (const message of client.receive({ userId: user_id, deviceId: device_id }, { signal })) {
+  async receive({ user_id, device_id, is_worker }, { signal, tell, received }) {
+    const device = { userId: user_id, deviceId: device_id, failOnDisconnect: is_worker };
+    for await (const message of client.receive(device, { signal })) {
       received.set(Number(message.seq), message);
       const event = message.message.event?.event;
       const edited = event?.case === "edited" ? event.value.messageId : undefined;

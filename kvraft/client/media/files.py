@@ -195,13 +195,14 @@ class MediaFiles:
         """Iterates over all of a user's files in ID order."""
         return whole_list(partial(self.list, user_id, consistency=consistency), lambda page: page.files)
 
-    async def delete(self, media: Media | str) -> DeleteMediaResult:
+    async def delete(self, media: Media | str, *, whole_file: bool = False) -> DeleteMediaResult:
         """Deletes a file for all readers, if it exists. Messages that reference it are unchanged.
 
-        The URI in a forwarded message stands for that message's access only. To delete the file itself, the
-        application passes the `ref` that `get` returns."""
+        The URI in a forwarded message stands for that message's access only, unless `whole_file` is set. That
+        needs feature level 4 and write permission on the file's owner, and is implied for a service under the
+        legacy lifetime policy."""
         user_id, media_id = _ids_of(media)
-        request = media_pb2.DeleteMediaRequest(user_id=user_id, media_id=media_id)
+        request = media_pb2.DeleteMediaRequest(user_id=user_id, media_id=media_id, whole_file=whole_file)
         header, response = await write(self._pipeline, "delete_media", request)
         return DeleteMediaResult(header, response.deleted)
 

@@ -290,6 +290,7 @@ class Messages:
         window_bytes: int = WINDOW_BYTES,
         until_empty: bool = False,
         ttl_s: float = 10.0,
+        fail_on_disconnect: bool = False,
     ) -> Receiver:
         """Returns an iterator over a device's messages, in queue order.
 
@@ -302,6 +303,10 @@ class Messages:
         `window_bytes` (at most 4 MiB) provide backpressure by limiting unacknowledged messages. With
         `until_empty`, iteration stops once the initial backlog is acknowledged. All receivers of a client
         share one stream per cell.
+
+        With `fail_on_disconnect`, a crash, an exception, a lost connection or leaving the loop counts as a
+        failed delivery of the oldest unanswered message, so that a message on which a worker keeps crashing
+        becomes a dead letter.
         """
         session: DeviceSession
         if epoch is None:
@@ -318,6 +323,7 @@ class Messages:
             window_messages=window_messages or WINDOW_MESSAGES,
             window_bytes=window_bytes or WINDOW_BYTES,
             until_empty=until_empty,
+            fail_on_disconnect=fail_on_disconnect,
         )
         return Receiver(reception)
 

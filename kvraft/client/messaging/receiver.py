@@ -236,6 +236,7 @@ class Reception:
         window_messages: int = WINDOW_MESSAGES,
         window_bytes: int = WINDOW_BYTES,
         until_empty: bool = False,
+        fail_on_disconnect: bool = False,
     ) -> None:
         check_id("user_id", user_id, USER_ID_BYTES_MAX)
         check_id("device_id", device_id, DEVICE_ID_BYTES_MAX)
@@ -249,6 +250,7 @@ class Reception:
         self._window_messages = window_messages
         self._window_bytes = window_bytes
         self._until_empty = until_empty
+        self._fail_on_disconnect = fail_on_disconnect
         self._epoch = 0
         self._attachment_id = 0
         self._device_revision = 0
@@ -360,6 +362,7 @@ class Reception:
                 epoch=self._epoch,
                 window_messages=self._window_messages,
                 window_bytes=self._window_bytes,
+                fail_on_disconnect=self._fail_on_disconnect,
             )
         )
 

@@ -143,6 +143,7 @@ class SyncMessages(Blocking[Messages]):
         window_bytes: int = WINDOW_BYTES,
         until_empty: bool = False,
         ttl_s: float = 10.0,
+        fail_on_disconnect: bool = False,
     ) -> SyncReceiver:
         """Receives the messages of a device: `for message in client.messages.receive("bob", "phone")`."""
         receiver = self._service.receive(
@@ -153,5 +154,6 @@ class SyncMessages(Blocking[Messages]):
             window_bytes=window_bytes,
             until_empty=until_empty,
             ttl_s=ttl_s,
+            fail_on_disconnect=fail_on_disconnect,
         )
         return SyncReceiver(receiver, self._thread)

@@ -13,5 +13,6 @@ groups               `client.groups`: groups and their members
 keep                 the `KEEP` sentinel for partial updates
 admin                `client.admin`: export, erasure, suspension, quotas, checks and the audit log
 quotas               result types for quotas and user status
+policy               result types for the lifetime policy
 commands             the write path shared by these services
 """

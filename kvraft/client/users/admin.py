@@ -21,6 +21,7 @@ from kvraft.client.listing import Listing, whole_list
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.users.keep import KEEP, Keep
+from kvraft.client.users.policy import POLICIES, LifetimePolicy, LifetimePolicyPreview, LifetimePolicyResult
 from kvraft.client.users.quotas import Quotas, QuotasResult, UpdateQuotasResult, UserStatus
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
@@ -33,6 +34,10 @@ _ERASURE = Method("/kvraft.v1.AdminService/GetErasure", admin_pb2.GetErasureResp
 _FORCE = Method("/kvraft.v1.AdminService/ForceRewrite", admin_pb2.ForceRewriteResponse.FromString)
 _STATUS = Method("/kvraft.v1.AdminService/GetUserStatus", admin_pb2.GetUserStatusResponse.FromString)
 _QUOTAS = Method("/kvraft.v1.AdminService/GetQuotas", admin_pb2.GetQuotasResponse.FromString)
+_POLICY = Method("/kvraft.v1.AdminService/GetLifetimePolicy", admin_pb2.GetLifetimePolicyResponse.FromString)
+_PREVIEW = Method(
+    "/kvraft.v1.AdminService/PreviewLifetimePolicy", admin_pb2.PreviewLifetimePolicyResponse.FromString
+)
 _CHECK = Method("/kvraft.v1.AdminService/CheckState", admin_pb2.CheckStateResponse.FromString)
 _AUDIT = Method("/kvraft.v1.AdminService/ListAuditEntries", admin_pb2.ListAuditEntriesResponse.FromString)
 
@@ -389,6 +394,35 @@ class Admin:
             raise ValueError("the update of the quotas sets no fields")
         header, response = await write(self._pipeline, "update_quotas", request)
         return UpdateQuotasResult(header, Quotas.of(response.quotas))
+
+    async def lifetime_policy(self) -> LifetimePolicyResult:
+        """Returns the cluster's lifetime policy."""
+        response = await self._failover.call(_POLICY, admin_pb2.GetLifetimePolicyRequest())
+        is_legacy = response.policy == admin_pb2.LIFETIME_POLICY_LEGACY
+        policy = LifetimePolicy.LEGACY if is_legacy else LifetimePolicy.STANDARD
+        return LifetimePolicyResult(Header.of(response.header), policy)
+
+    async def preview_lifetime_policy(self) -> LifetimePolicyPreview:
+        """Counts the data that the standard policy would delete. On a sharded cluster, this covers only the
+        cell of the responding node."""
+        pages: list[admin_pb2.PreviewLifetimePolicyResponse] = []
+        while not pages or pages[-1].next_page_token:
+            token = pages[-1].next_page_token if pages else ""
+            request = admin_pb2.PreviewLifetimePolicyRequest(page_token=token)
+            pages.append(await self._failover.call(_PREVIEW, request))
+        return LifetimePolicyPreview(
+            sum(page.expired_dead_letters for page in pages),
+            sum(page.other_dead_letters for page in pages),
+            sum(page.attached_files for page in pages),
+            sum(page.attached_file_bytes for page in pages),
+        )
+
+    async def update_lifetime_policy(self, policy: LifetimePolicy) -> LifetimePolicyResult:
+        """Changes the lifetime policy. The standard policy deletes data; see `preview_lifetime_policy`. Needs
+        feature level 4."""
+        request = admin_pb2.UpdateLifetimePolicyRequest(policy=POLICIES[policy])
+        header, _ = await write(self._pipeline, "update_lifetime_policy", request)
+        return LifetimePolicyResult(header, policy)
 
     def check(self, *, max_findings: int = 100, compare_cells: bool = False) -> StateCheck:
         """Checks all user data for invariant violations, up to the given number of findings (1 to 10,000).

@@ -38,6 +38,7 @@ from kvraft.client.wire.status import (
     UNIMPLEMENTED,
     error_from_status,
     error_of_batch,
+    last_started_tag,
     never_arrived,
 )
 from kvraft.v1 import pipeline_pb2
@@ -330,8 +331,9 @@ class BatchStream:
         except grpc.aio.AioRpcError as status:
             self._failure = partial(_of_status, status, endpoint.address)
             failure = self._failure("Pipeline", True)
-            if never_arrived(status, failure.reason):
-                for batch in self._in_flight.values():
+            last_tag = 0 if never_arrived(status, failure.reason) else last_started_tag(status)
+            for batch in self._in_flight.values():  # every stream sends them in the order of their tags
+                if last_tag is not None and batch.tag > last_tag:
                     batch.refused(maybe_applied=False)
             if failure.reason == UNIMPLEMENTED:
                 self._unimplemented.add(endpoint.address)

@@ -17,7 +17,7 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from kvraft.api.errors import without_operator_advice
-from kvraft.api.reasons import DOMAIN, UNREAD, Applied, Reason
+from kvraft.api.reasons import DOMAIN, LAST_TAG, UNREAD, Applied, Reason
 from kvraft.client.errors import (
     Aborted,
     AlreadyExists,
@@ -105,6 +105,12 @@ class _Details:
 def never_arrived(status: grpc.aio.AioRpcError, reason: str) -> bool:
     """Returns whether a stream that ended so, which has this reason, was read by nobody."""
     return reason in NOT_SENT or _details_of(status).is_unread
+
+
+def last_started_tag(status: grpc.aio.AioRpcError) -> int | None:
+    """Returns the tag of the last request that a failed Pipeline had started, if its status has it."""
+    tag = (_details_of(status).metadata or {}).get(LAST_TAG, "")
+    return int(tag) if tag.isdecimal() else None
 
 
 def error_of_attempt(status: grpc.aio.AioRpcError, method: Method[ResponseT], endpoint: str) -> KvraftError:

@@ -18,6 +18,7 @@ from starlette.requests import ClientDisconnect
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import DEVICE_CALLS_MAX, DEVICE_READS_MAX, FRAME_CALLS_MAX
 from kvraft.api.reasons import Reason
+from kvraft.api.receipts import request_to_synchronize
 from kvraft.client.errors import KvraftError, PermissionDenied
 from kvraft.gateway.calls import Shared
 from kvraft.gateway.devices.outbox import Outbox, Total
@@ -84,7 +85,9 @@ class Connection(Handle):
         "_control_s",
         "_delivered_seq",
         "_error",
+        "_has_ephemeral_receipts",
         "_hello",
+        "_lacks_receipts",
         "_last_call_id",
         "_meters",
         "_outbox",
@@ -109,6 +112,9 @@ class Connection(Handle):
         self._transport = transport
         self._outbox = Outbox(transport.write, devices.backlog, self._on_progress)
         self._hello = b""
+        self._has_ephemeral_receipts = False
+        self._lacks_receipts = False
+        """Whether ephemeral messages were lost since the device was last asked to synchronize."""
         self._watched = b""
         """The encoded presence subscription."""
         self._refresh = ""
@@ -170,6 +176,7 @@ class Connection(Handle):
     def _on_hello(self, hello: ConnectDeviceRequest.Hello) -> None:
         hello.DiscardUnknownFields()
         hello.ClearField("token")
+        self._has_ephemeral_receipts = hello.ephemeral_read_receipts
         self._hello = hello.SerializeToString()
         if len(self._hello) > TRIVIAL_BYTES_MAX:
             raise invalid("the fields of `hello` are too long")
@@ -284,10 +291,19 @@ class Connection(Handle):
         if self._outbox.has_failed:
             self.end(RequestError.of(Reason.CONNECTION_LOST))
         self._start_reads()
+        if self._lacks_receipts:
+            self._note_ephemeral_loss()
         if self._room is not None:
             room, self._room = self._room, None
             if not room.done():
                 room.set_result(None)
+
+    def _note_ephemeral_loss(self) -> None:
+        """Asks a device whose read receipts are ephemeral to synchronize, as soon as it keeps up."""
+        if self._has_ephemeral_receipts:
+            self._lacks_receipts = self._outbox.is_behind
+            if not self._lacks_receipts:
+                self._emit(ConnectDeviceResponse(deliveries=[request_to_synchronize(self.user_id)]))
 
     # --- from its cell --------------------------------------------------------------------------
 
@@ -312,6 +328,8 @@ class Connection(Handle):
             self._hello = hello.SerializeToString()
             self._emit(ConnectDeviceResponse(ready=ready))
             self._on_progress()
+        else:
+            self._note_ephemeral_loss()
         # What the device has sent since the open command was made:
         if self._acknowledged_seq > ready.processed_through_seq:
             self._command(acknowledge_through_seq=self._acknowledged_seq)
@@ -339,7 +357,9 @@ class Connection(Handle):
         elif kind == "presence_status":
             error = failures.from_node(event.presence_status, "WatchPresence", writes=False)
             self._emit(ConnectDeviceResponse(presence_error=failures.device_error(error)))
-        elif event.frame and not (kind == "is_ephemeral" and self._outbox.is_behind):
+        elif kind == "is_ephemeral" and self._outbox.is_behind:
+            self._note_ephemeral_loss()
+        elif event.frame:
             self._relay(event.frame)
 
     def _on_failed(self, failure: MultiplexResponse.Failure) -> None:

@@ -33,6 +33,7 @@ from kvraft.machine.results import Answer
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import Touched
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
+from kvraft.node import levels
 from kvraft.node.cells import host, router, urgent
 from kvraft.node.cells.breaker import Breaker
 from kvraft.node.cells.endpoint import Endpoint
@@ -51,6 +52,7 @@ from kvraft.raft.configuration import Configuration
 from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import StateReader, StateView
 from kvraft.v1.cell_pb2 import CellStatus, ShardMap
+from kvraft.v1.cluster_pb2 import FinalizeUpgradeRequest
 
 T = TypeVar("T")
 _REFRESH_S = 0.05
@@ -84,7 +86,9 @@ class Cells:
         self._map_row: bytes | None = None
         self._map = ShardMap()
         self._changed = asyncio.Event()
-        self._posted: dict[int, asyncio.Event] = {}
+        self._changed_for: dict[int, asyncio.Event] = {}
+        self._posted: dict[int, set[int]] = {}
+        """By cell, for `take_posted`."""
         self._single_writes = SingleWrites(self, node)
         self._copying_auth = asyncio.Lock()
         self._refreshing: asyncio.Task[None] | None = None
@@ -253,6 +257,13 @@ class Cells:
         task.add_done_callback(self._tasks.discard)
         return task
 
+    async def raise_to(self, level: int) -> None:
+        """Raises this cell to a feature level, if that is the highest that all of its members are known to
+        support. Raises RequestError."""
+        members = self._node.members
+        if members.level < level == levels.next_level(members) and levels.objection(members, level) is None:
+            await self._node.change_members(FinalizeUpgradeRequest())
+
     # --- as a host ------------------------------------------------------------------------------
 
     @property
@@ -348,17 +359,28 @@ class Cells:
 
     def changes_for(self, cell_id: int) -> asyncio.Event:
         """Like `changes`, but is also set by the next outbox entry for a cell."""
-        if cell_id not in self._posted:
-            self._posted[cell_id] = asyncio.Event()
-        return self._posted[cell_id]
+        if cell_id not in self._changed_for:
+            self._changed_for[cell_id] = asyncio.Event()
+        return self._changed_for[cell_id]
+
+    def take_posted(self, cell_id: int) -> set[int] | None:
+        posted, self._posted[cell_id] = self._posted.get(cell_id), set()
+        return posted
 
     def _on_changed(self, touched: Touched) -> None:
         self._single_writes.on_received(touched.received)
-        woken = list(self._posted) if touched.cells else map(self.owner_of_shard, touched.posted)
-        for cell_id in woken if self._posted else ():
-            if (posted := self._posted.pop(cell_id, None)) is not None:
-                posted.set()
+        if touched.posted and self._posted:
+            owners = self.shard_map().owners
+            for shard in touched.posted:
+                cell_id = 0 if shard == shards.HOME else owners[shard]
+                if cell_id in self._posted:
+                    self._posted[cell_id].add(shard)
+                if cell_id in self._changed_for:
+                    self._changed_for.pop(cell_id).set()
         if touched.cells:
+            self._posted.clear()
+            while self._changed_for:
+                self._changed_for.popitem()[1].set()
             changed, self._changed = self._changed, asyncio.Event()
             changed.set()
         if touched.lost_shards:

@@ -35,6 +35,8 @@ class Endpoint:
         self._node = node
         self._cell_id = cell_id
         self.address_book = address_book
+        self.remote_writes = 0
+        """The calls of other cells that wait for their commands to be applied."""
 
     @property
     def leader_address(self) -> str:

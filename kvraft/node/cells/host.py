@@ -61,6 +61,11 @@ class Host(Protocol):
         """Reads rows linearizably."""
         ...
 
+    def take_posted(self, cell_id: int) -> set[int] | None:
+        """Returns the shards of a cell for which outbox entries were posted since the last call, or None if
+        entries may have appeared for any of them, as in a move."""
+        ...
+
     async def describe(self, cell_id: int) -> CellStatus:
         """Returns a cell's status."""
         ...

@@ -10,6 +10,7 @@ from kvraft.node.replica import Replica
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import NodeId, Term
 from kvraft.storage.interfaces import StateReader, StateView
+from kvraft.v1.cluster_pb2 import FinalizeUpgradeRequest
 
 
 class LocalNode(Protocol):
@@ -26,6 +27,8 @@ class LocalNode(Protocol):
         ...
 
     async def fresh(self) -> None: ...
+
+    async def change_members(self, request: FinalizeUpgradeRequest) -> Configuration: ...
 
     def fail(self, failure: BaseException) -> None: ...
 

@@ -104,6 +104,8 @@ async def rejoin(cells: Cells) -> bool:
             raise _refused(f"the shard map does not have this incarnation of cell {own.cell_id}")
         cells.learn(shard_map)
     peers = await _visit_peers(cells)
+    if cells.feature_level < features.LATEST:  # the cluster may have been finalized since the backup
+        await cells.raise_to(max([(await cells.describe(each)).feature_level for each in peers], default=0))
     if not cells.cell_id:
         shard_map = rebuild_map(own, peers | {0: await _read_peer(cells, 0)})
     await _erase_again(cells, shard_map)
@@ -171,8 +173,9 @@ async def _pages(host: RoutingHost, cell_id: int, rows: _Range, limit: int) -> A
 
 async def _copy_rows(host: RoutingHost, cell_id: int) -> None:
     """Takes a cell's auth rows, incarnations and revocations, as far as they are newer."""
-    auth_row = (await _read(host, cell_id, ReadRowsRequest(keys=[keys.AUTH]))).rows[0].value
-    if auth_row != (host.state.get(keys.AUTH) or b""):
+    compared = [keys.AUTH, keys.POLICY]
+    theirs = (await _read(host, cell_id, ReadRowsRequest(keys=compared))).rows
+    if [row.value for row in theirs] != [host.state.get(each) or b"" for each in compared]:
         await _apply(host, await read_auth(partial(_read, host, cell_id)))
     async for page in _pages(host, cell_id, restores.INCARNATIONS, REVOCATIONS_MAX):
         for restored_id, incarnation in (restores.decode_incarnation(row.key, row.value) for row in page):

@@ -43,13 +43,13 @@ class Replicator:
         self._host = host
         self._cell_id = cell_id
         self._version = self._notice_revision = 0
-        self._auth_revision: int | None = None
+        self._auth_version: tuple[int, bytes | None] | None = None
 
     async def replicate(self) -> bool:
         """Returns whether there was anything to send. Raises RequestError."""
         state, commands = self._host.state, []
-        shard_map, auth_revision = directory.read(state), copies.auth_revision(state)
-        if auth_revision != self._auth_revision:
+        shard_map, auth_version = directory.read(state), copies.auth_version(state)
+        if auth_version != self._auth_version:
             commands.append(auth_copy(state))
         if (notice := residue.notice(state)).revision != self._notice_revision:
             commands.append(CellCommand(copy_erasure_notice=notice))
@@ -58,7 +58,7 @@ class Replicator:
         if not commands:
             return False
         await apply(self._host, self._cell_id, *commands)
-        self._version, self._auth_revision = shard_map.version, auth_revision
+        self._version, self._auth_version = shard_map.version, auth_version
         self._notice_revision = notice.revision
         return True
 

@@ -10,4 +10,5 @@ cdef class Acknowledged:
 cdef class Gathering:
     cdef public object due_ms
     cdef dict _acknowledged
+    cdef list _failed
     cdef object _messages

@@ -60,13 +60,32 @@ class Acknowledged:
             acknowledge.nacks.add(seq=refusal.seq, reason=refusal.reason)
 
 
+class FailedDelivery:
+    """A message that a receiver had not answered when its attachment broke off."""
+
+    __slots__ = ("device", "reason", "seq")
+
+    def __init__(self, device: tuple[str, str], seq: int, reason: str) -> None:
+        self.device, self.seq, self.reason = device, seq, reason
+
+    def fill(self, command: user_data_pb2.UserDataCommand) -> None:
+        """Makes an empty command count this failure."""
+        failure = command.fail_delivery
+        failure.user_id, failure.device_id = self.device
+        failure.seq, failure.reason = self.seq, self.reason
+
+
+Item = Acknowledged | FailedDelivery
+
+
 class Gathering:
     """What is to be proposed next, in the order in which it came."""
 
-    __slots__ = ("_acknowledged", "_messages", "due_ms")
+    __slots__ = ("_acknowledged", "_failed", "_messages", "due_ms")
 
     def __init__(self) -> None:
         self._acknowledged: dict[Attachment, Acknowledged] = {}
+        self._failed: list[FailedDelivery] = []
         self._messages = 0
         self.due_ms = NEVER_MS
         """When it is to be proposed."""
@@ -90,9 +109,14 @@ class Gathering:
         self._messages += messages
         self.due_ms = min(self.due_ms, due_ms if self._messages < MESSAGES_MAX else 0)
 
-    def take(self) -> Iterator[list[Acknowledged]]:
+    def fail(self, failure: FailedDelivery, due_ms: int) -> None:
+        """Adds a failed delivery, which is proposed after the acknowledgements."""
+        self._failed.append(failure)
+        self.due_ms = min(self.due_ms, due_ms)
+
+    def take(self) -> Iterator[list[Item]]:
         """Everything, in proposals."""
-        items = list(self._acknowledged.values())
+        items: list[Item] = [*self._acknowledged.values(), *self._failed]
         self.clear()
         remaining = iter(items)
         while proposal := list(islice(remaining, COMMANDS_MAX)):
@@ -100,11 +124,11 @@ class Gathering:
 
     def clear(self) -> None:
         """Drops everything that is to be proposed."""
-        self._acknowledged = {}
+        self._acknowledged, self._failed = {}, []
         self._messages, self.due_ms = 0, NEVER_MS
 
 
-def proposal(items: Iterable[Acknowledged]) -> bytes:
+def proposal(items: Iterable[Item]) -> bytes:
     """Returns the command that does all of it."""
     command = command_pb2.Command()
     add = command.list.commands.add

@@ -28,6 +28,10 @@ class AttachOrder:
     epoch: int
     window_messages: int
     window_bytes: int
+    fail_on_disconnect: bool = False
+    """Whether an attachment that breaks off counts as a failed delivery."""
+    fail_on_detach: bool = False
+    """Whether a detach does too. Libraries detach when an exception ends the loop of a worker."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +65,10 @@ class Outlet(Protocol):
     def is_full(self) -> bool: ...
 
     def queue(self, event: StreamEvent) -> None: ...
+
+    def queue_unless_last(self, event: Delivered) -> None: ...
+
+    def oldest_unanswered(self, attachment: Attachment) -> int | None: ...
 
     def mark(self, attachment: Attachment) -> None: ...
 

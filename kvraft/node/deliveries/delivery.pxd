@@ -1,9 +1,12 @@
 cimport cython
 
+from kvraft.machine.protowire cimport Writer
 from kvraft.machine.users.core.space cimport Touched
 from kvraft.node.deliveries.acknowledgements cimport Acknowledged, Gathering
 from kvraft.node.deliveries.attachment cimport Attachment
-from kvraft.node.deliveries.events cimport AckConfirmed
+from kvraft.node.deliveries.events cimport AckConfirmed, Delivered
+
+cdef bytes _ephemeral_delivery(bytes message, accept_ms)
 
 cdef class DeliveryHub:
     cdef public object share
@@ -14,6 +17,7 @@ cdef class DeliveryHub:
 
     @cython.locals(attachment=Attachment)
     cpdef publish(self, Touched touched)
+    cdef _hand_over_receipt(self, Attachment attachment, bytes event)
     cdef _end_if_detached(self, Attachment attachment)
     cdef bint _is_attached(self, Attachment attachment) except -1
     @cython.locals(attachment=Attachment)

@@ -11,8 +11,9 @@
 
 What is in flight is known here and nowhere else. A message leaves its queue when its acknowledgement is
 applied, never because it was sent; so whatever happens to the receiver, the stream or the leader, the next
-attachment begins again after the ack floor. Only a negative acknowledgement counts as a failed delivery: a
-lost connection says nothing about the message.
+attachment begins again after the ack floor. A negative acknowledgement counts as a failed delivery. With
+`fail_on_disconnect`, so does an attachment that breaks off, for the oldest message that its receiver had not
+answered. A change of leader or a shutdown never counts.
 
 An entry costs a look-up for each queue it touched, however many devices are attached. Everything runs in the
 owner's thread, between two awaits, without clock or I/O.
@@ -24,12 +25,12 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from heapq import heapify, heappop, heappush
 
-from google.protobuf.timestamp_pb2 import Timestamp
-
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.api.receipts import request_to_synchronize
 from kvraft.api.shards import shard_of
 from kvraft.machine.plain import outgoing
+from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
 from kvraft.machine.shards import SERVED
 from kvraft.machine.users.accounts import sessions
@@ -42,7 +43,9 @@ from kvraft.node.deliveries.acknowledgements import (
     NEVER_MS,
     RETRY_MS,
     Acknowledged,
+    FailedDelivery,
     Gathering,
+    Item,
     proposal,
 )
 from kvraft.node.deliveries.attachment import Attachment, AttachOrder, Nack, Outlet
@@ -75,6 +78,16 @@ _SUPERSEDED = "another session of the device took over; open a new session to re
 _ATTACHED_AGAIN = "a newer attachment of the device, on this or another stream, replaced this one"
 _NOT_LEADER = "this node is not the leader; attach at the leader"
 INTERRUPTED = "the leader that serves a device of this stream has changed; attach again"
+
+
+def _ephemeral_delivery(message: bytes, accept_ms: int) -> bytes:
+    """Returns the encoded `Delivery` of an encoded message that is not stored."""
+    writer = Writer()
+    writer.data(2, message)
+    writer.timestamp(3, accept_ms)
+    writer.integer(5, 1)  # attempt
+    writer.integer(9, 1)  # ephemeral
+    return writer.take()
 
 
 class DeliveryHub:
@@ -159,6 +172,7 @@ class DeliveryHub:
                 stream,
                 Reason.SLOW_CONSUMER,
                 f"the stream was not read for {READER_TIMEOUT_MS // 1000} s; attach again to resume",
+                failed=True,
             )
             self._stalled.pop(stream, None)
 
@@ -175,15 +189,29 @@ class DeliveryHub:
             attachment = self._by_device.get(device)
             if attachment is not None:
                 attachment.stream.mark(attachment)
+        for device, event in touched.receipts:
+            attachment = self._by_device.get(device)
+            if attachment is not None and not attachment.is_detaching:
+                self._hand_over_receipt(attachment, event)
         for device, end in touched.sessions.items():
             attachment = self._by_device.get(device)
             if attachment is None:
                 continue
             if end is None:
                 if self._epoch(device) != attachment.order.epoch:
-                    self._end(attachment, Reason.SESSION_SUPERSEDED, _SUPERSEDED)
+                    self._end(attachment, Reason.SESSION_SUPERSEDED, _SUPERSEDED, failed=True)
             else:
-                self._end(attachment, *_ENDS[end])
+                self._end(attachment, *_ENDS[end], failed=end is SessionEnd.EXPIRED)
+
+    def _hand_over_receipt(self, attachment: Attachment, event: bytes) -> None:
+        """A stream without room gets one request to synchronize for all receipts that it misses."""
+        attachment_id, stream = attachment.order.attachment_id, attachment.stream
+        if stream.is_full:
+            encoded = request_to_synchronize(attachment.order.user_id).SerializeToString()
+            stream.queue_unless_last(Delivered(attachment_id, 0, encoded, len(encoded)))
+        else:
+            encoded = _ephemeral_delivery(event, self._replica.machine.clock_ms)
+            stream.queue(Delivered(attachment_id, 0, encoded, len(encoded)))
 
     def lose_leadership(self, leader_id: int) -> None:
         """Ends all attachments: this node does not lead; `leader_id` does, if it is not 0."""
@@ -235,7 +263,7 @@ class DeliveryHub:
         device = order.user_id, order.device_id
         earlier = self._by_device.get(device)
         if earlier is not None:
-            self._end(earlier, Reason.SESSION_SUPERSEDED, _ATTACHED_AGAIN)
+            self._end(earlier, Reason.SESSION_SUPERSEDED, _ATTACHED_AGAIN, failed=True)
         self.share.add(stream.connection)
         row = queues.find(self._replica.state, *device)
         device_revision = self._registered(device)
@@ -306,13 +334,11 @@ class DeliveryHub:
     def hand_over(self, message: message_pb2.Message, devices: Iterable[tuple[str, str]]) -> int:
         """Gives a message that is not stored to those devices that are attached and whose stream has room;
         how many they are."""
-        machine = self._replica.machine
-        accept_time = Timestamp()
-        accept_time.FromMilliseconds(machine.clock_ms)
-        delivery = message_pb2.Delivery(
-            message=message, accept_time=accept_time, attempt=1, ephemeral=True
-        ).SerializeToString()
-        size_bytes = queues.size_of(outgoing(message))
+        sent = outgoing(message)
+        delivery, size_bytes = (
+            _ephemeral_delivery(sent.encoded, self._replica.machine.clock_ms),
+            queues.size_of(sent),
+        )
         count = 0
         for device in devices:
             attachment = self._by_device.get(device)
@@ -359,10 +385,18 @@ class DeliveryHub:
         return None if session is None else session.epoch
 
     def _end(
-        self, attachment: Attachment, reason: Reason | None, message: str, *, leader_id: int = 0
+        self,
+        attachment: Attachment,
+        reason: Reason | None,
+        message: str,
+        *,
+        leader_id: int = 0,
+        failed: bool = False,
     ) -> None:
-        """Ends an attachment."""
+        """Ends an attachment. `failed`: the receiver may have caused that."""
         stream, device = attachment.stream, attachment.device
+        if failed and attachment.order.fail_on_disconnect and (seq := stream.oldest_unanswered(attachment)):
+            self._gathering.fail(FailedDelivery(device, seq, message), self._gathered_ms)
         del self._by_device[device]
         self.share.give_back(stream.connection)
         stream.forget(attachment)
@@ -375,35 +409,40 @@ class DeliveryHub:
                 del self._delivered[next(iter(self._delivered))]
         stream.queue(Closed(attachment.order.attachment_id, reason, message, leader_id))
 
-    def _end_stream(self, stream: DeliveryStream, reason: Reason, message: str) -> None:
+    def _end_stream(
+        self, stream: DeliveryStream, reason: Reason, message: str, *, failed: bool = False
+    ) -> None:
         for attachment in list(stream.attachments.values()):
-            self._end(attachment, reason, message)
+            self._end(attachment, reason, message, failed=failed)
         stream.has_ended = True
         stream.on_ready()
 
     def _close_stream(self, stream: DeliveryStream) -> None:
-        self._end_stream(stream, Reason.SESSION_CLOSED, "the receiver's stream ended without a detach")
+        self._end_stream(
+            stream, Reason.SESSION_CLOSED, "the receiver's stream ended without a detach", failed=True
+        )
         self._streams.pop(stream, None)
         self._stalled.pop(stream, None)
 
     def _end_if_detached(self, attachment: Attachment) -> None:
         if attachment.is_detaching and not attachment.unconfirmed:
-            self._end(attachment, None, "the device was detached")
+            self._end(attachment, None, "the device was detached", failed=attachment.order.fail_on_detach)
 
     # --- acknowledgements -------------------------------------------------------------------------
 
-    def _answered(self, items: list[Acknowledged], answer: Answer | RequestError) -> None:
+    def _answered(self, items: list[Item], answer: Answer | RequestError) -> None:
         """Takes the answer to a proposal, which was applied or was not."""
         self._under_way -= 1
         if isinstance(answer, RequestError):
             for item in items:
-                self._not_applied(item, answer)
+                if isinstance(item, Acknowledged):  # a lost failure only postpones the dead letter
+                    self._not_applied(item, answer)
             return
         result = answer.result
         assert isinstance(result, ListResult), result
         for item, part in zip(items, result.answers, strict=True):
             each = part.result
-            if self._is_attached(item.attachment):
+            if isinstance(item, Acknowledged) and self._is_attached(item.attachment):
                 item.attachment.unconfirmed -= 1
                 if isinstance(each, Failed):
                     self._acknowledgement_refused(item.attachment, each)
@@ -445,7 +484,7 @@ class DeliveryHub:
             self.interrupt(attachment.stream)
             return
         error = request_error(failed)
-        self._end(attachment, error.reason, str(error))
+        self._end(attachment, error.reason, str(error), failed=failed.reason is Reason.SESSION_SUPERSEDED)
 
     def _not_applied(self, item: Acknowledged, error: RequestError) -> None:
         """Proposes again what was not applied: acknowledging twice does no harm. Where a refusal may have

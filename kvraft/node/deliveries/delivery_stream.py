@@ -94,11 +94,30 @@ class DeliveryStream:
         self._stalled.waits(self)
         self.on_ready()
 
+    def queue_unless_last(self, event: Delivered) -> None:
+        """Queues an event, unless an equal one is the last that waits."""
+        if not self._queue or self._queue[-1] != event:
+            self.queue(event)
+
     def mark(self, attachment: Attachment) -> None:
         """Notes that there may be something to send for an attachment."""
         self.due[attachment] = None
         self._stalled.waits(self)
         self.on_ready()
+
+    def oldest_unanswered(self, attachment: Attachment) -> int | None:
+        """Returns the oldest message that a receiver was sent and has not answered."""
+        attachment_id = attachment.order.attachment_id
+        unsent = {
+            event.seq
+            for event in self._queue
+            if isinstance(event, Delivered) and event.attachment_id == attachment_id
+        }
+        attachment.settle()
+        unanswered = [seq for seq, message in attachment.in_flight.items() if not message.is_answered]
+        return min(
+            [seq for seq in unanswered if seq > attachment.ack_floor and seq not in unsent], default=None
+        )
 
     def forget(self, attachment: Attachment) -> None:
         """Drops an attachment, which has ended."""

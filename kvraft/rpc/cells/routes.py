@@ -25,6 +25,8 @@ class Route(Enum):
 
 _OF_METHODS = {
     **dict.fromkeys(("GetAuth", "GetQuotas", "KeepAliveLease", "WatchSessions"), Route.HOME),
+    "GetLifetimePolicy": Route.HOME,
+    "PreviewLifetimePolicy": Route.CONTACTED,
     **dict.fromkeys(("WhoAmI", "CheckState", "GetErasure", "ListAuditEntries"), Route.CONTACTED),
     **dict.fromkeys(
         ("GetPresence", "ListQueues", "ListSessions", "ReceiveMessages", "WatchPresence"),

@@ -207,6 +207,7 @@ class Device:
                 gateway_address=address,
                 may_register=request.may_register and not request.is_resumed,
                 take_over=not request.is_resumed,
+                ephemeral_read_receipts=request.hello.ephemeral_read_receipts,
             )
         except RequestError as error:
             if error.reason is Reason.SESSION_OPEN:

@@ -51,6 +51,7 @@ async def connect(
     may_register: bool,
     take_over: bool,
     continued_epoch: int = 0,
+    ephemeral_read_receipts: bool = False,
 ) -> session_pb2.Session:
     """Opens a device's session for `CALLER`, in one log entry of the user's cell. Raises RequestError.
 
@@ -61,6 +62,9 @@ async def connect(
     request.user_id, request.device_id, request.label, request.info = user_id, device_id, label, info
     request.lease_id, request.gateway_address, request.take_over = lease_id, gateway_address, take_over
     request.continued_epoch = continued_epoch
+    request.ephemeral_read_receipts = (
+        ephemeral_read_receipts and node.feature_level >= features.EPHEMERAL_RECEIPTS
+    )
     try:
         check_fields(request)
     except RequestError as error:

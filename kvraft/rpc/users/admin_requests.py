@@ -49,3 +49,11 @@ def check_update_quotas(request: admin_pb2.UpdateQuotasRequest) -> None:
         check_most(f"quotas.{name}", value, NUMBER_MAX)
         if 0 < value < HISTORY_QUOTA_BYTES_MIN:
             raise invalid(f"quotas.{name}", f"is {value:,}; give 0 or at least {HISTORY_QUOTA_BYTES_MIN:,}")
+
+
+@validator(admin_pb2.UpdateLifetimePolicyRequest)
+def check_update_policy(request: admin_pb2.UpdateLifetimePolicyRequest) -> None:
+    """Checks an UpdateLifetimePolicy."""
+    check_fields(request)
+    if not request.policy:
+        raise invalid("policy", "is required")

@@ -15,6 +15,7 @@ from contextlib import aclosing, closing
 from datetime import timedelta
 
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine import shards
 from kvraft.machine.cells import residue
 from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.check import StateCheck
@@ -30,7 +31,7 @@ from kvraft.rpc.page_tokens import unknown_token
 from kvraft.rpc.pages import Page
 from kvraft.rpc.rules import invalid
 from kvraft.rpc.sending import send
-from kvraft.rpc.users import admin_requests
+from kvraft.rpc.users import admin_requests, feature_level, policy_preview
 from kvraft.rpc.users.export import Line, Part, export_across_cells
 from kvraft.rpc.users.field_rules import check_fields
 from kvraft.rpc.users.user_service import UserService, user_of
@@ -173,6 +174,25 @@ class AdminServicer(UserService):
         await self._node.fresh()
         current = quotas.of(self._node.state)
         return admin_pb2.GetQuotasResponse(header=self._header(), quotas=current, defaults=quotas.DEFAULTS)
+
+    async def GetLifetimePolicy(
+        self, _request: admin_pb2.GetLifetimePolicyRequest, _context: Context
+    ) -> admin_pb2.GetLifetimePolicyResponse:
+        await self._node.fresh()
+        current = feature_level.lifetime_policy(self._node)
+        return admin_pb2.GetLifetimePolicyResponse(header=self._header(), policy=current)
+
+    async def PreviewLifetimePolicy(
+        self, request: admin_pb2.PreviewLifetimePolicyRequest, _context: Context
+    ) -> admin_pb2.PreviewLifetimePolicyResponse:
+        await self._node.fresh()
+        header = self._header()
+        with self._node.views.open() as view:
+            page = await policy_preview.read_page(
+                shards.served(view), request.page_token, self._node.time_ms()
+            )
+        page.header.CopyFrom(header)
+        return page
 
     async def CheckState(self, request: admin_pb2.CheckStateRequest, context: Context) -> None:
         findings_left = admin_requests.check_max_findings(request.max_findings)

@@ -1,9 +1,13 @@
-"""The feature level of request fields. That of a whole operation is checked by the gate."""
+"""What depends on the feature level: request fields and the lifetime policy. The gate checks operations."""
 
 from __future__ import annotations
 
+from kvraft.machine import features
+from kvraft.machine.users.core import policy
 from kvraft.node import levels
+from kvraft.node.serving import Serving
 from kvraft.rpc.calls import CALL
+from kvraft.v1.admin_pb2 import LifetimePolicy
 
 
 def require(level: int, option: str = "") -> None:
@@ -11,3 +15,8 @@ def require(level: int, option: str = "") -> None:
     call = CALL.get(None)  # None for a forwarded command, which its first node has checked
     if call is not None and call.level() < level:
         raise levels.too_low(level, call.level(), option)
+
+
+def lifetime_policy(node: Serving) -> LifetimePolicy:
+    """Returns the policy in effect. A cluster that has not recorded a level yet is new."""
+    return policy.of(node.state, node.feature_level if node.members.level else features.LATEST)

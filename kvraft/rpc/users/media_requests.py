@@ -95,3 +95,11 @@ def _check_forget(command: media_pb2.ForgetMediaCommand) -> None:
     check_count("entries", command.entries, media.FORGET_MAX)
     for entry in command.entries:
         _check_length("entries", entry, media_rows.GARBAGE_ENTRY_BYTES)
+
+
+@validator(media_pb2.DeleteMediaRequest)
+def check_delete(request: media_pb2.DeleteMediaRequest) -> None:
+    """Checks a DeleteMedia."""
+    check_fields(request)
+    if request.whole_file:
+        feature_level.require(features.FORWARDED_FILE_DELETION, "whole_file")

@@ -193,7 +193,7 @@ class Relay:
         for relayed in [each for each in self.attachments.values() if each.leg is None]:
             if node.cells.serves(relayed.attach.user_id):
                 self._forget(relayed)
-                node.deliveries.attach(self._stream, attach_order(relayed.attach))
+                node.deliveries.attach(self._stream, attach_order(node, relayed.attach))
                 node.wake()
             else:
                 self._place(relayed)

@@ -6,9 +6,11 @@ from google.protobuf.duration_pb2 import Duration
 
 from kvraft.api.limits import NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, WINDOW_BYTES_MAX, WINDOW_MESSAGES_MAX
 from kvraft.node.deliveries.attachment import AttachOrder, Nack
+from kvraft.node.serving import Serving
 from kvraft.rpc.rules import check_count, check_most, invalid
+from kvraft.rpc.users import feature_level
 from kvraft.rpc.users.checks import check_bytes, check_device_id, check_user_id
-from kvraft.v1 import message_pb2
+from kvraft.v1 import admin_pb2, message_pb2
 
 WINDOW_MESSAGES_DEFAULT = 100
 SEQS_MAX = 1_000
@@ -17,7 +19,7 @@ PULL_MESSAGES_DEFAULT = 50
 PULL_WAIT_S_MAX = 60
 
 
-def attach_order(attach: message_pb2.ReceiveCommand.Attach) -> AttachOrder:
+def attach_order(node: Serving, attach: message_pb2.ReceiveCommand.Attach) -> AttachOrder:
     """Returns what is to be attached."""
     check_user_id("attach.user_id", attach.user_id)
     check_device_id("attach.device_id", attach.device_id)
@@ -30,6 +32,9 @@ def attach_order(attach: message_pb2.ReceiveCommand.Attach) -> AttachOrder:
         epoch=attach.epoch,
         window_messages=attach.window_messages or WINDOW_MESSAGES_DEFAULT,
         window_bytes=attach.window_bytes or WINDOW_BYTES_MAX,
+        fail_on_disconnect=attach.fail_on_disconnect
+        or feature_level.lifetime_policy(node) == admin_pb2.LIFETIME_POLICY_LEGACY,
+        fail_on_detach=attach.fail_on_disconnect,
     )
 
 

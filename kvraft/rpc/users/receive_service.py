@@ -153,13 +153,13 @@ class ReceiveService:
         is_relayed = asked.attachment_id in relay.attachments if relay.attachments else False
         match kind:
             case "attach" if is_relayed or not self._node.cells.serves(asked.user_id):
-                _attach_elsewhere(asked, stream, relay)
+                _attach_elsewhere(self._node, asked, stream, relay)
             case "attach" if unready is not None:
                 leader_id = self._node.leader_id or 0
                 stream.queue(Closed(command.attach.attachment_id, Reason.NOT_LEADER, str(unready), leader_id))
             case "attach":
                 try:
-                    order = attach_order(command.attach)
+                    order = attach_order(self._node, command.attach)
                 except RequestError as error:
                     stream.queue(Closed(command.attach.attachment_id, error.reason, str(error)))
                 else:
@@ -176,13 +176,13 @@ class ReceiveService:
 
 
 def _attach_elsewhere(
-    attach: message_pb2.ReceiveCommand.Attach, stream: DeliveryStream, relay: Relay
+    node: Serving, attach: message_pb2.ReceiveCommand.Attach, stream: DeliveryStream, relay: Relay
 ) -> None:
     attachment_id = attach.attachment_id
     if attachment_id in relay.attachments or attachment_id in stream.attachments:
         raise invalid("attach.attachment_id", f"is {attachment_id}, which is already in use on this stream")
     try:
-        attach_order(attach)
+        attach_order(node, attach)
         if is_tunneled():
             raise RequestError.of(Reason.SHARD_MOVED)
     except RequestError as error:

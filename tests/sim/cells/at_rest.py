@@ -16,7 +16,7 @@ from kvraft.machine.users.history import conversations, history_rows
 from kvraft.machine.users.queues import queues
 from kvraft.v1 import cell_pb2
 from tests.sim.cells.cluster import Cell, Rows, World
-from tests.sim.cells.mail import Mail
+from tests.sim.cells.mail import Accepted, Mail
 from tests.sim.cells.ownership import shard_of_row
 from tests.sim.cells.workload import DEVICES, GROUPS, STEADY, TEAM, USERS
 from tests.sim.history import Violation
@@ -134,12 +134,11 @@ def _check_history(merged: Rows, mail: Mail) -> None:
         found = [
             (each.revision, each.message.message_id, None if each.deleted else each.message.payload)
             for each in map(conversations.shown, entries)
-            if each.message.message_id not in mail.repeated
         ]
-        sent = ((mail.sent[name], name) for name in mail.history[user_id, other] if name not in mail.repeated)
-        payloads = {name: payload for _, name, payload in found}
+        payloads = {revision: payload for revision, _, payload in found}
         expected = sorted(
-            (each.revision, name, each.shown(user_id, payloads.get(name))) for each, name in sent
+            (each.revision, each.message_id, mail.sent[each].shown(user_id, payloads.get(each.revision)))
+            for each in mail.history[user_id, other]
         )
         if found != expected:
             raise Violation(f"4: the history of {user_id} with {other} is {found}, not {expected}")
@@ -153,8 +152,8 @@ def _check_queues(world: World, mail: Mail) -> None:
         for _, entry, message in queues.live_after(cell.state, *device, 0, 0):
             if entry.expire_ms < cell.time_ms() - 2_000:
                 raise Violation(f"8: {message.message_id} has not expired in the queue of {device}")
-            sent = mail.sent.get(message.message_id)
-            if not sent or device[0] not in sent.followers or message.message_id in mail.repeated:
+            sent = mail.sent.get(Accepted(message.message_id, entry.revision))
+            if not sent or device[0] not in sent.followers:
                 continue
             is_unchanged = sent.payload == message.message_id[1:].encode()  # it may be a device's own
             if not is_unchanged and sent.payload != message.payload:

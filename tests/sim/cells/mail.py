@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
@@ -50,13 +51,21 @@ def _essence(part: Command, answer: Answer) -> object:
     return answer.result.packed[1:18] if isinstance(answer.result, SendResult) else None
 
 
+class Accepted(NamedTuple):
+    """Identifies a message. A retry is a new one, with the same ID, once its sender's ID is reused."""
+
+    message_id: str
+    revision: int
+
+
 @dataclass
 class Sent:
     """An accepted message."""
 
     number: int
     """Its position among all accepted messages."""
-    revision: int
+    time: tuple[int, int]
+    """Its accept time and revision, which tell the owners of the sender's ID apart."""
     payload: bytes | None
     """None once it is deleted."""
     group_id: str
@@ -80,40 +89,39 @@ class Mail:
         """`drops_receipts`: the outbox is small enough to fill."""
         self._world = world
         self._drops_receipts = drops_receipts
-        self._results, self._refused = {}, set()
+        self._results, self._refused = defaultdict(list), set()
         self._members = defaultdict(set)
         self._taken_prekeys = set()
         self.last_seqs = {}
-        self.sent: dict[str, Sent] = {}
+        self.sent: dict[Accepted, Sent] = {}
+        self._by_id: dict[str, list[Sent]] = defaultdict(list)
         self.history = defaultdict(list)
-        """Message IDs by user and peer or group."""
+        """Messages by user and peer or group."""
         self.last_erase_ms = 0
         """Of the erasures since the cluster became sharded."""
         self._owed, self._queued = Counter(), Counter()
         """By device and message or receipt."""
         self._arrivals = defaultdict(list)
-        """Message IDs by device and the user or group that they were sent to."""
+        """Messages by device and the user or group that they were sent to."""
         self._scheduled = {}
         """The sender of each scheduled message."""
-        self._erased, self._reused = set(), set()
-        self.repeated = set()
-        """The messages that were retried after their sender's ID was reused, and so accepted again."""
+        self._erased, self._reused = {}, {}
+        """By user: the time and revision of the last erasure, and of the last reuse of the ID."""
+        self._receipts = set()
+        """The device, its owner and the receipt."""
         self._live = {}
 
     # --- clients ---
 
     def returned(self, part: Command, answer: Answer) -> None:
-        name = None if self._is_repeated(part) else _name(part)
-        if name and (essence := _essence(part, answer)) and essence != self._results.get(name):
+        name = _name(part)
+        if name and (essence := _essence(part, answer)) and essence not in self._results.get(name, ()):
             raise Violation(f"5: {part} returned {answer}, which is not its first result")
 
     def refused(self, part: Command) -> None:
         """Notes that every attempt of a command was reported as not applied."""
         if name := _name(part):
             self._refused.add(name)
-
-    def _is_repeated(self, part: Command) -> bool:
-        return part.user_data.send_message.message.message_id in self.repeated
 
     # --- entries ---
 
@@ -136,21 +144,26 @@ class Mail:
         if seq <= last or (device[0] in STEADY and last and seq != last + 1):
             raise Violation(f"4: {device} got message {seq} after {last}")
         self.last_seqs[device] = seq
-        message = self._live[device, seq] = queues.message_of(self._cell.state, EntryRow.decode(row))
+        entry = EntryRow.decode(row)
+        message = self._live[device, seq] = queues.message_of(self._cell.state, entry)
         if message.content_type == message_pb2.CONTENT_TYPE_RECEIPT:
             receipt = message_pb2.Receipt.FromString(message.payload)
-            names = [(each, receipt.user_id, receipt.device_id) for each in receipt.message_ids]
-        elif message.content_type == message_pb2.CONTENT_TYPE_EVENT:
-            names = []
-        else:
-            names = [message.message_id]
-            self._arrivals[device, message.group_id or message.user_id].append(message.message_id)
-        for name in names:
+            for message_id in receipt.message_ids:
+                self._append_receipt(device, (message_id, receipt.user_id, receipt.device_id))
+        elif message.content_type != message_pb2.CONTENT_TYPE_EVENT:
+            name = Accepted(message.message_id, entry.revision)
+            self._arrivals[device, message.group_id or message.user_id].append(name)
             self._queued[device, name] += 1
-            if self._queued[device, name] > 1 and message.sender_id in self._reused and name in self.sent:
-                self.repeated.add(name)
-            elif self._queued[device, name] > 1 and name[0] not in self.repeated:
+            if self._queued[device, name] > 1:
                 raise Violation(f"4: {device} got {name} twice")
+
+    def _append_receipt(self, device: tuple[str, str], name: tuple[str, str, str]) -> None:
+        """A receipt has only the message ID. Each owner of the sender's ID may have sent that once."""
+        self._queued[device, name] += 1
+        received = device, self._erased.get(device[0]), name
+        if received in self._receipts or self._queued[device, name] > len(self._by_id[name[0]]):
+            raise Violation(f"4: {device} got {name} twice")
+        self._receipts.add(received)
 
     def _remove(self, device: tuple[str, str], message: message_pb2.Message) -> None:
         is_acknowledged = self._parts[0].user_data.HasField("acknowledge_messages")
@@ -168,15 +181,24 @@ class Mail:
                 self._world.events[f"refused with {each.result.reason.name}"] += 1
             if not (essence := _essence(part, each)):
                 continue
-            is_new = name not in self._results
-            if self._results.setdefault(name, essence) != essence:
-                message = part.user_data.send_message.message
-                if message.sender_id not in self._reused:
+            if essence in (results := self._results[name]):
+                continue
+            if results:
+                if not self._has_new_sender(part):
                     raise Violation(f"5: {part} was applied again, with {each}")
-                self.repeated.add(message.message_id)
-            if is_new and not is_failed and (kind := part.user_data.WhichOneof("command")):
+                self._world.events["retry after its sender's ID was reused"] += 1
+            results.append(essence)
+            if not is_failed and (kind := part.user_data.WhichOneof("command")):
                 self._world.events[kind] += 1
+                self._revision = each.revision
                 getattr(self, f"_{kind}", lambda *_: None)(request_of(part), each.result)
+
+    def _has_new_sender(self, part: Command) -> bool:
+        """Returns whether a sender's ID was both erased and reused since their send was last accepted."""
+        message = part.user_data.send_message.message
+        earlier = self._by_id.get(message.message_id)
+        times = self._erased.get(message.sender_id, ()), self._reused.get(message.sender_id, ())
+        return bool(earlier) and earlier[-1].time < min(times)
 
     # --- the model ---
 
@@ -185,10 +207,10 @@ class Mail:
 
     def _send_message(self, request, result: SendResult) -> None:
         message = request.message
-        name, sender_id, user_id = message.message_id, message.sender_id, message.user_id
-        self.sent[name] = Sent(
-            len(self.sent), result.revision, message.payload, message.group_id, set(STEADY)
-        )
+        sender_id, user_id = message.sender_id, message.user_id
+        name, time = Accepted(message.message_id, result.revision), (result.accept_ms, result.revision)
+        self.sent[name] = Sent(len(self.sent), time, message.payload, message.group_id, set(STEADY))
+        self._by_id[message.message_id].append(self.sent[name])
         if request.HasField("deliver_time"):
             self._scheduled[name] = sender_id
         sending = sender_id, message.sender_device_id
@@ -204,23 +226,25 @@ class Mail:
             self.history[view].append(name)
 
     def _register_device(self, request, _) -> None:
-        self._reused |= self._erased & {request.user_id}
+        if self._reused.get(request.user_id, ()) < self._erased.get(request.user_id, ()):
+            self._reused[request.user_id] = self._cell.leader.machine.clock_ms, self._revision
 
     _connect_device = _register_device
 
     def _erase_user(self, request, result) -> None:
-        self._erased.add(request.user_id)
         machine = self._cell.leader.machine
+        if result.response.existed:
+            self._erased[request.user_id] = machine.clock_ms, self._revision
         if result.response.existed and machine.shards:
             self.last_erase_ms = max(self.last_erase_ms, machine.clock_ms)
 
     def _edit_message(self, request, _) -> None:
-        sent = self.sent[request.message_id]
+        sent = self._by_id[request.message_id][-1]
         sent.earlier.append(sent.payload)
         sent.payload = request.payload
 
     def _delete_message(self, request, _) -> None:
-        self.sent[request.message_id].payload = None
+        self._by_id[request.message_id][-1].payload = None
 
     def _create_group(self, request, _) -> None:
         self._leave(request.group.group_id, STEADY)
@@ -254,18 +278,22 @@ class Mail:
         if not (sender_id := self._scheduled.get(name)):
             return False
         sent = self.sent[name]
-        return sender_id in self._erased or sender_id in sent.departed or user_id not in sent.followers
+        is_erased = sent.time < self._erased.get(sender_id, ())
+        return is_erased or sender_id in sent.departed or user_id not in sent.followers
 
     def check_at_rest(self) -> None:
         if applied := self._refused.intersection(self._results):
             raise Violation(f"5: {min(applied)!r} was applied, but reported as not applied")
         for device, name in (*self._owed, *self._queued):
             owed, queued = self._owed[device, name], self._queued[device, name]
-            if name in self.repeated or (not queued and self._may_be_cancelled(name, device[0])):
+            if not queued and self._may_be_cancelled(name, device[0]):
                 continue
-            if device[0] in STEADY and owed != queued and (isinstance(name, str) or not self._drops_receipts):
+            is_message = isinstance(name, Accepted)
+            if is_message and name not in self.sent:
+                raise Violation(f"4: {device} got {name}, which was never accepted")
+            if device[0] in STEADY and owed != queued and (is_message or not self._drops_receipts):
                 raise Violation(f"4: {device} got {name} {queued} times instead of {owed}")
         for (device, destination), arrived in self._arrivals.items():
-            names = [each for each in arrived if each not in self._scheduled and each not in self.repeated]
+            names = [each for each in arrived if each not in self._scheduled]
             if names != sorted(names, key=lambda each: self.sent[each].number):
                 raise Violation(f"6: {device} got the messages to {destination} in the order {names}")

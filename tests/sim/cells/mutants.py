@@ -140,7 +140,7 @@ MUTANTS = (
     _mutant("due index left out", *_not_copied("key[0] == 6")),
     _mutant(
         "a new owner does not look at its channels",
-        _edit(indexes._index_rows, "if index_key is None else", "if True else"),
+        _edit(outbox._index_key_of, "if channel.last > channel.confirmed else", "if False else"),
     ),
     _mutant(
         "an inbox accepts any number",
@@ -289,7 +289,7 @@ MUTANTS = (
     ),
     _mutant(
         "a hold does not pause the outbox",
-        _edit(commands.apply, "bool(_hold_id(space))", "False"),
+        _edit(commands.deliver, "bool(_hold_id(space))", "False"),
     ),
     _mutant(
         "the last shard's rows are not found",
@@ -313,7 +313,9 @@ _NAMED = named_users.untraced
 TRACE_MUTANTS = {
     "writes_to_a_peer": _mutant("commands leave no trace", _edit(_NAMED, "found |= named", "pass")),
     "holds_a_lease": _mutant("callers leave no trace", _edit(_NAMED, "{caller}", "set()")),
-    "opens_a_session": _mutant("effects leave no trace", _edit(_NAMED, "_message(each.cell, named)", "pass")),
+    "opens_a_session": _mutant(
+        "effects leave no trace", _edit(named_users._parsed, "_message(command.cell, named)", "pass")
+    ),
     "is_a_contact": _mutant(
         "any command counts as at home",
         _edit(named_users._are_at_home, "len(named) == 1 and table[named.pop()] in shards.COMPLETE", "True"),
@@ -365,7 +367,7 @@ RESTORE_MUTANTS = (
     _mutant("erased users return", _edit(rejoining.is_erased, "return found is not None", "return False")),
     _mutant(
         "a restored cell 0 keeps its auth rows",
-        _edit(rejoin._copy_rows, "if auth_row !=", "if False and auth_row !="),
+        _edit(rejoin._copy_rows, "if [row.value", "if False and [row.value"),
     ),
     _mutant(
         "memberships are not repaired", _edit(references._compare_member, "if joined != listed:", "if False:")

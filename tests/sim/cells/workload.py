@@ -192,7 +192,7 @@ class Workload:
             hello = {"lease_id": lease_id, "may_register": True, "take_over": True}
             if self._count % 2:  # an SSE reader reconnects
                 hello["continued_epoch"] = self._epochs.get(tuple(device.values()), 0)
-            return {"connect_device": device | hello}
+            return {"connect_device": device | hello | {"ephemeral_read_receipts": self._count % 3 > 0}}
         if self._chance.random() < 0.7:
             return {"open_session": device | {"lease_id": self._lease_id}}
         if self._chance.random() < 0.4:

@@ -96,8 +96,7 @@ def _replay(machine: Machine, journal: Journal):
     for _, entry in sorted(journal.items()):
         if entry.kind is EntryKind.CONFIGURATION:
             previous, recorded = recorded, Configuration.decode(entry.data).level
-            if recorded and not previous:
-                machine.initialize(recorded)
+            machine.initialize(recorded, previous)
             level = recorded or 1
         batch = _decode_batch(entry.data) if entry.kind is EntryKind.COMMAND else None
         if batch is None:

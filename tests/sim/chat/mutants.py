@@ -63,11 +63,11 @@ CHAT_MUTANTS = (
     ("a push covers messages sent during its lease", _replaced(push_leases, "_sent", _covers_later_messages)),
     (
         "a crashed worker's entries never return",
-        lambda patch: patch.setitem(timers._HANDLERS, push_feed.TIMER, _stay_leased),
+        lambda patch: patch.setitem(timers.HANDLERS, push_feed.TIMER, _stay_leased),
     ),
     (
         "a blocked message enters the history",
-        _replaced(sends, "_keep", lambda keep, *each: keep(*each[:2], False)),
+        _replaced(sends, "_keep", lambda keep, *each: keep(*each[:2], False, each[3])),
     ),
     ("members see what was sent in their absence", _replaced(history, "show", _without_gaps)),
     ("edits skip the history", _omitted(revisions, "change_entry")),

@@ -137,8 +137,8 @@ class Checker:
                 return entries
 
     async def members(self, group: str) -> set[str]:
-        response = await self._read(group_pb2.ListGroupMembersRequest(group_id=group))
-        return {each.user_id for each in response.members}
+        response = await self._read(group_pb2.ListGroupMembersRequest(group_id=group), "GROUP_NOT_FOUND")
+        return {each.user_id for each in response.members} if response else set()
 
     # --- checks -----------------------------------------------------------------------------------
 
@@ -217,6 +217,11 @@ class Checker:
         for device in account.devices:
             self._check_queue(account, device, await self.pull(account.user, device))
 
+    async def check_removed(self, user: str, device: str) -> None:
+        request = message_pb2.PullMessagesRequest(user_id=user, device_id=device)
+        if await self._read(request, "DEVICE_NOT_FOUND") is not None:
+            self._report(Kind.QUEUE, user, f"still has the queue of {device}")
+
     def _check_queue(self, account: Account, device: str, deliveries: Sequence[message_pb2.Delivery]) -> None:
         user, queue, where = account.user, account.queues[device], f"the queue of {device}"
         found: dict[str, message_pb2.Message] = {}
@@ -286,7 +291,8 @@ class Checker:
             if not least <= summary.unread_count <= most:
                 self._report(Kind.UNREAD, user, f"{where} has {summary.unread_count}, not {least} to {most}")
             marker = self._name_at(summary.last_entry.message, summary.read_revision)
-            if marker != (expected := view.marker and view.marker.name):
+            expected = view.marker and view.marker.name
+            if marker != expected and (expected or marker not in view.earlier_markers):
                 self._report(Kind.MARKER, user, f"has read {where} through {marker}, not {expected}")
         self._record((user, "conversation", name), summary)
 
@@ -388,5 +394,5 @@ class Checker:
             kind = Kind.BLOCKER_READS_FILE
         elif any(account.previous in each.readers for each in file.messages):
             kind = Kind.INHERITED
-        live = [each.send.message for each in file.messages if not each.deleted]
+        live = [each.send.message for each in file.messages if not each.unshared]
         self._report(kind, user, f"{'can' if is_readable else 'cannot'} read {name}, the file of {live}")

@@ -9,12 +9,13 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 
 from kvraft.machine import features
 from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT_AND_GROUPS
 from tests.sim.differential import steps
 from tests.sim.differential.delays import Effects, Outcome, Value
-from tests.sim.differential.steps import DEVICES, is_group
+from tests.sim.differential.steps import DEVICES, PERIOD_S, is_group
 
 ACCEPTED = "OK"
 
@@ -87,6 +88,8 @@ class View:
     log: Log
     shown: dict[str, Outcome] = field(default_factory=dict)
     marker: Entry | None = None
+    earlier_markers: frozenset[str] = frozenset()
+    """Those in deleted groups with the same ID. One may remain, and then precedes every entry."""
     seen_index: int = -1
     """Of the marker or the user's last message, whichever is later."""
     edits: dict[str, list[tuple[str, Outcome]]] = field(default_factory=lambda: defaultdict(list))
@@ -120,6 +123,8 @@ class Account:
     previous: Account | None
     devices: list[str] = field(default_factory=list)
     queues: dict[str, dict[str, Copy]] = field(default_factory=lambda: {each: {} for each in DEVICES})
+    scheduled: dict[str, dict[str, Copy]] = field(default_factory=lambda: {each: {} for each in DEVICES})
+    """By device: the messages that are not due yet."""
     views: dict[str, View] = field(default_factory=dict)
     groups: dict[str, Value] = field(default_factory=lambda: defaultdict(Value))
     markers: dict[str, Value] = field(default_factory=lambda: defaultdict(Value))
@@ -153,6 +158,12 @@ class Group:
     markers: dict[str, Value] = field(default_factory=lambda: defaultdict(Value))
     has_departures: bool = False
     """Whether it may still list an erased member."""
+    deleted: Outcome | None = None
+    """The end of the access that its messages give to files."""
+
+    def has_stayed(self, account: Account, message: Message) -> bool:
+        """Returns whether a user has been a member ever since a message was sent."""
+        return self.members.get(account, inf) <= message.number
 
 
 @dataclass(eq=False)
@@ -163,8 +174,15 @@ class Message:
     sender: Account
     number: int
     accepted: Outcome
+    group: Group | None
+    """A later group with the same ID is another one."""
     readers: dict[Account, Outcome] = field(default_factory=dict)
     deleted: Outcome | None = None
+
+    @property
+    def unshared(self) -> list[Outcome]:
+        """What has ended the access to its file: its deletion, and that of its group."""
+        return [each for each in (self.deleted, self.group and self.group.deleted) if each]
 
 
 @dataclass(eq=False)
@@ -176,7 +194,7 @@ class File:
 
     @property
     def is_referenced(self) -> bool:
-        return any(each.accepted.is_certain and not each.deleted for each in self.messages)
+        return any(each.accepted.is_certain and not each.unshared for each in self.messages)
 
 
 class Model:
@@ -191,6 +209,7 @@ class Model:
         self.messages: dict[str, Message] = {}
         self.files: dict[str, File] = {}
         self.membership_events: set[str] = set()
+        self.elapsed_s = 0
         self._author: Account | None = None
         self._is_held = False
 
@@ -198,6 +217,13 @@ class Model:
 
     def results(self, step: steps.Write) -> set[str]:
         """Returns the possible results of a call: ACCEPTED, or the reason of an error."""
+        if isinstance(step, steps.RemoveDevice):
+            devices = self.accounts[step.user].devices
+            if step.device not in devices:
+                return {"DEVICE_NOT_FOUND"}
+            return {ACCEPTED if len(devices) > 1 else "LAST_DEVICE"}
+        if isinstance(step, steps.AddMember) and self.groups[step.to].deleted:
+            return {"GROUP_NOT_FOUND"}
         if isinstance(step, steps.AddMember) and step.member not in self.accounts:
             return {"USER_NOT_FOUND"}
         if isinstance(step, steps.MarkRead):
@@ -220,6 +246,8 @@ class Model:
     def _result_at_destination(self, step: steps.InConversation) -> str:
         if isinstance(step, steps.Change) and not step.payload and self.level >= features.MESSAGE_LIFETIME:
             return ACCEPTED  # the application deletes any message
+        if is_group(step.to) and self.groups[step.to].deleted:
+            return "GROUP_NOT_FOUND"
         if is_group(step.to) and self.accounts[step.user] not in self.groups[step.to].members:
             return "NOT_MEMBER"
         if not is_group(step.to) and step.to not in self.accounts:
@@ -246,8 +274,8 @@ class Model:
             shared = message.accepted if viewer is file.owner else self._share(message, viewer)
             if shared is None or not shared.is_possible:
                 continue
-            if message.deleted:
-                is_possible |= not eventually and not message.deleted.has_applied
+            if message.unshared:
+                is_possible |= not eventually and not any(each.has_applied for each in message.unshared)
                 continue
             is_possible = True
             has_arrived = viewer is file.owner or (message.accepted.has_applied and shared.has_applied)
@@ -261,8 +289,8 @@ class Model:
         send = message.send
         if not send.history:
             return True
-        if is_group(send.to):
-            logs = [self.groups[send.to].log] if self.groups[send.to].members else []
+        if message.group:
+            logs = [message.group.log]
         else:
             sides = [
                 each for each in ([viewer] if viewer else message.readers) if each in self.accounts.values()
@@ -272,15 +300,16 @@ class Model:
 
     def _share(self, message: Message, viewer: Account) -> Outcome | None:
         """After leaving a group, a user keeps access only through the history."""
-        group = self.groups.get(message.send.to)
-        if group and viewer is not message.sender and not self._is_still_member(message, viewer):
+        group = message.group
+        if (
+            group
+            and viewer is not message.sender
+            and not (group.deleted or group.has_stayed(viewer, message))
+        ):
             entry = group.log.entries.get(message.send.message)
             if entry is None or entry.is_trimmed:
                 return None
         return message.readers.get(viewer)
-
-    def _is_still_member(self, message: Message, account: Account) -> bool:
-        return self.groups[message.send.to].members.get(account, len(self.messages)) <= message.number
 
     # --- steps ------------------------------------------------------------------------------------
 
@@ -291,6 +320,8 @@ class Model:
         match step:
             case steps.Register():
                 response = self._register(step)
+            case steps.RemoveDevice():
+                self._author.devices.remove(step.device)
             case steps.Erase():
                 response = self._erase()
             case steps.Block(scope=0):
@@ -310,8 +341,9 @@ class Model:
             case steps.MarkRead():
                 self._mark_read(step)
             case steps.CreateGroup():
-                self.groups[step.to] = Group(step.to, step.user, step.events, step.retention)
-                self._join(step, "CREATED", (step.user, *step.members))
+                self._create_group(step)
+            case steps.DeleteGroup():
+                response = {"deleted": self._delete_group(step)}
             case steps.AddMember():
                 response = {"added": self._join(step, "ADDED", (step.member,))}
             case steps.RemoveMember():
@@ -320,13 +352,29 @@ class Model:
                 self.groups[step.group].has_departures = False
             case steps.Hold():
                 self._is_held = True
+            case steps.Elapse():
+                self._elapse()
             case steps.Drain():
                 self._is_held = False
                 self.effects.drain()
                 for group in self.groups.values():
                     group.has_departures = False
         self.effects.evaluate()
+        for account in self.accounts.values():
+            self._purge(account)
         return response or {}
+
+    def _purge(self, account: Account) -> None:
+        """Removes what has arrived for a removed device, and the scheduled messages of blocked senders."""
+        for device in DEVICES:
+            copies = [*account.scheduled[device].values()]
+            if device in account.devices:
+                copies = [each for each in copies if account.accepts(each.send.user, each.send.to) == {False}]
+            else:
+                copies += account.queues[device].values()
+            for copy in copies:
+                if not copy.queued.effect.is_in_flight and copy.payload.possible() != {None}:
+                    copy.payload.set(self.effects.issue(account), None)
 
     def _issue(self, account: Account, *sources: object, is_awaited: bool = True) -> Outcome:
         is_own = account is self._author
@@ -363,7 +411,8 @@ class Model:
             for older in account.queues[device].values():
                 if collapse_key and older.collapse_key == collapse_key:
                     older.payload.set(queued, None)
-            copy = account.queues[device][name] = Copy(queued, Value(), send, collapse_key)
+            queues = account.scheduled if send and send.due_s else account.queues
+            copy = queues[device][name] = Copy(queued, Value(), send, collapse_key)
             copy.payload.set(queued, name if send else "")
 
     # --- accounts ---------------------------------------------------------------------------------
@@ -403,7 +452,7 @@ class Model:
 
         author, group = self._author, self.groups.get(step.to)
         accepted = self.effects.issue(step.file, step.to).given(acceptance)
-        message = Message(step, author, len(self.messages), accepted)
+        message = Message(step, author, len(self.messages), accepted, group)
         self.messages[step.message] = message
         if step.file:
             self.files[step.file].messages.append(message)
@@ -425,8 +474,24 @@ class Model:
                 if account is author:
                     view.seen_index = view.log.entries[step.message].index
 
+    def _elapse(self) -> None:
+        """Queues the messages that become due, in the order of their times."""
+        self.elapsed_s += PERIOD_S
+        for message in sorted(self.messages.values(), key=lambda each: each.send.due_s):
+            name, group = message.send.message, message.group
+            for account in message.readers if message.send.due_s <= self.elapsed_s else ():
+                is_canceled = message.sender not in self.accounts.values() or (
+                    group
+                    and not (group.has_stayed(message.sender, message) and group.has_stayed(account, message))
+                )
+                for device, scheduled in account.scheduled.items():
+                    if (copy := scheduled.pop(name, None)) and not is_canceled:
+                        copy.queued = Outcome(self.effects.issue(account).effect, copy.queued.values)
+                        account.queues[device][name] = copy
+
     def _change(self, step: steps.Change) -> dict:
-        message, group = self.messages[step.message], self.groups.get(step.to)
+        message = self.messages[step.message]
+        group = message.group
         if message.deleted:
             return {"deleted": False}
         if group:
@@ -441,25 +506,24 @@ class Model:
             if not group and view and outcome.is_possible:
                 view.log.change(step)
             queued = self._to_devices(account, outcome, step.to)
-            for queue in account.queues.values():
+            for queue in (*account.queues.values(), *account.scheduled.values()):
                 if step.message in queue:
                     queue[step.message].payload.set(queued, step.payload, if_present=True)
                 for copy in queue.values():
                     if copy.collapse_key is message:
                         copy.payload.set(queued, None)
             name, key = change_name(step.message, step.payload), message if has_one_lifetime else None
-            self._enqueue(account, queued.given(notified), name, skip=step.device, collapse_key=key)
+            if message.send.due_s <= self.elapsed_s:
+                self._enqueue(account, queued.given(notified), name, skip=step.device, collapse_key=key)
         if step.payload is None:
             message.deleted = self.effects.issue(message.send.file, step.to)
         return {} if step.payload else {"deleted": True}
 
     def _changed(self, step: steps.Change, message: Message) -> Iterator[tuple]:
         """Yields the users whom a change may reach, whether it does, and whether they get an event."""
-        group = self.groups.get(step.to)
+        group = message.group
         if self.level < features.MESSAGE_LIFETIME:
-            members = (
-                [each for each in group.members if self._is_still_member(message, each)] if group else ()
-            )
+            members = [each for each in group.members if group.has_stayed(each, message)] if group else ()
             yield from ((*each, lambda: {True}) for each in self._participants(step, members))
             return
         for account in message.readers:
@@ -542,7 +606,7 @@ class Model:
             ]
             if not own or account not in group.members or reader not in group.members:
                 return {False}
-            is_current = self._is_still_member(self.messages[own[-1].name], account)
+            is_current = group.has_stayed(account, self.messages[own[-1].name])
             return {True, is_current and own[-1].index not in gaps and own[-1].index >= first_certain}
 
         stored = self.effects.issue(group, step.user).given(lambda: {reader in group.members})
@@ -553,6 +617,31 @@ class Model:
                 yield account, outcome.given(partial(is_notified, account))
 
     # --- groups -----------------------------------------------------------------------------------
+
+    def _create_group(self, step: steps.CreateGroup) -> None:
+        group = self.groups[step.to] = Group(step.to, step.user, step.events, step.retention)
+        self._reset_views(step.to, group.log)
+        self._join(step, "CREATED", (step.user, *step.members))
+
+    def _delete_group(self, step: steps.DeleteGroup) -> bool:
+        """Deletes the memberships and the history. Queued messages stay, and a final event follows them."""
+        group = self.groups[step.to]
+        if group.deleted:
+            return False
+        members = list(group.members)
+        for account in members:
+            self._leave(group, account)
+            account.groups[step.to].set(self._issue(account, step.to, is_awaited=False), None)
+        self._announce(group, membership_name(step.to, "DELETED", (), step.user), members, is_awaited=False)
+        self._reset_views(step.to, Log())
+        group.deleted = self.effects.issue(object(), step.to)
+        return True
+
+    def _reset_views(self, name: str, log: Log) -> None:
+        for account in self.accounts.values():
+            if view := account.views.get(name):
+                markers = view.earlier_markers.union([view.marker.name] if view.marker else ())
+                account.views[name] = View(log, earlier_markers=markers)
 
     def _join(self, step: steps.CreateGroup | steps.AddMember, change: str, users: Iterable[str]) -> int:
         group, accounts = self.groups[step.to], (self.accounts[each] for each in users)
@@ -587,13 +676,15 @@ class Model:
             marker.set(outcome.given(lambda: {account in group.members}), message)
         return True
 
-    def _announce(self, group: Group, name: str, accounts: Iterable[Account]) -> None:
+    def _announce(
+        self, group: Group, name: str, accounts: Iterable[Account], *, is_awaited: bool = True
+    ) -> None:
         if not group.has_events:
             return
         assert name not in self.membership_events, f"two events have the name {name!r}"
         self.membership_events.add(name)
         group.log.append(name, "", group.retention)
         for account in accounts:
-            outcome = self._issue(account, group.name)
-            self._enqueue(account, self._to_devices(account, outcome, group.name), name)
+            outcome = self._issue(account, group.name, is_awaited=is_awaited)
+            self._enqueue(account, self._to_devices(account, outcome, group.name, is_awaited), name)
             account.views.setdefault(group.name, View(group.log)).shown[name] = outcome

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from kvraft.machine.cells import foreign, inbox
+from kvraft.machine.users.accounts import devices
 from kvraft.machine.users.core import incarnations, previews
-from kvraft.machine.users.history import history, retention
+from kvraft.machine.users.groups import memberships, schedules
+from kvraft.machine.users.history import conversations, history, retention
 from kvraft.machine.users.media import media_shares
-from kvraft.machine.users.messages import sends
+from kvraft.machine.users.messages import scheduled, sends
 from kvraft.node.cells import urgent
 from tests.sim.cells.mutants import _edit, _mutant
 
 MUTANTS = (
     _mutant(
         "a send ignores its sender's revision",
-        _edit(foreign.attach, "command.foreign_revision + 1", "0"),
+        _edit(foreign.attach, "revision + 1", "0"),
         _edit(sends._follows, "if not message.group_id:", "if False:"),
     ),
     _mutant(
@@ -28,8 +30,9 @@ MUTANTS = (
     ),
     _mutant(
         "an early effect is applied again",
-        _edit(inbox._advance, "is_done = (", "is_done = False and ("),
+        _edit(inbox._early, "is_done = (", "is_done = False and ("),
     ),
+    _mutant("a merged copy is dropped", _edit(inbox._advance, "if effect.has_copy else", "if False else")),
     _mutant(
         "incarnations are not compared", _edit(incarnations.is_addressed, "if not incarnation:", "if True:")
     ),
@@ -37,11 +40,39 @@ MUTANTS = (
     _mutant("retention does not count late entries", _edit(retention.trim, " + log.unnumbered\n", "\n")),
     _mutant(
         "blocks in other cells are not read",
-        _edit(media_shares._share, "if space.has_foreign_rows and", "if False and"),
+        _edit(media_shares._share, "if has_read_blocks(space):", "if False:"),
     ),
     _mutant(
         "a share waits for its channel",
         _edit(sends._awaits, "[request.message.sender_id, *owner_ids]", "[request.message.sender_id]"),
         _edit(media_shares._remove_share, "space.shards is None or", "True or"),
+    ),
+    _mutant(
+        "a deleted group keeps its history",
+        _edit(memberships.delete_group, "clear=True", "clear=False"),
+    ),
+    _mutant(
+        "a deleted group keeps its files",
+        _edit(memberships.delete_group, "media_links.end_group(space, group_id)", "pass"),
+    ),
+    _mutant(
+        "a delivery counts the messages of a deleted group",
+        _edit(conversations._without_log, "view.last_revision < int.from_bytes(joined)", "False"),
+    ),
+    _mutant(
+        "a removed device keeps its queue",
+        _edit(devices.remove, "yield from queues.remove(space, user_id, device_id)", "0"),
+    ),
+    _mutant(
+        "a scheduled message reaches a former member",
+        _edit(scheduled.is_cancelled, "if message.group_id:", "if False:"),
+    ),
+    _mutant(
+        "a scheduled message outlives its sender's membership",
+        _edit(schedules.cancel, "if sender_ids and", "if False and"),
+    ),
+    _mutant(
+        "a scheduled message outlives its sender",
+        _edit(scheduled.is_cancelled, "if revocations.", "if False and revocations."),
     ),
 )

@@ -19,7 +19,7 @@ from tests.sim.differential.checker import Checker, Kind, destination
 from tests.sim.differential.cluster import Client
 from tests.sim.differential.faults import SKEW_MS_MAX, Faults
 from tests.sim.differential.model import ACCEPTED, Model
-from tests.sim.differential.steps import LARGE_BYTES, is_group
+from tests.sim.differential.steps import LARGE_BYTES, PERIOD_S, is_group
 
 TRACE_COLUMNS = (
     "step, time, cells of the author and the destination, channel back to the author, call, result"
@@ -28,6 +28,8 @@ STEP_S_MAX = 40
 """Longer than any series of lost calls and elections, and shorter than a hold."""
 _PATIENCE_S = (0.3, 2.0)
 """When a user who waits for an effect gets their own channels back, and when all channels."""
+_BACKGROUND_S = 2.0
+"""For what the manual promises within a second: timers, and the news of an erasure in other cells."""
 
 
 @dataclass(frozen=True)
@@ -54,6 +56,7 @@ class Player:
         self._client = Client(world)
         self._checker = Checker(self._model, self._client, self.report, self._record)
         self._index = 0
+        self._start_s = world.epoch_ms // 1_000
         self._awaited = ""
         self._committed = asyncio.Event()
         self.findings: list[Finding] = []
@@ -96,6 +99,12 @@ class Player:
             case steps.Fault():
                 await self._faults.apply(step)
                 self._model.apply(step)
+            case steps.Elapse():
+                await asyncio.sleep(_BACKGROUND_S)
+                self._world.epoch_ms += PERIOD_S * 1_000
+                await asyncio.sleep(_BACKGROUND_S)
+                self._model.apply(step)
+                await self._drain()
             case steps.Drain():
                 await self._drain()
             case steps.AwaitDepartures():
@@ -128,7 +137,10 @@ class Player:
     async def _write(self, step: steps.Write) -> None:
         """Makes a call and the instant replies that follow it, then checks their authors."""
         model, first = self._model, self._index
-        if isinstance(step, steps.Register | steps.Block) and step.user in model.accounts:
+        if (
+            isinstance(step, steps.Register | steps.RemoveDevice | steps.Block)
+            and step.user in model.accounts
+        ):
             await self._checker.check_queues(model.accounts[step.user])  # learns which effects have arrived
         if model.results(step) != {ACCEPTED} or model.awaits_share(step):
             self._world.fault_rate = (
@@ -182,8 +194,13 @@ class Player:
             # In turn, because a queue can prove an arrival that a concurrent read has missed.
             await checker.check_conversations(account, [getattr(step, "to", "")])
             await checker.check_queues(account)
-        if isinstance(step, steps.Register | steps.CreateGroup | steps.AddMember | steps.RemoveMember):
+        if isinstance(
+            step,
+            steps.Register | steps.CreateGroup | steps.DeleteGroup | steps.AddMember | steps.RemoveMember,
+        ):
             await checker.check_groups(account)
+        if isinstance(step, steps.RemoveDevice) and step.device not in account.devices:
+            await checker.check_removed(step.user, step.device)
         if file := getattr(step, "file", ""):
             await checker.check_file(account, file)
 
@@ -192,6 +209,10 @@ class Player:
         match step:
             case steps.Register():
                 return await self._register(step)
+            case steps.RemoveDevice():
+                return await write(session_pb2.RemoveDeviceRequest(device_id=step.device, **user))
+            case steps.DeleteGroup():
+                return await self._delete_group(step)
             case steps.Erase():
                 await asyncio.sleep(2 * SKEW_MS_MAX / 1_000)  # for the same reason as in `_register`
                 return await write(admin_pb2.EraseUserRequest(**user))
@@ -241,6 +262,14 @@ class Player:
         await asyncio.sleep(pause_s)
         return response
 
+    async def _delete_group(self, step: steps.DeleteGroup) -> Message | str:
+        response = await self._client.write(
+            group_pb2.DeleteGroupRequest(group_id=step.to, actor_id=step.user)
+        )
+        if any(each.send.file and each.send.to == step.to for each in self._model.messages.values()):
+            await asyncio.sleep(_BACKGROUND_S)  # a timer ends the access to its files
+        return response
+
     async def _upload(self, step: steps.Upload) -> Message | str:
         """Writes the two commands of an upload. The media store is not simulated."""
         digest = sha256(step.file.encode()).digest()
@@ -267,6 +296,8 @@ class Player:
         )
         if not is_group(step.to):  # for a group, this view reports only the members in its cell
             request.view = message_pb2.SEND_VIEW_SERVICE
+        if step.due_s:
+            request.deliver_time.seconds = self._start_s + step.due_s
         if step.file:
             request.message.media.uri = f"kvraft://media/{model.files[step.file].owner.user}/{step.file}"
         response = await self._client.write(request)

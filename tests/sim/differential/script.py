@@ -13,16 +13,22 @@ from functools import cache
 from itertools import count, permutations
 
 from kvraft.api.shards import shard_of
+from kvraft.machine import features
 from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT, BLOCK_SCOPE_DIRECT_AND_GROUPS
 from tests.sim.differential import steps
 from tests.sim.differential.delays import Value
 from tests.sim.differential.model import ACCEPTED, Account, Model, membership_name
-from tests.sim.differential.steps import CELLS, DEVICES, GROUP_NAMES, SHARDS_PER_CELL, is_group
+from tests.sim.differential.steps import CELLS, DEVICES, GROUP_NAMES, PERIOD_S, SHARDS_PER_CELL, is_group
 
 USER_NAMES = ("ann", "ben", "cy", "di")
 """The first owns the groups, and is never erased."""
 ROUNDS, ACTIONS_PER_ROUND = 3, 16
+LATE_ROUNDS = 2
+"""They also delete groups, remove devices and schedule messages, whose results the model knows from feature
+level 3. They follow the others, so that a seed's script at level 2 is a prefix of that at a higher level."""
 FILES_MAX = 3
+"""Each late round allows one more."""
+_SCOPES = (BLOCK_SCOPE_DIRECT, BLOCK_SCOPE_DIRECT_AND_GROUPS, BLOCK_SCOPE_DIRECT_AND_GROUPS)
 
 
 @dataclass
@@ -41,8 +47,8 @@ def named(prefix: str, shard: int) -> str:
     return next(name for number in count() if shard_of(name := f"{prefix}{number}") == shard)
 
 
-def generate(seed: int) -> Script:
-    return _Generator(seed).run()
+def generate(seed: int, level: int) -> Script:
+    return _Generator(seed).run(LATE_ROUNDS if level >= features.MESSAGE_LIFETIME else 0)
 
 
 def _are_exact(values: Iterable[Value]) -> bool:
@@ -58,8 +64,9 @@ class _Generator:
         self._model, self._script = Model(has_delays=True), Script()
         self._numbers = count(1)
         self._is_held = False
+        self._files_max = FILES_MAX
 
-    def run(self) -> Script:
+    def run(self, late_rounds: int) -> Script:
         chance, owner = self._random, self._users[0]
         for user in self._users:
             for device in DEVICES[: chance.choice((1, 2, 2))]:
@@ -84,12 +91,20 @@ class _Generator:
             self._disturb: 4,
         }
         for _ in range(ROUNDS):
-            self._is_held = chance.random() < 0.3
-            self._add(steps.Hold() if self._is_held else self._stall())
-            for action in chance.choices(list(actions), list(actions.values()), k=ACTIONS_PER_ROUND):
-                action()
-            self._add(steps.Drain())
+            self._round(actions)
+        actions |= {self._schedule: 14, self._remove_device: 5, self._delete_group: 4, self._create_group: 4}
+        for _ in range(late_rounds):
+            self._files_max += 1
+            self._round(actions)
+            self._add(steps.Elapse())
         return self._script
+
+    def _round(self, actions: dict[Callable[[], None], float]) -> None:
+        self._is_held = self._happens(0.3)
+        self._add(steps.Hold() if self._is_held else self._stall())
+        for action in self._random.choices(list(actions), list(actions.values()), k=ACTIONS_PER_ROUND):
+            action()
+        self._add(steps.Drain())
 
     def _add(self, step: steps.Step) -> bool:
         """Appends a step. Returns whether every cluster accepts it."""
@@ -188,9 +203,34 @@ class _Generator:
             if each.accepted.is_certain and model.accounts.get(each.send.user) is each.sender
         ]
         if own:
-            send = self._random.choice(own[-8:])
-            payload = None if send.large or self._happens(0.4) else f"v{next(self._numbers)}"
-            self._add(steps.Change(send.user, send.device, send.to, send.message, payload))
+            self._change_message(self._random.choice(own[-8:]))
+
+    def _change_message(self, send: steps.Send) -> None:
+        """The manual gives no result for an edit in a group whose ID was reused."""
+        is_reused = self._model.messages[send.message].group is not self._model.groups.get(send.to)
+        payload = None if send.large or is_reused or self._happens(0.4) else f"v{next(self._numbers)}"
+        self._add(steps.Change(send.user, send.device, send.to, send.message, payload))
+
+    def _schedule(self) -> None:
+        """Schedules a message for the next `Elapse` or the one after it, and often does what cancels it."""
+        model, chance = self._model, self._random
+        taken = {each.send.due_s for each in model.messages.values()}
+        end_s = model.elapsed_s + PERIOD_S * (2 if not model.elapsed_s and self._happens(0.3) else 1)
+        due_s = chance.choice([each for each in range(end_s - 100, end_s) if each not in taken])
+        step = self._message(self._account(), history=False, due_s=due_s)
+        if not self._add(step):
+            return
+        user = chance.choice([each.user for each in model.messages[step.message].readers])
+        match chance.randrange(6):
+            case 0:
+                self._change_message(step)
+            case 1 if user != step.user:
+                self._add(steps.Block(user, step.user, chance.choice(_SCOPES)))
+                if self._happens(0.7):
+                    self._add(steps.Block(user, step.user, 0))
+            case 2 | 3 if is_group(step.to) and user != self._users[0]:
+                for _ in range(chance.choice((1, 2))):
+                    self._toggle_member(step.to, user)
 
     def _mark_read(self) -> None:
         account = self._account()
@@ -222,7 +262,7 @@ class _Generator:
     # --- files ------------------------------------------------------------------------------------
 
     def _share_file(self) -> None:
-        if len(self._model.files) == FILES_MAX:
+        if len(self._model.files) >= self._files_max:
             self._forward()
             return
         account, file = self._account(), f"f{len(self._model.files) + 1}"
@@ -258,7 +298,7 @@ class _Generator:
         if account.blocks and self._happens(0.6):
             self._add(steps.Block(account.user, self._random.choice(list(account.blocks)), 0))
             return
-        scope = self._random.choice((BLOCK_SCOPE_DIRECT, *2 * [BLOCK_SCOPE_DIRECT_AND_GROUPS]))
+        scope = self._random.choice(_SCOPES)
         self._add(steps.Block(account.user, self._other(account.user), scope))
 
     def _change_members(self) -> None:
@@ -270,6 +310,41 @@ class _Generator:
         change = "ADDED" if not is_member else "LEFT" if actor == user else "REMOVED"
         if membership_name(group, change, [user], actor) not in self._model.membership_events:
             self._add((steps.RemoveMember if is_member else steps.AddMember)(actor, group, user))
+
+    def _delete_group(self) -> None:
+        """Deletes a group, often just after a message or a file, and often reuses its ID."""
+        name, actor = self._random.choice(self._groups), self._random.choice(("", self._users[0]))
+        if membership_name(name, "DELETED", (), actor) in self._model.membership_events:
+            return
+        if self._happens(0.7):
+            account, file = self._account(), f"f{len(self._model.files) + 1}" if self._happens(0.5) else ""
+            if file:
+                self._add(steps.Upload(account.user, file))
+            self._add(self._message(account, name, file=file, history=self._happens(0.5)))
+        self._add(steps.DeleteGroup(actor, name))
+        if self._happens(0.5):
+            self._create_group()
+
+    def _create_group(self) -> None:
+        model, owner = self._model, self._users[0]
+        for group in [each for each in model.groups.values() if each.deleted]:
+            others = [each.user for each in model.accounts.values() if each.user != owner]
+            members = tuple(self._random.sample(others, min(len(others), self._random.choice((2, 3)))))
+            joining = [each for each in members if owner not in model.accounts[each].blocks]
+            if (
+                membership_name(group.name, "CREATED", (owner, *joining), owner)
+                not in model.membership_events
+            ):
+                self._add(steps.CreateGroup(owner, group.name, members, group.has_events, group.retention))
+
+    def _remove_device(self) -> None:
+        """Removes a device, which may be the last or unknown, and often registers it again."""
+        account, device = self._account(), self._random.choice(DEVICES)
+        if self._add(steps.RemoveDevice(account.user, device)):
+            if self._happens(0.3):
+                self._send()
+            if self._happens(0.7):
+                self._add(steps.Register(account.user, device))
 
     def _set_retention(self) -> None:
         self._add(steps.SetRetention(self._account().user, self._random.choice((2, 3))))

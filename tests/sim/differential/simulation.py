@@ -40,6 +40,7 @@ _INCOMPARABLE = (
     "duplicate",
     "erasure_id",
     "removed_rows",
+    "purged_messages",
 )
 """Endings of the names of fields that depend on revisions, clocks, retries or the interleaving in a queue."""
 
@@ -75,7 +76,7 @@ class Result:
     def _trace_of(self, finding: Finding) -> list[str]:
         """Returns the steps that name a user, group, message or file of a finding."""
         words = re.findall(r"\w+", f"{finding.subject} {finding.text}")
-        marks = [*(f"'{each}'" for each in words), "Hold(", "Drain(", "Move("]
+        marks = [*(f"'{each}'" for each in words), "Hold(", "Drain(", "Elapse(", "Move("]
         return [
             f"  {index:5} {line[:170]}"
             for index, line in self.traces[finding.cells].items()
@@ -84,9 +85,9 @@ class Result:
         ]
 
 
-def run(seed: int, level: int = features.LATEST) -> Result:
-    """Runs a seed at a feature level."""
-    script, events = generate(seed), Counter[str]()
+def run(seed: int, level: int = features.LATEST, script: Script | None = None) -> Result:
+    """Runs a seed at a feature level. `script` replaces the seed's own."""
+    script, events = script or generate(seed, level), Counter[str]()
     one, many = (_play(seed, level, cells, script, events) for cells in (1, steps.CELLS))
     findings = one.findings + many.findings
     for key in sorted(script.exact & one.observations.keys() & many.observations.keys()):

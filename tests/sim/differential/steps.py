@@ -10,6 +10,8 @@ CELLS, SHARDS_PER_CELL = 3, 4
 """Cell N starts with the shards from 4 N. The first of them has only background traffic."""
 QUEUE_BYTES, LARGE_BYTES = 100_000, 60_000
 """A queue has room for one large message, and for all others of a run."""
+PERIOD_S = 3_600
+"""By how much `Elapse` advances the clocks. The other steps of a run together take far less."""
 
 
 def is_group(name: str) -> bool:
@@ -39,6 +41,11 @@ class Write(Step):
 
 @dataclass(frozen=True)
 class Register(Write):
+    device: str
+
+
+@dataclass(frozen=True)
+class RemoveDevice(Write):
     device: str
 
 
@@ -88,6 +95,8 @@ class Send(InConversation):
     file: str = ""
     answers: str = ""
     """The message of the previous step. This one is sent as soon as that one is in the device's queue."""
+    due_s: int = 0
+    """The `deliver_time` of a scheduled message, from the start of the run."""
 
 
 @dataclass(frozen=True)
@@ -107,6 +116,11 @@ class CreateGroup(Write):
     members: tuple[str, ...]
     events: bool = False
     retention: int = 0
+
+
+@dataclass(frozen=True)
+class DeleteGroup(Write):
+    to: str
 
 
 @dataclass(frozen=True)
@@ -131,6 +145,11 @@ class AwaitDepartures(Step):
 @dataclass(frozen=True)
 class Drain(Step):
     """Ends a hold, waits until no effect is in flight, and checks every user."""
+
+
+@dataclass(frozen=True)
+class Elapse(Drain):
+    """Follows a `Drain`. Advances all clocks by `PERIOD_S` first, so that scheduled messages become due."""
 
 
 @dataclass(frozen=True)

@@ -8,12 +8,13 @@ from typing import Any
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine import features
 from kvraft.machine.caller import END_USER
 from kvraft.machine.results import Answer, Failed
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import EntryKind
 from tests.sim.history import Violation
-from tests.sim.host import World
+from tests.sim.host import EPOCH_MS, World
 from tests.sim.hostile import submit
 from tests.sim.laws import Journal
 from tests.sim.timeline import SECOND_US
@@ -28,9 +29,11 @@ EXPECTED = {
 
 
 def _command(user_id: str, blocked_id: str) -> bytes:
-    """Revokes an unregistered device, registers it twice, collapses across senders, and adds a user to the
-    group of someone blocked."""
+    """Revokes an unregistered device, registers it twice, collapses across senders, adds a user to the
+    group of someone blocked, and blocks the sender of a scheduled message."""
     phone = {"user_id": user_id, "device_id": "phone"}
+    blocked_phone = phone | {"user_id": blocked_id}
+    later = {"message_id": "m", "sender_id": "d", "user_id": blocked_id}
 
     def send(sender_id: str) -> dict[str, Any]:
         message = {"message_id": "m", "sender_id": sender_id, "user_id": user_id}
@@ -41,7 +44,7 @@ def _command(user_id: str, blocked_id: str) -> bytes:
         {"revoke_sessions": phone},
         {"register_device": phone},
         {"register_device": phone | {"device_id": "tv"}},
-        {"register_device": phone | {"user_id": blocked_id}},
+        {"register_device": blocked_phone},
         send("a"),
         {"remove_device": phone},
         {"register_device": phone},
@@ -51,6 +54,9 @@ def _command(user_id: str, blocked_id: str) -> bytes:
         {"create_group": {"group": {"group_id": user_id}, "owner_id": blocked_id, "member_ids": [user_id]}},
         {"purge_queue": phone},
         {"acknowledge_messages": phone},
+        {"send_message": {"message": later, "deliver_time": {"seconds": EPOCH_MS // 1_000 + 86_400}}},
+        {"block_user": {"user_id": blocked_id, "blocked_id": "d"}},
+        {"purge_queue": blocked_phone},
     ]
     commands = [{"user_data": step} for step in steps]
     return command_pb2.Command(list={"commands": commands}, principal=END_USER + "a").SerializeToString()
@@ -69,14 +75,16 @@ class FeatureProbe:
 
     def check(self, journal: Journal) -> None:
         """Raises Violation."""
-        level = 1
+        level, recorded, is_standard = 1, 0, False
         for index, entry in sorted(journal.items()):
             if entry.kind is EntryKind.CONFIGURATION:
-                level = Configuration.decode(entry.data).level or 1
+                is_new, recorded = not recorded, Configuration.decode(entry.data).level
+                level = recorded or 1
+                is_standard |= level == features.MESSAGE_LIFETIME or (is_new and level == features.LATEST)
             for command, observed in self._observed.items():
                 if command in entry.data:
                     self._world.report.events[f"probe at feature level {level}"] += 1
-                    if observed != EXPECTED[min(level, 2)]:
+                    if observed != EXPECTED[min(level, 2)] | {"scheduled": int(not is_standard)}:
                         raise Violation(f"entry {index} at feature level {level} resulted in {observed}")
 
     def _step(self) -> None:
@@ -88,11 +96,14 @@ class FeatureProbe:
 
         def answered(answer: Answer | RequestError) -> None:
             if isinstance(answer, Answer):
-                created, purged, acknowledged = (each.result.response for each in answer.result.answers[-3:])
+                created, purged, acknowledged, scheduled = (
+                    answer.result.answers[at].result.response for at in (-6, -5, -4, -1)
+                )
                 self._observed[command] = {
                     "members": created.group.member_count,
                     "messages": purged.purged,
                     "last_seq": acknowledged.ack_floor,
+                    "scheduled": scheduled.unscheduled,
                     "revoked": not isinstance(answer.result.answers[1].result, Failed),
                 }
 

@@ -7,8 +7,10 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from kvraft.machine import features, machine
+from kvraft.machine import features
 from kvraft.machine.users.accounts import blocks
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import policy
 from kvraft.machine.users.core.space import Touched
 from kvraft.machine.users.messages import deduplication
 from kvraft.machine.users.queues import bodies
@@ -101,7 +103,7 @@ def _numbers_are_given_twice(patch: Patch) -> None:
 
 
 def _rights_count_at_the_door_alone(patch: Patch) -> None:
-    patch.setattr(machine, "rights_changed", lambda *_: False)
+    patch.setattr(revocations, "rights_changed", lambda *_: False)
 
 
 def _applies_at_the_latest_level(patch: Patch) -> None:
@@ -140,4 +142,9 @@ MAIL_MUTANTS: tuple[tuple[str, Callable[[Patch], None]], ...] = (
     ("a re-registered device reuses numbers", _feature_from("MONOTONIC_SEQUENCES", 3)),
     ("an end user collapses another's message", _feature_from("SENDER_COLLAPSE_KEYS", 3)),
     ("a blocked user adds the blocker to a group", _feature_from("BLOCKED_INVITATIONS", 3)),
+    (
+        "an upgrade loses the legacy policy",
+        lambda patch: patch.setattr(policy, "initialize", lambda *_: None),
+    ),
+    ("every cluster has the legacy policy", lambda patch: patch.setattr(policy, "is_legacy", lambda _: True)),
 )

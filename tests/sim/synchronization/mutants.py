@@ -19,7 +19,7 @@ def _without(function: Callable, call: str) -> Mutant:
 
 
 MUTANTS = (
-    (1, _without(read_markers.mark_read, "journal.add")),
+    (1, _without(read_markers._store, "journal.add")),
     (1, _without(read_markers._receive, "journal.add")),
     (1, _without(revisions.change_entry, "journal.add_entry")),
     (1, _without(versions.note_edit, "journal.add_entry")),

@@ -90,6 +90,7 @@ def test_the_unit_may_write_to_the_media_store(tmp_path: Path) -> None:
     assert 'ReadWritePaths="-/srv/chat media"' in (tmp_path / "chat/node1/kvraft.service").read_text()
 
 
+@pytest.mark.needs("tar")
 def test_a_failed_installation_can_be_retried_and_a_complete_one_is_kept(tmp_path: Path) -> None:
     directory, hosts, temporary = tmp_path / "my chat", Hosts(tmp_path / "hosts"), tmp_path / "my temp"
     init(directory, "a", "--cluster-name=chat")

@@ -20,13 +20,13 @@ from tests.unit.proxy.test_batch_calls import until
 class Phone(Exchange):
     """A connection that has sent its hello."""
 
-    def __init__(self, gateway: Gateway, device_id: str) -> None:
+    def __init__(self, gateway: Gateway, device_id: str, **hello: Any) -> None:
         super().__init__(gateway, "WS /v1/device", {}, {"type": "websocket.connect"})
         self.is_reading = asyncio.Event()
         self.is_reading.set()
         self.frames: list[dict[str, Any]] = []
         self._arrived = asyncio.Event()
-        self.frame(hello={"userId": "ann", "deviceId": device_id})
+        self.frame(hello={"userId": "ann", "deviceId": device_id, **hello})
 
     async def _send(self, event: Any) -> None:
         await self.is_reading.wait()
@@ -54,8 +54,8 @@ class Phones:
         self.gateway = gateway
         self.all: list[Phone] = []
 
-    async def connect(self, device_id: str = "phone") -> Phone:
-        self.all.append(phone := Phone(self.gateway, device_id))
+    async def connect(self, device_id: str = "phone", **hello: Any) -> Phone:
+        self.all.append(phone := Phone(self.gateway, device_id, **hello))
         await phone.first("ready", "close")
         return phone
 
@@ -118,6 +118,41 @@ def test_reads_that_wait_for_a_slow_reader_do_not_time_out(monkeypatch: pytest.M
             phone.is_reading.set()
             await until(lambda: len(phone.results) == 5)
             assert [each.get("error") for each in phone.results] == [None] * 5
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("has_ephemeral_receipts", [False, True])
+def test_a_slow_reader_is_asked_to_synchronize_if_it_may_have_missed_receipts(
+    has_ephemeral_receipts: bool,
+) -> None:
+    async def story() -> None:
+        async with phones() as site:
+            gateway, laptop = site.gateway, await site.connect("laptop")
+            phone = await site.connect(ephemeralReadReceipts=has_ephemeral_receipts)
+            await Exchange(gateway, "PUT /v1/keys/k", {}, body(bytes(600_000))).response()
+            phone.is_reading.clear()
+            phone.frame(calls=[{"id": 1, "method": "Get", "request": {"key": "aw=="}}])
+            await until(lambda: gateway._meters.ended["Get", "OK"] == 1)
+            message = {
+                "messageId": "m",
+                "userId": "ann",
+                "contentType": "CONTENT_TYPE_TEXT",
+                "payload": "aw==",
+            }
+            for call_id in (1, 2, 3):  # the later ones give the earlier deliveries time to arrive
+                request = {"message": message, "ephemeral": True}
+                laptop.frame(calls=[{"id": call_id, "method": "SendMessage", "request": request}])
+                await until(lambda count=call_id: len(laptop.results) == count)
+            assert not any("error" in each for each in laptop.results)
+            phone.is_reading.set()
+            await until(lambda: phone.results)
+            phone.frame(ping=1)
+            await phone.first("pong")
+            events = [
+                each["message"].get("event") for frame in phone.frames for each in frame.get("deliveries", ())
+            ]
+            assert [list(each) for each in events if each] == [["synchronize"]] * has_ephemeral_receipts
 
     asyncio.run(story())
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 import socket
 import subprocess
 from pathlib import Path
@@ -12,11 +11,9 @@ import pytest
 
 from kvraft.process import exit_codes
 from kvraft.process.supervisor import Supervisor
+from tests.requirements import program
 
 UNIT = Path(__file__).parents[3] / "deploy" / "systemd" / "kvraft.service"
-needs_systemd = pytest.mark.skipif(
-    shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed (Debian: systemd)"
-)
 
 
 @pytest.mark.parametrize("is_abstract", [False, True])
@@ -40,12 +37,12 @@ def test_a_restart_is_not_tried_where_it_does_not_help() -> None:
     assert set(map(int, codes.split())) == {code for code in exit_codes.MEANINGS if code < 100} - cured
 
 
-@needs_systemd
+@pytest.mark.needs("systemd")
 @pytest.mark.parametrize("source", sorted(UNIT.parent.glob("*.service")), ids=lambda path: path.name)
 def test_a_unit_is_sound_and_leaves_little_to_an_attacker(source: Path, tmp_path: Path) -> None:
     assert "ProcSubset=" not in source.read_text(), "process metrics need /proc/stat"
     unit = tmp_path / source.name
-    unit.write_text(re.sub(r"/opt/kvraft/bin/\w+", shutil.which("true") or "/bin/true", source.read_text()))
+    unit.write_text(re.sub(r"/opt/kvraft/bin/\w+", program("true"), source.read_text()))
     verified = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", unit], capture_output=True, text=True, check=False
     )

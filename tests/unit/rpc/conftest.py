@@ -12,6 +12,7 @@ from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
 from kvraft.rpc.gate import Gate
+from kvraft.rpc.sending import READER_TIMEOUT_S
 from kvraft.v1 import (
     admin_pb2_grpc,
     client_pb2_grpc,
@@ -33,7 +34,6 @@ from tests.unit.rpc.whole_port import port, runner
 __all__ = ["port", "runner"]
 
 MESSAGE_BYTES_MAX = (4 << 20) + (64 << 10)
-READER_TIMEOUT_S = 0.2
 OPTIONS = [
     ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
     ("grpc.max_send_message_length", MESSAGE_BYTES_MAX),
@@ -104,18 +104,26 @@ class Service:
         return self.runner.run(call())
 
 
+@pytest.fixture
+def reader_timeout_s() -> float:
+    """Only a test of the timeout may shorten it: it also fires if the process stalls during a write."""
+    return READER_TIMEOUT_S
+
+
 @pytest.fixture(params=TRANSPORTS)
-def service(request: pytest.FixtureRequest) -> Iterator[Service]:
+def service(request: pytest.FixtureRequest, reader_timeout_s: float) -> Iterator[Service]:
     with asyncio.Runner() as runner:
         node = FakeNode()
-        server, channel, gate, address = runner.run(_serve(node, request.param))
+        server, channel, gate, address = runner.run(_serve(node, request.param, reader_timeout_s))
         yield Service(runner, node, channel, gate, address)
         runner.run(_stop(server, channel))
 
 
-async def _serve(node: FakeNode, transport: str) -> tuple[grpc.aio.Server, grpc.aio.Channel, Gate, str]:
+async def _serve(
+    node: FakeNode, transport: str, reader_timeout_s: float
+) -> tuple[grpc.aio.Server, grpc.aio.Channel, Gate, str]:
     server = new_server(transport)
-    gate = client_port(server, node, log=_Log(), reader_timeout_s=READER_TIMEOUT_S).gate
+    gate = client_port(server, node, log=_Log(), reader_timeout_s=reader_timeout_s).gate
     port = server.add_insecure_port(node_address())
     await server.start()
     address = reached_at(f"127.0.0.1:{port}")

@@ -26,6 +26,7 @@ def test_reads_that_are_not_forwarded_are_those_that_reach_other_cells_themselve
     assert {name for name, route in reads.items() if route is Route.CONTACTED} == {
         "Backup",
         "CheckState",
+        "PreviewLifetimePolicy",
         "GetErasure",
         "HashLog",
         "ListAuditEntries",

@@ -13,7 +13,7 @@ import pytest
 from kvraft.internal.v1 import command_pb2
 from kvraft.node.sharing import Share
 from kvraft.v1 import common_pb2, kv_pb2
-from tests.unit.rpc.conftest import READER_TIMEOUT_S, Failed, Service
+from tests.unit.rpc.conftest import Failed, Service
 from tests.unit.rpc.fake_node import FakeNode, put_rows
 
 LINEARIZABLE = common_pb2.CONSISTENCY_LINEARIZABLE
@@ -358,6 +358,7 @@ def test_a_stream_outlives_the_state_it_began_with(service: Service) -> None:
     assert not page(service).kvs
 
 
+@pytest.mark.parametrize("reader_timeout_s", [0.2])
 def test_a_caller_that_reads_nothing_is_cut_off(service: Service) -> None:
     put_rows(service.node, 60, value=b"v" * (1 << 20))
 
@@ -365,7 +366,7 @@ def test_a_caller_that_reads_nothing_is_cut_off(service: Service) -> None:
         call = service.kv.StreamRange(kv_pb2.StreamRangeRequest())
         await call.read()
         view = service.node.state.views[0]
-        async with asyncio.timeout(10 * READER_TIMEOUT_S):
+        async with asyncio.timeout(2):
             await view.closed.wait()
         await rest_of(call)
 
@@ -374,7 +375,7 @@ def test_a_caller_that_reads_nothing_is_cut_off(service: Service) -> None:
     assert (raised.value.code, raised.value.reason) == (grpc.StatusCode.UNAVAILABLE, "SLOW_READER")
 
 
-def test_a_cancelled_stream_lets_go_of_its_view(service: Service) -> None:
+def test_a_cancelled_stream_lets_go_of_its_view(service: Service, reader_timeout_s: float) -> None:
     put_rows(service.node, 60, value=b"v" * (1 << 20))
 
     async def cancel() -> None:
@@ -382,7 +383,7 @@ def test_a_cancelled_stream_lets_go_of_its_view(service: Service) -> None:
         await call.read()
         call.cancel()
         view = service.node.state.views[0]
-        async with asyncio.timeout(READER_TIMEOUT_S):
+        async with asyncio.timeout(reader_timeout_s / 2):  # the timeout would also close it
             await view.closed.wait()
 
     service.runner.run(cancel())

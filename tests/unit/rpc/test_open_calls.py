@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
 from hashlib import sha256
 from types import SimpleNamespace
 from typing import Any
@@ -13,7 +14,9 @@ from structlog.testing import CapturingLogger
 
 from kvraft.api import errors
 from kvraft.api.authorization import CLIENT_HEADER, FIND_LEADER_HEADER
+from kvraft.client import Client, OutcomeUnknown, Unauthenticated
 from kvraft.rpc import calls, logout
+from kvraft.rpc.pipeline_service import PipelineServicer
 from kvraft.v1 import (
     auth_pb2,
     cluster_pb2,
@@ -110,6 +113,65 @@ def test_open_calls_end_without_another_delivery(event: str, is_idle: bool) -> N
             for call in (stream, pipeline):
                 ended = await outcome(call)
                 assert (ended.reason, ended.metadata["cause"]) == ("RIGHTS_CHANGED", reason)
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("earlier_writes", [0, 2])
+@pytest.mark.parametrize("event", ["auth enabled", "token deleted"])
+def test_a_write_that_crosses_the_end_of_its_stream_is_not_in_doubt(
+    event: str, earlier_writes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The refusal of the retry cannot settle the first attempt, so the end of the stream must."""
+    token, command, reason = EVENTS[event]
+    serve = PipelineServicer._serve
+
+    async def story() -> None:
+        async def with_delay(requests: AsyncIterator[Any]) -> AsyncIterator[Any]:
+            async for request in requests:
+                if request.writes.commands[0].put.key == b"late":
+                    port.node.do(**command)
+                    port.look()
+                    await asyncio.Event().wait()
+                yield request
+
+        monkeypatch.setattr(
+            PipelineServicer, "_serve", lambda self, requests, *rest: serve(self, with_delay(requests), *rest)
+        )
+        async with secured_port() as port, Client(port.address, token=token or None) as client:
+            if not token:
+                port.node.do(disable_auth={})
+            for _ in range(earlier_writes):
+                await client.kv.put(b"early", b"value")
+            with pytest.raises(Unauthenticated) as refused:
+                await client.kv.put(b"late", b"value")
+            assert (refused.value.reason, refused.value.applied) == (reason, "no")
+            assert not (await port.ask("admin", kv_pb2.GetRequest(key=b"late"))).HasField("kv")
+
+    asyncio.run(story())
+
+
+def test_a_write_that_was_read_before_the_end_of_its_stream_is_in_doubt(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    token, command, _ = EVENTS["token deleted"]
+    monkeypatch.setattr(calls, "DRAIN_S", 0)
+
+    async def story() -> None:
+        async with secured_port() as port, Client(port.address, token=token) as client:
+            await client.kv.put(b"early", b"value")
+            write = port.node.write
+
+            async def without_response(*arguments: Any, **options: Any) -> None:
+                await write(*arguments, **options)
+                port.node.do(**command)
+                port.look()
+                await asyncio.Event().wait()
+
+            monkeypatch.setattr(port.node, "write", without_response)
+            with pytest.raises(OutcomeUnknown):
+                await client.kv.put(b"late", b"value")
+            assert (await port.ask("admin", kv_pb2.GetRequest(key=b"late"))).HasField("kv")
 
     asyncio.run(story())
 

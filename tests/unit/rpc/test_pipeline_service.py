@@ -283,6 +283,7 @@ def test_answers_come_as_they_are_ready_and_a_window_bounds_what_is_under_way(
     assert sorted(tags) == list(range(1, 9))
 
 
+@pytest.mark.parametrize("reader_timeout_s", [0.2])
 def test_a_caller_that_does_not_read_is_cut_off(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
     pipeline(service, writes(1, put(b"k", bytes(1 << 20))))
     given_up = asyncio.Event()

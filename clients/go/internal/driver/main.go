@@ -33,6 +33,7 @@ type request struct {
 	LeaseID       uint64  `json:"lease_id"`
 	UserID        string  `json:"user_id"`
 	DeviceID      string  `json:"device_id"`
+	IsWorker      bool    `json:"is_worker"`
 	SenderID      string  `json:"sender_id"`
 	MessageID     string  `json:"message_id"`
 	Text          string  `json:"text"`
@@ -140,7 +141,8 @@ func (r request) serve(ctx context.Context, me *running) (object, error) {
 		}})
 		return object{"revision": sent.GetHeader().GetRevision(), "duplicate": sent.GetDuplicate()}, err
 	case "receive":
-		for message, err := range client.Receive(ctx, kvraft.Device{UserID: r.UserID, DeviceID: r.DeviceID}) {
+		device := kvraft.Device{UserID: r.UserID, DeviceID: r.DeviceID, FailOnDisconnect: r.IsWorker}
+		for message, err := range client.Receive(ctx, device) {
 			if err != nil {
 				return object{}, err
 			}

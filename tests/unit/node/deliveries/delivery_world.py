@@ -153,6 +153,7 @@ class Receiver:
         number: int = 1,
         messages: int = 100,
         window_bytes: int = 4 << 20,
+        fail_on_disconnect: bool = False,
     ) -> None:
         order = AttachOrder(
             attachment_id=number,
@@ -161,6 +162,8 @@ class Receiver:
             epoch=epoch,
             window_messages=messages,
             window_bytes=window_bytes,
+            fail_on_disconnect=fail_on_disconnect,
+            fail_on_detach=fail_on_disconnect,
         )
         self.world.hub.attach(self.stream, order)
 

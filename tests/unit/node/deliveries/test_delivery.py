@@ -6,6 +6,7 @@ import pytest
 
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
+from kvraft.machine.users.core.space import Touched
 from kvraft.node.deliveries import delivery_stream
 from kvraft.node.deliveries.events import CommandRefused
 from kvraft.node.sharing import Share
@@ -437,6 +438,18 @@ def test_a_lost_connection_is_not_a_failed_delivery(world: World) -> None:
     assert (world.queue().live, world.queue().dead) == (2, 0)
 
 
+def test_on_request_a_lost_connection_fails_the_oldest_message_that_was_sent(world: World) -> None:
+    world.send(2)
+    world.receiver(fail_on_disconnect=True).stream.close()
+    assert world.commit() == []
+    for attempt in range(1, 21):
+        bob = world.receiver(fail_on_disconnect=True)
+        assert [(each.seq, each.attempt) for each in bob.deliveries()] == [(1, attempt), (2, 1)]
+        bob.stream.close()
+        world.commit()
+    assert (world.receiver().seqs(), world.queue().dead) == ([2], 1)
+
+
 def test_an_orderly_detach_counts_nothing_and_waits_for_confirmation(world: World) -> None:
     world.send(3)
     bob = world.receiver()
@@ -624,3 +637,16 @@ def test_ephemeral_messages_are_dropped_where_there_is_no_room(world: World) -> 
     typing = message_pb2.Message(message_id="t", sender_id="alice", user_id="bob", payload=bytes(60_000))
     given = [world.hub.hand_over(typing, [BOB]) for _ in range(5)]
     assert given == [1, 1, 0, 0, 0]
+
+
+def test_a_full_stream_gets_one_request_to_synchronize_for_the_receipts_that_it_misses(world: World) -> None:
+    bob, touched = world.receiver(), Touched()
+    bob.take()
+    events = [message_pb2.Message(event={"read": {"through_revision": each}}) for each in range(1, 10_001)]
+    touched.receipts.extend((BOB, each.SerializeToString()) for each in events)
+    world.hub.publish(touched)
+    *receipts, last = bob.deliveries()
+    assert 0 < len(receipts) < len(events)
+    assert [each.message for each in receipts] == events[: len(receipts)]
+    assert last.message.event.HasField("synchronize")
+    assert {(each.seq, each.ephemeral) for each in (*receipts, last)} == {(0, True)}

@@ -272,8 +272,12 @@ def test_a_client_that_asks_for_nothing_more_is_served_while_it_is_attached() ->
     with_world(scenario)
 
 
-def test_a_connection_that_breaks_ends_its_attachment_and_counts_no_failure() -> None:
+@pytest.mark.parametrize(("level", "failures"), [(2, 1), (3, 0)])
+def test_a_broken_connection_counts_as_a_failure_only_under_the_legacy_policy(
+    level: int, failures: int
+) -> None:
     async def scenario(world: World) -> None:
+        world.node.told.feature_level = level
         epoch = await world.device("phone")
         await world.send()
         receiving = world.receive()
@@ -284,7 +288,7 @@ def test_a_connection_that_breaks_ends_its_attachment_and_counts_no_failure() ->
         while world.node.deliveries.attachment_count:
             await world.messages.GetQueue(request)  # the node notices when it does
         await world.send()  # a failure would have been proposed before it
-        assert (await world.messages.GetQueue(request)).queue.attempts == 0
+        assert (await world.messages.GetQueue(request)).queue.attempts == failures
 
     with_world(scenario)
 

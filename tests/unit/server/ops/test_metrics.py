@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -68,7 +67,7 @@ def test_each_panel_asks_for_something() -> None:
     assert [panel["title"] for panel in panels if not panel["targets"]] == []
 
 
-@pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed (Debian: prometheus)")
+@pytest.mark.needs("prometheus")
 @pytest.mark.nightly
 def test_alerts_come_when_they_must_and_not_before() -> None:
     ran = subprocess.run(

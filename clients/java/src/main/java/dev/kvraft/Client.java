@@ -232,7 +232,17 @@ public final class Client implements AutoCloseable {
      * redelivered to the next receiver.
      */
     public Feed<ReceivedMessage> receive(Device device) {
-        return new Inbox(this, inboxes, nodes, lastInbox.incrementAndGet(), device);
+        return receive(device, false);
+    }
+
+    /**
+     * Like {@link #receive(Device)}.
+     *
+     * @param failOnDisconnect whether the end of the receiver counts as a failed delivery of the oldest unanswered
+     *     message, so that a message on which a worker keeps crashing becomes a dead letter
+     */
+    public Feed<ReceivedMessage> receive(Device device, boolean failOnDisconnect) {
+        return new Inbox(this, inboxes, nodes, lastInbox.incrementAndGet(), device, failOnDisconnect);
     }
 
     /**

@@ -31,6 +31,7 @@ final class Inbox extends Feed<ReceivedMessage> {
     private final Inboxes all;
     private final Nodes nodes;
     private final Device device;
+    private final boolean failOnDisconnect;
     /** What is in the queue and was handed out, by number. */
     private final TreeMap<Long, ReceivedMessage> messages = new TreeMap<>();
     /** The highest number of this attachment: no later one can be acknowledged. */
@@ -45,13 +46,14 @@ final class Inbox extends Feed<ReceivedMessage> {
     private boolean isLeaving;
     private boolean isOver;
 
-    Inbox(Client client, Inboxes all, Nodes nodes, long id, Device device) {
+    Inbox(Client client, Inboxes all, Nodes nodes, long id, Device device, boolean failOnDisconnect) {
         super(nodes);
         this.client = client;
         this.all = all;
         this.nodes = nodes;
         this.id = id;
         this.device = device;
+        this.failOnDisconnect = failOnDisconnect;
         epoch = device.epoch();
     }
 
@@ -176,7 +178,8 @@ final class Inbox extends Feed<ReceivedMessage> {
                         .setUserId(device.userId())
                         .setDeviceId(device.deviceId())
                         .setEpoch(epoch)
-                        .setWindowMessages(device.window()))
+                        .setWindowMessages(device.window())
+                        .setFailOnDisconnect(failOnDisconnect))
                 .build();
     }
 

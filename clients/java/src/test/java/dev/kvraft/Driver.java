@@ -50,6 +50,7 @@ public final class Driver {
             long leaseId,
             String userId,
             String deviceId,
+            boolean isWorker,
             String senderId,
             String messageId,
             String text,
@@ -200,7 +201,8 @@ public final class Driver {
     private CompletableFuture<?> receive(Request request) {
         Map<Long, ReceivedMessage> messages = new ConcurrentHashMap<>();
         received.put(request.id, messages);
-        return follow(request, client.receive(new Device(request.userId, request.deviceId)), message -> {
+        Device device = new Device(request.userId, request.deviceId);
+        return follow(request, client.receive(device, request.isWorker), message -> {
             messages.put(message.seq(), message);
             String id = message.message().getMessageId();
             var said =

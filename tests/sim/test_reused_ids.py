@@ -1,0 +1,59 @@
+"""The retry of a send whose sender's ID gets a new owner, as the checker of the cells simulator sees it."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+import pytest
+
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine.users.messages.deduplication import SendRecord
+from tests.sim.cells.clients import Clients
+from tests.sim.cells.cluster import World
+from tests.sim.cells.mail import Mail
+from tests.sim.cells.mutants import _edit
+from tests.sim.cells.simulation import run
+from tests.sim.cells.workload import STEADY, USERS
+
+SENDER = USERS[-1]
+STORIES = {
+    "send erase register send send": 1,
+    "send erase send": 0,
+    "erase register send send": 0,
+    "erase register send erase send": 0,
+    "erase send register erase send": 1,
+    "send erase register send erase register send": 2,
+}
+"""The operations, and how often the message is accepted again."""
+
+
+async def story(operations: str, world: World, mail: Mail) -> None:
+    await Clients(world, mail).set_up()
+    message = {"message_id": "m1", "sender_id": SENDER, "user_id": STEADY[0], "content_type": 1}
+    for number, operation in enumerate(operations.split(), 1_000):
+        user = {"user_id": SENDER, "request_id": {"sequence": number}}
+        commands = {
+            "send": {"send_message": {"message": message | {"payload": b"1"}, "keep_history": True}},
+            "erase": {"erase_user": user},
+            "register": {"register_device": user | {"device_id": "phone"}},
+        }
+        world.cells[0].leader.write(
+            Command(user_data=commands[operation]).SerializeToString(), lambda _: None
+        )
+        await asyncio.sleep(0.2)
+    mail.check_at_rest()
+
+
+@pytest.mark.parametrize(("operations", "count"), STORIES.items())
+def test_each_owner_of_an_id_sends_a_message_once(operations: str, count: int) -> None:
+    result = run(1, story=partial(story, operations))
+    assert result.failure is None
+    assert result.events["send_message"] == 1 + count
+
+
+@pytest.mark.parametrize("operations", [each for each in STORIES if each.endswith("send send")])
+def test_a_duplicate_from_the_new_owner_is_detected(operations: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    always_void = "if revocations.find(state, message.sender_id).reuse_time_ms: return True\n    is_other ="
+    _edit(SendRecord._is_void, "is_other =", always_void)(monkeypatch)
+    assert "applied again" in str(run(1, story=partial(story, operations)).failure)

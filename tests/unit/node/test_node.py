@@ -1,0 +1,160 @@
+"""When a leader begins a log entry while the previous one is not committed."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable
+
+import pytest
+
+from kvraft.internal.v1.cell_peer_pb2 import ProposeAllRequest, ProposeRequest
+from kvraft.node import node as node_module
+from kvraft.node.node import BUSY_SHARE, BUSY_WINDOW_S, Node
+from kvraft.node.replica import Replica
+from kvraft.node.settings import NodeSettings
+from kvraft.peers.cell_service import CellPeerServicer
+from kvraft.raft.configuration import Configuration
+from kvraft.raft.settings import Settings
+from kvraft.storage.interfaces import Identity, LogWrite
+from kvraft.storage.state import LayeredState
+from tests.fakes.memory_engine import MemoryEngine
+from tests.fakes.memory_log import MemoryLog
+from tests.unit.node.test_replica import PUT, SELF, Surroundings
+
+ALONE = Configuration.of((SELF,))
+
+
+class Leader(Surroundings):
+    """The only voter. Its entries are committed when the test lets the disk write them."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.log = MemoryLog(
+            Identity(cluster_id=1, cluster_name="test", node_id=SELF, incarnation=1, founders=ALONE)
+        )
+        self.node = Node(self._new_replica)
+        self.replica = self.node.replica
+        self.written: list[LogWrite] = []
+
+    def _new_replica(self, now_ms: int) -> Replica:
+        return Replica(
+            node_id=SELF,
+            settings=NodeSettings(flush_interval_ms=1 << 30),
+            raft_settings=Settings(),
+            log=self.log,
+            state=LayeredState(MemoryEngine(), configuration=ALONE),
+            peers=self,
+            disk=self,
+            on_role_change=lambda _: None,
+            rng=random.Random(1),
+            now_ms=now_ms,
+        )
+
+    async def put(self) -> None:
+        """Submits a command, and lets its gathering end."""
+        self.replica.submit(PUT, grows_state=True, now_ms=self.node.now_ms(), on_answer=self.told.append)
+        self.node.gather(arrived=1_000)
+        await idle()
+
+    async def commit(self) -> None:
+        """Writes until no entry is left."""
+        await idle()
+        while self.writes:
+            self.log.append(write := self.writes.pop())
+            self.written.append(write)
+            self.replica.log_written()
+            self.node.wake()
+            await idle()
+
+    @property
+    def entries(self) -> int:
+        return sum(len(write.entries) for write in self.written)
+
+
+async def idle() -> None:
+    for _ in range(10):
+        await asyncio.sleep(0)
+
+
+def on_leader(story: Callable[[Leader], Awaitable[None]]) -> None:
+    async def whole() -> None:
+        leader = Leader()
+        turns = asyncio.create_task(leader.node.own())
+        async with asyncio.timeout(30):
+            while not leader.node.knows_all_committed or leader.replica.proposals.in_flight:
+                await leader.commit()
+            leader.written.clear()
+            await story(leader)
+        assert not turns.done()
+        turns.cancel()
+
+    asyncio.run(whole())
+
+
+@pytest.mark.parametrize(
+    ("is_busy", "remote_writes", "entries"), [(True, 1, 2), (True, 0, 4), (False, 1, 4)], ids=str
+)
+def test_only_a_busy_leader_with_commands_of_other_cells_has_one_entry_at_a_time(
+    is_busy: bool, remote_writes: int, entries: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story(leader: Leader) -> None:
+        monkeypatch.setattr(node_module, "BUSY_SHARE", -1 if is_busy else 1)
+        leader.node.cells.endpoint.remote_writes = remote_writes
+        await leader.put()
+        assert leader.writes, "a lone command does not wait"
+        for _ in range(3):
+            await leader.put()
+        await leader.commit()
+        assert (len(leader.told), leader.entries) == (4, entries)
+
+    on_leader(story)
+
+
+def test_commands_stop_waiting_for_an_entry_that_is_not_committed(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(leader: Leader) -> None:
+        monkeypatch.setattr(node_module, "BUSY_SHARE", -1)
+        leader.node.cells.endpoint.remote_writes = 1
+        await leader.put()
+        await leader.put()
+        assert leader.replica.proposals.has_waiting
+        monkeypatch.setattr(node_module, "BUSY_SHARE", 1)
+        while leader.replica.proposals.has_waiting:  # noqa: ASYNC110 - only a timer causes a turn
+            await asyncio.sleep(0.01)
+        assert not leader.told
+
+    on_leader(story)
+
+
+def test_a_node_is_busy_while_turns_take_much_of_its_time() -> None:
+    async def story(leader: Leader) -> None:
+        node = leader.node
+
+        def is_busy_after(turns: int, share: float, period_s: float) -> bool:
+            for _ in range(turns):
+                ended_s = node._turn_ended_s + period_s
+                node._note_turn(ended_s - share * period_s, ended_s)
+            return node._turn_share > BUSY_SHARE
+
+        assert not is_busy_after(1_000, 0.2, 0.01)
+        assert is_busy_after(1_000, 0.4, 0.01)
+        assert is_busy_after(10, 1, 10)
+        assert not is_busy_after(1, 0, 2 * BUSY_WINDOW_S)
+
+    on_leader(story)
+
+
+@pytest.mark.parametrize("method", ["Propose", "ProposeAll"])
+def test_a_write_of_another_cell_counts_until_it_ends(method: str) -> None:
+    async def story(leader: Leader) -> None:
+        servicer = CellPeerServicer(leader.node, "test", None, None)
+        servicer.authenticate = lambda _: asyncio.Event().wait()
+        request = ProposeRequest() if method == "Propose" else ProposeAllRequest()
+        call = asyncio.create_task(getattr(servicer, method)(request, None))
+        await idle()
+        assert leader.node.cells.endpoint.remote_writes == 1
+        call.cancel()
+        await idle()
+        assert leader.node.cells.endpoint.remote_writes == 0
+
+    on_leader(story)
