@@ -8,6 +8,7 @@ idle            `make bench-idle`: a gateway before which thousands of browsers 
 cost            `make bench-cost`: processor time, system calls and bytes of each kind of operation
 cpu             `make bench-cpu`: CPU time of each stage of an operation, without Raft or the network
 instructions    `make bench-instructions`: instructions per operation, to compare versions
+replay          `make bench-replay`: the state machine's instructions per chat message, and their budget
 startup         `python -m bench.startup`: instructions of one `kvctl get`
 history         `make bench-history`: the cost of a history page by the size of the conversation
 history_size    `python -m bench.history --bytes`: the disk space of a message in history

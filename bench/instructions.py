@@ -22,7 +22,7 @@ import click
 import grpc.aio
 
 from bench.cells import BATCH, Sender
-from bench.kvraft_cluster import DEVICE, PROGRAM, SENDER, register
+from bench.kvraft_cluster import DEVICE, SENDER, register
 from bench.load import PAYLOAD_BYTES
 from bench.processes import running
 from kvraft.api.addresses import MemberAddresses
@@ -128,10 +128,14 @@ def measure(python: str) -> dict[str, float]:
     member = MemberAddresses(*(f"127.0.0.1:{port}" for port in ports))
     with TemporaryDirectory("kvraft-bench-") as directory:
         serve = serve_command(
-            node_id=1, cluster_name="bench", data_directory=directory / "node", members={1: member}
+            node_id=1,
+            cluster_name="bench",
+            data_directory=directory / "node",
+            members={1: member},
+            program=program,
         )
         callgrind = ["--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={directory}/counts"]
-        command = ["valgrind", *callgrind, *program, *serve[len(PROGRAM) :], "--flush-interval-ms=600000"]
+        command = ["valgrind", *callgrind, *serve, "--flush-interval-ms=600000"]
         with running([command], ports[:1], directory) as (pid,):
             return asyncio.run(_count(member.client_address, pid, directory))
 

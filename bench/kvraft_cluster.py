@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -18,13 +17,12 @@ from kvraft.api.addresses import MemberAddresses
 from kvraft.client import Client
 from kvraft.local.cells import Members, join_cells, loopback_cells
 from kvraft.local.certs import LocalCertificates
-from kvraft.local.child_nodes import serve_command, start_node
+from kvraft.local.child_nodes import PROGRAM, serve_command, start_node
 from kvraft.local.ports import free_ports
 from kvraft.v1 import cluster_pb2, cluster_pb2_grpc
 
 DEVICE = "phone"
 SENDER = "sender"
-PROGRAM = (sys.executable, "-m", "kvraft")
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,13 +60,13 @@ def cluster(
     members = {i + 1: MemberAddresses(f"127.0.0.1:{ports[i]}", f"127.0.0.1:{ports[i + 3]}") for i in range(3)}
     commands = [
         [
-            *program,
             *serve_command(
                 node_id=node_id,
                 cluster_name="bench",
                 data_directory=directory / f"n{node_id}",
                 members=members,
-            )[len(PROGRAM) :],
+                program=program,
+            ),
             f"--ops-address={ops_address}",
             *flags(node_id),
         ]
@@ -80,7 +78,11 @@ def cluster(
 
 @contextlib.contextmanager
 def cells(
-    directory: Path, count: int, nodes: int, certificates: LocalCertificates | None = None
+    directory: Path,
+    count: int,
+    nodes: int,
+    certificates: LocalCertificates | None = None,
+    program: Sequence[str] = PROGRAM,
 ) -> Iterator[Cells]:
     """Runs a cluster whose shards are spread evenly. `certificates` enable mTLS."""
     layout = loopback_cells(count, nodes)
@@ -92,12 +94,14 @@ def cells(
             directory=directory,
             members=members,
             flags=certificates.flags(node_id) if certificates else (),
+            program=program,
         )
         for cell, members in enumerate(layout)
         for node_id in members
     ]
     try:
-        join_cells(layout, certificates.caller if certificates else None, timeout_s=2 * START_S)
+        # A new cell takes the highest level of its version in one step.
+        join_cells(layout, certificates.caller if certificates else None, timeout_s=2 * START_S, level=1)
         yield Cells(layout, [process.pid for process in processes])
     finally:
         for process in processes:
@@ -108,13 +112,17 @@ def cells(
 
 @contextlib.contextmanager
 def gateway(
-    directory: Path, addresses: Sequence[str], flags: Sequence[str] = (), port: int | None = None
+    directory: Path,
+    addresses: Sequence[str],
+    flags: Sequence[str] = (),
+    port: int | None = None,
+    program: Sequence[str] = PROGRAM,
 ) -> Iterator[tuple[str, int]]:
     """Runs a gateway in front of nodes, by default on a free port. Yields its address and its PID."""
     port = port or free_ports(1)[0]
     address, logs = f"127.0.0.1:{port}", directory / f"gateway-{port}"
     logs.mkdir(exist_ok=True)
-    command = [*PROGRAM, "gateway", f"--listen={address}", f"--endpoints={','.join(addresses)}", *flags]
+    command = [*program, "gateway", f"--listen={address}", f"--endpoints={','.join(addresses)}", *flags]
     with running([command], [port], logs) as (pid,):
         yield address, pid
 

@@ -7,6 +7,7 @@ import asyncio
 import itertools
 import os
 import platform
+import sysconfig
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
@@ -26,7 +27,9 @@ def machine() -> str:
     cpuinfo = Path("/proc/cpuinfo").read_text()
     model = next((line.split(": ")[1] for line in cpuinfo.splitlines() if line.startswith("model name")), "")
     cores = f"{os.cpu_count()} cores ({model or platform.machine()})"
-    return f"{cores}, Linux {platform.release().partition('-')[0]}, Python {platform.python_version()}"
+    has_pgo = "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "")
+    python = f"Python {platform.python_version()} {'with' if has_pgo else 'without'} PGO"
+    return f"{cores}, Linux {platform.release().partition('-')[0]}, {python}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -15,7 +15,7 @@ from typing import Any
 import click
 
 from bench.chat import report
-from bench.chat.contenders import CONTENDERS, Contender
+from bench.chat.contenders import BEFORE, CONTENDERS, Contender, before
 from bench.chat.generator import GeneratorError
 from bench.chat.report import Result
 from bench.chat.scenarios import SCENARIOS, Options, Round
@@ -64,7 +64,7 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     multiple=True,
     default=("saturation", "fan-out", "idle"),
     type=click.Choice(list(SCENARIOS)),
-    help="Scenario to run. Only kvraft takes part in reconnect, overload and cells.",
+    help="Scenario to run. Only kvraft takes part in mixed, reconnect, overload and cells.",
 )
 @click.option(
     "--contender",
@@ -76,7 +76,13 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     "change feed, and REST with /v1/socket.",
 )
 @click.option(
-    "--rounds", type=_COUNT, help="Number of rounds.  [default: 5 for saturation and cells, else 1]"
+    "--before",
+    "other",
+    type=click.Path(exists=True, dir_okay=False),
+    help="The `kvraft` command of another installation, whose device protocol is a further contender.",
+)
+@click.option(
+    "--rounds", type=_COUNT, help="Number of rounds.  [default: 5 for saturation, mixed and cells, else 1]"
 )
 @click.option("--seconds", default=10.0, type=_POSITIVE, help="Measured time, after a warm-up of a quarter.")
 @click.option("--users", default=500, type=_USERS, help="Users who chat, per cell.")
@@ -111,7 +117,13 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     type=click.Choice(["backoff", "drop", "constant", "immediate"]),
     help="How clients retry.  [default: backoff for reconnect; drop and immediate for overload]",
 )
-@click.option("--cells", default=4, type=click.IntRange(1, 16), help="cells: number to compare with 1.")
+@click.option(
+    "--cells",
+    multiple=True,
+    default=(4,),
+    type=click.IntRange(1, 16),
+    help="cells: number to compare with 1.",
+)
 @click.option("--share", default=0.1, type=click.FloatRange(0.05, 1), help="cells: cores per node.")
 @click.option(
     "--generator",
@@ -127,22 +139,30 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     help="Directory for each scenario's tables and rounds.",
 )
 def main(
-    *, scenarios: Sequence[str], keys: Sequence[str], rounds: int | None, directory: Path, **fields: Any
+    *,
+    scenarios: Sequence[str],
+    keys: Sequence[str],
+    other: str | None,
+    rounds: int | None,
+    directory: Path,
+    **fields: Any,
 ) -> None:
     """Measure users who chat through kvraft's gateway, Centrifugo and JetStream."""
     # Raise an exception, as Ctrl-C does, so that the servers are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     options, installed, has_failed = Options(**fields), list(_installed(keys)), False
+    installed += [before(other)] if other else []
     if len(set(options.idle_devices)) == 1:
         raise click.UsageError("--idle-devices needs two different counts")
     descriptors.raise_limit()
     directory.mkdir(parents=True, exist_ok=True)
     for name in scenarios:
         scenario = SCENARIOS[name]
-        if not (contenders := [each for each in installed if scenario.compared or not each.is_peer]):
+        if not (contenders := [each for each in installed if scenario.has_peers or not each.is_peer]):
             raise click.UsageError(f"none of the selected contenders can run {name}")
         results = list(_rounds(name, rounds or scenario.rounds, contenders, options))
-        tables = report.tables(results, scenario.compared, [each.key for each in contenders if each.is_peer])
+        bases = [each.key for each in contenders if each.is_peer or each.key == BEFORE]
+        tables = report.tables(results, scenario.compared, bases)
         document = f"## {name}\n\n{machine()}\n\n{tables}\n"
         record = {"machine": machine(), "options": asdict(options), "results": list(map(asdict, results))}
         (directory / f"{name}.json").write_text(json.dumps(record, indent=1, default=str, ensure_ascii=False))

@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import jwt
@@ -17,6 +18,7 @@ from bench.peers.jetstream import OVER_WEBSOCKET
 from bench.peers.redis import REDIS
 from bench.processes import running
 from kvraft.local import issuer
+from kvraft.local.child_nodes import PROGRAM
 from kvraft.local.ports import free_ports
 
 
@@ -31,6 +33,8 @@ class Contender:
     """Runs it below a directory, for a number of users and of kvraft's gateway workers."""
     programs: Sequence[str] = ()
     """What a peer needs on the PATH."""
+    kvraft: Sequence[str] = PROGRAM
+    """The `kvraft` command."""
 
     @property
     def is_peer(self) -> bool:
@@ -82,6 +86,13 @@ def _jetstream(directory: Path, _users: int, _workers: int) -> Iterator[Servers]
         yield Servers(endpoints=nodes.endpoints, gateway_pid=None, cells=[nodes.pids])
 
 
+def before(program: str) -> Contender:
+    """Returns the device protocol of another installation, given its `kvraft` command."""
+    servers = partial(kvraft.servers, program=[program])
+    return Contender(key=BEFORE, adapter="kvraft-device", servers=servers, kvraft=[program])
+
+
+BEFORE = "before"
 CONTENDERS = (
     Contender(key="device", adapter="kvraft-device", servers=kvraft.servers),
     Contender(key="subscribed", adapter="kvraft-device", servers=kvraft.subscribed_servers),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
@@ -33,6 +34,7 @@ class Report:
     offered: int
     skipped: int
     dropped: int
+    crossing: int
     disconnects: int
     failures: Mapping[str, int]
     longest_gap_ms: float
@@ -72,11 +74,16 @@ class Generator:
         return {name: count - before.get(name, 0) for name, count in self._counted.items()}
 
 
+def user_ids(count: int, prefix: str = "user") -> list[str]:
+    """Returns IDs in a fixed random order. Neighbours chat, and consecutive IDs have correlated shards."""
+    return random.Random(1).sample([f"{prefix}{number}" for number in range(count)], count)
+
+
 @contextmanager
 def running(command: Sequence[str], servers: Servers, users: Sequence[str]) -> Iterator[Generator]:
     """Runs a generator whose users are not connected yet."""
     with tempfile.NamedTemporaryFile("w", prefix="kvraft-bench-") as file:
-        file.writelines(f"{user} {servers.token(user)}\n" for user in users)
+        file.writelines(f"{user} {servers.cell_of(user)} {servers.token(user)}\n" for user in users)
         file.flush()
         flags = [f"--endpoints={','.join(servers.endpoints)}", f"--users={file.name}"]
         pipe = subprocess.PIPE

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
@@ -14,24 +15,33 @@ from bench.chat.servers import Servers
 from bench.kvraft_cluster import DEVICE
 from bench.peers.system import NODES
 from bench.processes import START_S
-from kvraft.api.limits import CHANGE_EVENTS_MAX
-from kvraft.client import SyncClient
+from kvraft.api.limits import CHANGE_EVENTS_MAX, PUSH_ENTRIES_MAX
+from kvraft.client import BlockScope, Client, SyncClient
 from kvraft.client.cluster import Role, Status
 from kvraft.local.auth import LocalAuth
 from kvraft.local.cells import endpoints_of
 from kvraft.local.certs import LocalCertificates
+from kvraft.local.child_nodes import PROGRAM
 
 _HTTP_CONNECTIONS_MAX = 4_000
 """The generator's limit for REST calls."""
 _LEASE_INTERVAL_S = 0.25
-"""Between two leases of the change feed."""
+"""Between two leases of a worker."""
+_OFFLINE_DEVICE = "tablet"
 
 
 class Cluster:
     """Running nodes."""
 
-    def __init__(self, directory: Path, nodes: kvraft_cluster.Cells, certificates: LocalCertificates) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        nodes: kvraft_cluster.Cells,
+        certificates: LocalCertificates,
+        program: Sequence[str] = PROGRAM,
+    ) -> None:
         self._directory = directory
+        self._program = program
         self._nodes = nodes
         self._tls = certificates.caller
         self._auth = LocalAuth(directory, certificates)
@@ -46,37 +56,62 @@ class Cluster:
         if workers > 1:
             flags.append(f"--workers={workers}")
         endpoints, pids = endpoints_of(self._nodes.cells[0]).split(","), self._nodes.pids
-        with kvraft_cluster.gateway(self._directory, endpoints, flags, port) as (address, pid):
+        with self._admin() as client:
+            shard_map = client.cells.shard_map()
+        with kvraft_cluster.gateway(self._directory, endpoints, flags, port, self._program) as (address, pid):
             yield Servers(
                 endpoints=[address],
                 gateway_pid=pid,
                 cells=[pids[first : first + NODES] for first in range(0, len(pids), NODES)],
                 token=partial(self._auth.issuer.mint, device_id=DEVICE),
-                log_entries=lambda: sum(each.commit_index for each in self._leaders().values()),
-                leader_pids=lambda: list(self._leaders()),
+                cell_of=shard_map.cell_of,
+                log_entries=lambda: sum(each.commit_index for each in self.leaders().values()),
+                leader_pids=lambda: list(self.leaders()),
             )
 
     @contextmanager
     def subscribed(self) -> Iterator[None]:
         """Subscribes to every change with its payload, and runs a worker that acknowledges them."""
-        endpoints, is_done = endpoints_of(self._nodes.cells[0]), Event()
-        with SyncClient(endpoints, tls=self._auth.admin_tls, timeout_s=START_S) as client:
+        with self._admin() as client:
             client.changes.subscribe("bench", include_payloads=True)
 
             def work() -> None:
-                while not is_done.wait(_LEASE_INTERVAL_S):
-                    batches = client.changes.lease("bench", max_events=CHANGE_EVENTS_MAX).batches
-                    client.changes.acknowledge("bench", [each.result() for each in batches])
+                batches = client.changes.lease("bench", max_events=CHANGE_EVENTS_MAX).batches
+                client.changes.acknowledge("bench", [each.result() for each in batches])
 
-            with ThreadPoolExecutor(1) as pool:
-                worker = pool.submit(work)
-                try:
-                    yield
-                finally:
-                    is_done.set()
-                worker.result()
+            with _repeating(work):
+                yield
 
-    def _leaders(self) -> dict[int, Status]:
+    @contextmanager
+    def mixed(self, users: Sequence[str]) -> Iterator[None]:
+        """Gives each user an offline device with a push token, and two blocks. Runs the workers of the push
+        feed and of a subscription."""
+        asyncio.run(self._equip(users))
+        with self._admin() as client:
+
+            def work() -> None:
+                if entries := client.push.lease(max_entries=PUSH_ENTRIES_MAX).entries:
+                    client.push.acknowledge([each.result() for each in entries])
+
+            with self.subscribed(), _repeating(work):
+                yield
+
+    async def _equip(self, users: Sequence[str]) -> None:
+        endpoints = endpoints_of(self._nodes.cells[0])
+        async with Client(endpoints, tls=self._auth.admin_tls, timeout_s=START_S) as client:
+
+            async def equip(user: str) -> None:
+                await client.sessions.register_device(user, _OFFLINE_DEVICE)
+                await client.push.set_token(user, _OFFLINE_DEVICE, f"offline-{user}", provider="example")
+                await client.contacts.block(user, "spammer", scope=BlockScope.DIRECT_AND_GROUPS)
+                await client.contacts.block(user, "stranger")
+
+            await asyncio.gather(*map(equip, users))
+
+    def _admin(self) -> SyncClient:
+        return SyncClient(endpoints_of(self._nodes.cells[0]), tls=self._auth.admin_tls, timeout_s=START_S)
+
+    def leaders(self) -> dict[int, Status]:
         """Returns the status of each cell's leader, by PID."""
         members = (member for cell in self._nodes.cells for member in cell.values())
         statuses = {}
@@ -87,17 +122,34 @@ class Cluster:
 
 
 @contextmanager
-def cluster(directory: Path, cells: int = 1) -> Iterator[Cluster]:
-    """Runs cells of three nodes."""
-    certificates = LocalCertificates(directory / "certs", range(1, cells * NODES + 1))
-    with kvraft_cluster.cells(directory, cells, NODES, certificates) as nodes:
-        yield Cluster(directory, nodes, certificates)
+def _repeating(work: Callable[[], None]) -> Iterator[None]:
+    is_done = Event()
+
+    def repeat() -> None:
+        while not is_done.wait(_LEASE_INTERVAL_S):
+            work()
+
+    with ThreadPoolExecutor(1) as pool:
+        worker = pool.submit(repeat)
+        try:
+            yield
+        finally:
+            is_done.set()
+        worker.result()
 
 
 @contextmanager
-def servers(directory: Path, users: int, workers: int) -> Iterator[Servers]:
+def cluster(directory: Path, cells: int = 1, program: Sequence[str] = PROGRAM) -> Iterator[Cluster]:
+    """Runs cells of three nodes. `program` is the `kvraft` command."""
+    certificates = LocalCertificates(directory / "certs", range(1, cells * NODES + 1))
+    with kvraft_cluster.cells(directory, cells, NODES, certificates, program) as nodes:
+        yield Cluster(directory, nodes, certificates, program)
+
+
+@contextmanager
+def servers(directory: Path, users: int, workers: int, program: Sequence[str] = PROGRAM) -> Iterator[Servers]:
     """Runs three nodes and a gateway."""
-    with cluster(directory) as nodes, nodes.gateway(users, workers) as gateway:
+    with cluster(directory, 1, program) as nodes, nodes.gateway(users, workers) as gateway:
         yield gateway
 
 

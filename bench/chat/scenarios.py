@@ -47,7 +47,7 @@ class Options:
     factors: Sequence[float]
     retries: Sequence[str]
     backlog: int
-    cells: int
+    cells: Sequence[int]
     share: float
 
 
@@ -60,19 +60,23 @@ class Round:
     directory: Path
 
     @contextmanager
-    def started(self, users: int) -> Iterator[tuple[Servers, Generator]]:
+    def started(self, users: int, *, queues_receipts: bool = False) -> Iterator[tuple[Servers, Generator]]:
         """Runs the contender and a generator."""
         with (
             self.contender.servers(self.directory, users, self.options.workers) as servers,
-            self.generator(servers, users) as load,
+            self.generator(servers, users, queues_receipts=queues_receipts) as load,
         ):
             yield servers, load
 
     @contextmanager
-    def generator(self, servers: Servers, users: int, prefix: str = "user") -> Iterator[Generator]:
+    def generator(
+        self, servers: Servers, users: int, prefix: str = "user", *, queues_receipts: bool = False
+    ) -> Iterator[Generator]:
+        """Runs a generator. It does not synchronize, so it needs `queues_receipts` if it may miss any."""
         command = [str(self.options.generator), f"--system={self.contender.adapter}"]
         command.append(f"--delivery-receipts={self.options.delivery_receipts}")
-        with generator.running(command, servers, [f"{prefix}{n}" for n in range(users)]) as load:
+        command.append(f"--queued-receipts={queues_receipts}")
+        with generator.running(command, servers, generator.user_ids(users, prefix)) as load:
             yield load
 
     def announce(self, servers: Servers, load: Generator) -> None:
@@ -97,10 +101,17 @@ class Round:
         return meter.cores()
 
     def measure(
-        self, servers: Servers, load: Generator, in_flight: int, rate: float = 0, retry: str = "backoff"
+        self,
+        servers: Servers,
+        load: Generator,
+        in_flight: int,
+        rate: float = 0,
+        retry: str = "backoff",
+        *,
+        is_mixed: bool = False,
     ) -> tuple[Report, dict[int, float]]:
-        """Runs direct messages. Returns the report and the CPU use of the time after a warm-up."""
-        load.do("start", in_flight=in_flight, rate=rate, retry=retry)
+        """Runs a load. Returns the report and the CPU use of the time after a warm-up."""
+        load.do("start", in_flight=in_flight, rate=rate, retry=retry, is_mixed=is_mixed)
         time.sleep(self.options.seconds / 4)
         load.do("reset")
         meter = CpuMeter([*servers.pids, load.pid])
@@ -117,14 +128,32 @@ def saturation(run: Round) -> Cases:
     options = run.options
     with run.started(options.users) as (servers, load):
         load.do("connect", users=options.users)
-        idle = run.idle_cores(servers)
-        run.announce(servers, load)
-        report, cores = run.measure(servers, load, options.in_flight)
-        figures = _throughput(report) | _percentiles("delivered", report.delivered)
-        if rate := report.messages_per_s:
-            figures |= _cpu(servers, {pid: (cores[pid] - idle[pid]) / rate * 1e6 for pid in idle}, "µs")
-        figures["generator, cores"] = cores[load.pid]
-        yield f"{options.users:,} users, {options.in_flight:,} in flight", figures | _verdict(load)
+        yield _saturated(run, servers, load, is_mixed=False)
+
+
+def mixed(run: Round) -> Cases:
+    """Like `saturation`, with groups, new conversations, offline devices, blocks and a subscription."""
+    options = run.options
+    with (
+        kvraft.cluster(run.directory, 1, run.contender.kvraft) as cluster,
+        cluster.mixed(generator.user_ids(options.users)),
+        cluster.gateway(options.users, options.workers) as servers,
+        run.generator(servers, options.users) as load,
+    ):
+        load.do("connect", users=options.users)
+        load.do("teams")
+        yield _saturated(run, servers, load, is_mixed=True)
+
+
+def _saturated(run: Round, servers: Servers, load: Generator, *, is_mixed: bool) -> tuple[str, Figures]:
+    options, idle = run.options, run.idle_cores(servers)
+    run.announce(servers, load)
+    report, cores = run.measure(servers, load, options.in_flight, is_mixed=is_mixed)
+    figures = _throughput(report) | _percentiles("delivered", report.delivered)
+    if rate := report.messages_per_s:
+        figures |= _cpu(servers, {pid: (cores[pid] - idle[pid]) / rate * 1e6 for pid in idle}, "µs")
+    figures["generator, cores"] = cores[load.pid]
+    return f"{options.users:,} users, {options.in_flight:,} in flight", figures | _verdict(load)
 
 
 def fan_out(run: Round) -> Cases:
@@ -179,10 +208,10 @@ def reconnect(run: Round) -> Cases:
     """A gateway is killed and restarted under its chatting users, while those of a second gateway go on."""
     options, devices = run.options, run.options.reconnecting
     with ExitStack() as stack:
-        cluster = stack.enter_context(kvraft.cluster(run.directory))
+        cluster = stack.enter_context(kvraft.cluster(run.directory, 1, run.contender.kvraft))
         servers = stack.enter_context(cluster.gateway(devices, options.workers))
         second = stack.enter_context(cluster.gateway(options.users, options.workers))
-        load = stack.enter_context(run.generator(servers, devices))
+        load = stack.enter_context(run.generator(servers, devices, queues_receipts=True))
         others = stack.enter_context(run.generator(second, options.users, prefix="other"))
         load.do("connect", users=devices)
         others.do("connect", users=options.users)
@@ -224,7 +253,7 @@ def _await_return(load: Generator, devices: int, limit_s: float) -> Figures:
 def overload(run: Round) -> Cases:
     """Direct messages at fixed rates, as multiples of the throughput at saturation."""
     options = run.options
-    with run.started(options.users) as (servers, load):
+    with run.started(options.users, queues_receipts=True) as (servers, load):
         load.do("connect", users=options.users)
         run.announce(servers, load)
         report, _ = run.measure(servers, load, options.in_flight)
@@ -254,11 +283,11 @@ def cells(run: Round) -> Cases:
     the same CPU share."""
     options = run.options
     rates: list[float] = []
-    for count in (1, options.cells):
+    for count in (1, *options.cells):
         directory, users = run.directory / str(len(rates)), count * options.users
         directory.mkdir()
         with (
-            kvraft.cluster(directory, count) as cluster,
+            kvraft.cluster(directory, count, run.contender.kvraft) as cluster,
             cluster.gateway(users, options.workers) as servers,
             run.generator(servers, users) as load,
         ):
@@ -269,6 +298,10 @@ def cells(run: Round) -> Cases:
             rates.append(report.messages_per_s)
             figures = _throughput(report) | _cpu(servers, cores, "cores")
             figures["generator, cores"] = cores[load.pid]
+            if rate := report.messages_per_s:
+                figures["crossing cells, %"] = report.crossing / report.completed.count * 100
+                figures["leaders, µs"] = count * figures["leader, cores"] / rate * 1e6
+                figures["total, µs"] = figures["total, cores"] / rate * 1e6
             if rates[0]:
                 figures["ratio to 1 cell"] = rates[-1] / rates[0]
             yield f"{count} x 3 nodes at {options.share:g} cores", figures | _verdict(load)
@@ -299,14 +332,16 @@ class Scenario:
     run: Callable[[Round], Cases]
     rounds: int
     compared: Sequence[str] = ()
-    """The figures whose ratios to the peers are reported. If there are none, only kvraft takes part."""
+    """The figures whose ratios to the peers and to another version are reported."""
+    has_peers: bool = False
 
 
 SCENARIOS = {
-    "saturation": Scenario(saturation, 5, ("total, µs", "messages/s")),
-    "fan-out": Scenario(fan_out, 1, ("total, ms", "all receipts, ms")),
-    "idle": Scenario(idle, 1, ("memory, KiB",)),
+    "saturation": Scenario(saturation, 5, ("total, µs", "messages/s"), has_peers=True),
+    "mixed": Scenario(mixed, 5, ("total, µs", "messages/s")),
+    "fan-out": Scenario(fan_out, 1, ("total, ms", "all receipts, ms"), has_peers=True),
+    "idle": Scenario(idle, 1, ("memory, KiB",), has_peers=True),
     "reconnect": Scenario(reconnect, 1),
     "overload": Scenario(overload, 1),
-    "cells": Scenario(cells, 5),
+    "cells": Scenario(cells, 5, ("leaders, µs", "total, µs")),
 }

@@ -21,6 +21,8 @@ class Servers:
     """The PIDs of each replication group."""
     token: Callable[[str], str] = lambda _: ""
     """Returns a user's JWT."""
+    cell_of: Callable[[str], int] = lambda _: 0
+    """Returns the cell of a user."""
     log_entries: Callable[[], int] | None = None
     """Returns the number of committed log entries in all cells."""
     leader_pids: Callable[[], Sequence[int]] = tuple

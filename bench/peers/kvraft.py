@@ -11,11 +11,12 @@ from functools import partial
 from pathlib import Path
 
 from bench import kvraft_cluster
-from bench.kvraft_cluster import DEVICE, PROGRAM, SENDER
+from bench.kvraft_cluster import DEVICE, SENDER
 from bench.peers.system import NODES, Nodes, System
 from bench.processes import running
 from kvraft.client import Client, Grant, TlsFiles
 from kvraft.local.certs import LocalCertificates
+from kvraft.local.child_nodes import PROGRAM
 from kvraft.local.private_files import write_private
 
 MAILBOXES = 1_000

@@ -149,6 +149,7 @@ func (d *protocolDevice) open(socket *websocket.Conn) {
 	frame := &kvraftv1.ConnectDeviceRequest{
 		Hello: &kvraftv1.ConnectDeviceRequest_Hello{
 			Token: d.token, ProcessedThroughSeq: d.processedSeq, DeviceRevision: d.deviceRevision,
+			EphemeralReadReceipts: !*queuedReceipts,
 		},
 		WatchPresence: &kvraftv1.ConnectDeviceRequest_Subscription{UserIds: d.contacts()},
 	}
@@ -215,6 +216,9 @@ func (d *protocolDevice) process(received *kvraftv1.Delivery) {
 	} else if m.ContentType == kvraftv1.ContentType_CONTENT_TYPE_TEXT {
 		each.position, each.payload = received.Revision, m.Payload
 		d.deliver(each)
+	}
+	if received.Ephemeral {
+		return
 	}
 	d.processedSeq = received.Seq
 	if d.unacknowledged++; d.unacknowledged == 1 {

@@ -113,7 +113,7 @@ func (l *ledger) arrived(userID string, d delivery) *message {
 	if d.isReceipt {
 		pair = [2]string{userID, d.sender}
 	}
-	isOld := d.seq <= l.cursors[queue]
+	isOld := d.seq != 0 && d.seq <= l.cursors[queue]
 	l.cursors[queue] = max(l.cursors[queue], d.seq)
 	p := l.inFlight[pair]
 	if p == nil || !p.awaits(d) {

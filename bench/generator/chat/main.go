@@ -30,8 +30,9 @@ var systems = map[string]func(endpoints []string) (func(*user) device, error){
 var (
 	system           = flag.String("system", "", strings.Join(slices.Sorted(maps.Keys(systems)), ", "))
 	endpoints        = flag.String("endpoints", "", "comma-separated host:port of each server that accepts devices")
-	usersFile        = flag.String("users", "", "file with a user ID and a token on each line")
+	usersFile        = flag.String("users", "", "file with a user ID, their cell and a token on each line")
 	payloadBytes     = flag.Int("payload-bytes", 256, "size of a message, more than 8")
+	queuedReceipts   = flag.Bool("queued-receipts", false, "have kvraft queue read receipts, so that none is missed")
 	deliveryReceipts = flag.Bool("delivery-receipts", false, "also request a delivery receipt from kvraft")
 )
 
@@ -39,8 +40,10 @@ type command struct {
 	// One of:
 	//   - "connect" connects the first Users users.
 	//   - "start" starts the load in the background.
+	//   - "run" runs the load for Count messages.
 	//   - "stop" stops it and waits for the messages in flight.
 	//   - "group" creates a group of the first Users users.
+	//   - "teams" puts each connected user into a group of 10, for a mixed load.
 	//   - "broadcast" sends one message to the newest group and waits until all members have read it.
 	//   - "reset" starts a new measurement interval.
 	//   - "report" only reports.
@@ -76,8 +79,9 @@ func serve() error {
 	}
 	w := newWorkload(*payloadBytes)
 	for line := range strings.Lines(string(lines)) {
-		id, token, _ := strings.Cut(strings.TrimSpace(line), " ")
-		w.addUser(id, token, newDevice)
+		id, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
+		cell, token, _ := strings.Cut(rest, " ")
+		w.addUser(id, token, newDevice).cell = cell
 	}
 	commands, reports := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	commands.DisallowUnknownFields()
@@ -103,6 +107,10 @@ func (w *workload) execute(c command) error {
 		return w.connect(c.Users)
 	case "start":
 		return w.start(c.load)
+	case "run":
+		return w.run(c.load)
+	case "teams":
+		return w.createTeams()
 	case "stop":
 		w.stop()
 	case "group":

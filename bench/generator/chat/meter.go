@@ -15,6 +15,8 @@ type counts struct {
 	Skipped int `json:"skipped"`
 	// Refused and not retried.
 	Dropped int `json:"dropped"`
+	// Completed messages with a recipient in another cell than the sender's.
+	Crossing int `json:"crossing"`
 	// Established connections that ended.
 	Disconnects int `json:"disconnects"`
 	// Failed calls and connections by reason.
@@ -67,6 +69,7 @@ func (m *meter) reset() {
 
 func (m *meter) offered()      { m.update(func() { m.counts.Offered++ }) }
 func (m *meter) skipped()      { m.update(func() { m.counts.Skipped++ }) }
+func (m *meter) crossed()      { m.update(func() { m.counts.Crossing++ }) }
 func (m *meter) dropped()      { m.update(func() { m.counts.Dropped++ }) }
 func (m *meter) connected()    { m.update(func() { m.online++ }) }
 func (m *meter) disconnected() { m.update(func() { m.online--; m.counts.Disconnects++ }) }

@@ -20,7 +20,7 @@ type device interface {
 	send(context.Context, *message) error
 	// MarkRead makes the system deliver a read receipt to the sender of a delivery.
 	markRead(context.Context, delivery) error
-	// Join is called for each member of a new group. The first member is its owner and only sender.
+	// Join is called for each member of a new group. The first member is its owner.
 	join(ctx context.Context, group string, members []*user) error
 }
 
@@ -88,6 +88,7 @@ func (p retryPolicy) delay(failure *transient, attempt int) time.Duration {
 type user struct {
 	index     int
 	id, token string
+	cell      string
 	workload  *workload
 	device    device
 

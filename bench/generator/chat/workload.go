@@ -29,6 +29,10 @@ type load struct {
 	Retry retryPolicy `json:"retry"`
 	// If set, each user writes to so many others, and the conversations take turns in random order.
 	Peers int `json:"peers"`
+	// Whether some messages go to groups and to new conversations (`mixed.go`).
+	IsMixed bool `json:"is_mixed"`
+	// The number of messages of a "run".
+	Count int64 `json:"count"`
 }
 
 type workload struct {
@@ -46,6 +50,8 @@ type workload struct {
 	group   string
 	members []*user
 
+	mixed
+
 	// Ends the running load.
 	stop func()
 }
@@ -58,10 +64,11 @@ func newWorkload(payloadBytes int) *workload {
 	return w
 }
 
-func (w *workload) addUser(id, token string, newDevice func(*user) device) {
+func (w *workload) addUser(id, token string, newDevice func(*user) device) *user {
 	u := &user{index: len(w.users), id: id, token: token, workload: w, online: make(chan struct{})}
 	u.device = newDevice(u)
 	w.users = append(w.users, u)
+	return u
 }
 
 func (w *workload) retryPolicy() retryPolicy { return w.policy.Load().(retryPolicy) }
@@ -131,6 +138,9 @@ func (w *workload) exchange(ctx context.Context, due time.Time, sender *user, gr
 	select {
 	case <-m.complete:
 		w.meter.completed(time.Since(due))
+		if slices.ContainsFunc(recipients, func(u *user) bool { return u.cell != sender.cell }) {
+			w.meter.crossed()
+		}
 	case <-ctx.Done():
 		w.ledger.abandon(m)
 	}
@@ -154,26 +164,63 @@ func (w *workload) conversations(count int, isShuffled bool) (chan [2]*user, err
 	return idle, nil
 }
 
-// Start runs a load until w.stop is called. A conversation has one message in flight at a time, so that a system
-// cannot save work by merging read markers or receipts.
-func (w *workload) start(l load) error {
+// Chatter ends the running load, and returns the function that exchanges one message of the next. A conversation has
+// one message in flight at a time, so that a system cannot save work by merging read markers or receipts.
+func (w *workload) chatter(ctx context.Context, l load) (func(due time.Time), error) {
 	if !slices.Contains([]retryPolicy{backoff, drop, constant, immediate}, l.Retry) {
-		return fmt.Errorf("unknown retry policy %q", l.Retry)
+		return nil, fmt.Errorf("unknown retry policy %q", l.Retry)
+	}
+	if l.IsMixed && (w.teams == nil || l.InFlight > w.active || l.Peers > 0) {
+		return nil, errors.New("a mixed load needs teams, and at most one conversation per user")
 	}
 	idle, err := w.conversations(max(l.InFlight, l.Peers*w.active), l.Peers > 0)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	w.stop()
 	w.policy.Store(l.Retry)
-	ctx, abandon := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	var isStopped atomic.Bool
-	chat := func(due time.Time) {
+	return func(due time.Time) {
+		if l.IsMixed && w.exchangeMixed(ctx, due) {
+			return
+		}
 		pair := <-idle
 		w.exchange(ctx, due, pair[0], "", pair[1])
 		idle <- pair
+	}, nil
+}
+
+// Run exchanges l.Count messages.
+func (w *workload) run(l load) error {
+	ctx, abandon := context.WithCancel(context.Background())
+	defer abandon()
+	chat, err := w.chatter(ctx, l)
+	if err != nil {
+		return err
 	}
+	var running sync.WaitGroup
+	var started atomic.Int64
+	for range l.InFlight {
+		running.Go(func() {
+			for started.Add(1) <= l.Count {
+				w.meter.offered()
+				chat(time.Now())
+			}
+		})
+	}
+	w.drain(&running, abandon)
+	return nil
+}
+
+// Start runs a load until w.stop is called.
+func (w *workload) start(l load) error {
+	ctx, abandon := context.WithCancel(context.Background())
+	chat, err := w.chatter(ctx, l)
+	if err != nil {
+		abandon()
+		return err
+	}
+	var running sync.WaitGroup
+	var isStopped atomic.Bool
 	if l.Rate > 0 {
 		running.Go(func() { w.offer(l, &isStopped, &running, chat) })
 	} else {

@@ -122,6 +122,27 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
+func TestMixedRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &faultySystem{fault: func(d delivery) []delivery { return []delivery{d} }}
+		w := newWorkload(256)
+		for i := range 40 {
+			w.addUser(fmt.Sprint("user", i), "", func(u *user) device { return faultyDevice{u, s} }).cell = fmt.Sprint(i % 2)
+		}
+		run := command{Do: "run", load: load{InFlight: 8, Retry: backoff, IsMixed: true, Count: 100}}
+		for _, c := range []command{{Do: "connect", Users: 40}, {Do: "teams"}, run} {
+			if err := w.execute(c); err != nil {
+				t.Fatal(err)
+			}
+		}
+		// Teams and new conversations have an even distance here, and so stay in one cell.
+		got := w.report()
+		if got.Completed.Count != 100 || got.Delivered.Count != 80+20*9 || got.Crossing != 75 || got.Verdict != (verdict{}) {
+			t.Errorf("got %+v", got)
+		}
+	})
+}
+
 func chatThrough(t *testing.T, s *faultySystem, policy retryPolicy) report {
 	w := newWorkload(256)
 	for i := range 5 {
