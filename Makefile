@@ -104,7 +104,7 @@ docs: install ## Regenerate the reference pages and build the site in dist/docs/
 	@$(MAKE) --no-print-directory site
 
 # Files that the pages link to.
-SITE := README.md CHANGELOG.md SECURITY.md LICENSE docs deploy protos kvraft/api/reasons.py kvraft/server/ops/metrics.py \
+SITE = README.md CHANGELOG.md SECURITY.md LICENSE docs deploy protos kvraft/api/reasons.py kvraft/server/ops/metrics.py \
 	kvraft/api/limits.py kvraft/gateway/http.yaml kvraft/gateway/metrics.py kvraft/gateway/openapi.json \
 	tests/cluster/client_faults.py $(wildcard clients/*/README.md) $(shell git ls-files examples)
 
@@ -136,17 +136,37 @@ types: install tools ## Check types with mypy in strict mode
 # Suites that start real nodes. They wait more than the others, so they run last, with more workers.
 NODES := $(addprefix tests/,clients cluster compat crashpoints docs golden hostile powerloss)
 
+# Each test has one target: `nightly`, `clients`, `test-acceptance`, `test-programs` or `test`, whichever comes first.
+MAIN := not nightly and not acceptance and not needs
+CORES = $$(getconf _NPROCESSORS_ONLN)
+
 .PHONY: test
-test: install tools ## Run all tests except those marked nightly or toolchain
-	$(BIN)/python -m pytest -m 'not toolchain and not nightly' --numprocesses=$$((3 * $$(getconf _NPROCESSORS_ONLN) / 2)) --dist=worksteal $(NODES:%=--ignore=%)
-	$(BIN)/python -m pytest -m 'not toolchain and not nightly' --numprocesses=$$((2 * $$(getconf _NPROCESSORS_ONLN))) --dist=loadscope $(NODES)
+test: install tools ## Run the tests that need only Python and make
+	@$(MAKE) --no-print-directory --keep-going --jobs=1 test-in-process test-nodes
+
+.PHONY: test-in-process test-nodes
+test-in-process:
+	$(BIN)/python -m pytest -m '$(MAIN)' --numprocesses=$$((3 * $(CORES) / 2)) --dist=worksteal $(NODES:%=--ignore=%)
+
+test-nodes:
+	$(BIN)/python -m pytest -m '$(MAIN)' --numprocesses=$$((2 * $(CORES))) --dist=loadscope $(NODES)
+
+.PHONY: test-programs
+test-programs: install tools ## Run the tests that need optional programs, such as git, a C compiler, Chromium or Helm
+	$(BIN)/python -m pytest -m 'needs and not nightly and not toolchain and not acceptance' \
+		--numprocesses=$$((3 * $(CORES) / 2)) --dist=loadscope
+
+.PHONY: test-acceptance
+test-acceptance: install tools ## Test upgrades, released clients, restores, full disks and security guards on real processes
+	$(BIN)/python -m pytest -m 'acceptance and not nightly and not toolchain' \
+		--numprocesses=$$((2 * $(CORES))) --dist=loadscope --durations=10
 
 FALLBACK_TESTS := $(addprefix tests/cluster/test_,auth.py contract.py descriptors.py forged_peers.py limits.py media.py tls.py)
 
 .PHONY: test-fallback
 test-fallback: install ## Run the contract, limit and security tests on nodes as they run without a C compiler
-	KVRAFT_TRANSPORT=grpcio KVRAFT_PURE_PYTHON=1 $(BIN)/python -m pytest -m 'not toolchain and not nightly' \
-		--numprocesses=$$((2 * $$(getconf _NPROCESSORS_ONLN))) --dist=loadscope $(FALLBACK_TESTS)
+	KVRAFT_TRANSPORT=grpcio KVRAFT_PURE_PYTHON=1 $(BIN)/python -m pytest -m '$(MAIN)' \
+		--numprocesses=$$((2 * $(CORES))) --dist=loadscope $(FALLBACK_TESTS)
 
 # Sets the shell variable `python` to the interpreter of version $(1): the installed one, conda-forge's, or none.
 FIND_PYTHON = python=python$(1); \
@@ -170,7 +190,7 @@ test-newest: ## Run the unit tests on the newest Python (from conda-forge if not
 	test -x $(VENV)/newest/bin/python || $$python -m venv $(VENV)/newest; \
 	KVRAFT_COMPILE=0 $(VENV)/newest/bin/python -m pip install --quiet --disable-pip-version-check --editable '.[dev]'; \
 	CFLAGS=-O0 $(VENV)/newest/bin/python deploy/extensions.py; \
-	pytest=($(VENV)/newest/bin/python -m pytest -m 'not toolchain and not nightly' --numprocesses=auto --dist=worksteal); \
+	pytest=($(VENV)/newest/bin/python -m pytest -m '$(MAIN)' --numprocesses=auto --dist=worksteal); \
 	KVRAFT_TEST_COMPILED=1 "$${pytest[@]}" $(COMPILED); \
 	"$${pytest[@]}" tests/unit $(COMPILED:%=--ignore=%)
 
@@ -179,12 +199,11 @@ test-oldest: install ## Run the kvctl and storage tests on the oldest supported 
 	@test -x $(VENV)/oldest/bin/python || $(BIN)/python -m venv $(VENV)/oldest
 	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python --resolution lowest-direct --editable '.[console,gateway,tracing]'
 	@$(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python hypothesis pytest pytest-xdist redis
-	$(VENV)/oldest/bin/python -m pytest -m 'not nightly' --numprocesses=auto --dist=worksteal tests/cli tests/unit/storage
+	$(VENV)/oldest/bin/python -m pytest -m 'not nightly and not acceptance' --numprocesses=auto --dist=worksteal tests/cli tests/unit/storage
 
 .PHONY: clients
-clients: install ## Test the client libraries, chat SDK, tutorial, examples and etcd clients for each installed language, and the S3 media store
-	$(BIN)/python -m pytest -m 'toolchain and not nightly' --numprocesses=auto --dist=loadscope tests/clients \
-		tests/docs tests/cluster/test_etcd.py tests/cluster/test_media.py tests/compat/libraries tests/interop
+clients: install tools ## Test the client libraries, chat SDK, examples and etcd clients for each installed language, and the S3 media store
+	$(BIN)/python -m pytest -m 'toolchain and not nightly' --numprocesses=auto --dist=loadscope
 
 SEEDS ?= 1..300
 
@@ -349,7 +368,11 @@ $(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go $(GENERATOR
 .PHONY: bench-chat
 bench-chat: install $(PEERS)/chat $(if $(filter centrifugo jetstream,$(or $(CONTENDERS),centrifugo)),$(PEERS)/.installed-chat) ## Compare chat through a gateway with Centrifugo and JetStream (SCENARIOS="saturation fan-out idle" CONTENDERS="device rest centrifugo jetstream" OPTIONS=--help)
 	@PATH=$(PEERS):$(PEERS)/redis/bin:$$PATH $(BIN)/python -m bench.chat --generator=$(PEERS)/chat \
-		$(SCENARIOS:%=--scenario=%) $(CONTENDERS:%=--contender=%) $(OPTIONS)
+		$(SCENARIOS:%=--scenario=%) $(CONTENDERS:%=--contender=%) $(BEFORE:%=--before=%) $(OPTIONS)
+
+.PHONY: bench-replay
+bench-replay: install $(PEERS)/chat ## Count a replica's instructions per chat message, and fail above the budget (needs Go and Valgrind; BEFORE=path/to/older/kvraft)
+	$(BIN)/python -m bench.replay --generator=$(PEERS)/chat $(BEFORE:%=--before=%) $(OPTIONS)
 
 .PHONY: bench-large-state
 bench-large-state: install $(PEERS)/chat ## Measure chat, restart and member replacement with a state 10 times the memory limit (needs cgroups; OPTIONS=--help)

@@ -19,6 +19,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from kvraft import compiled
+from tests import requirements
 
 if os.environ.get("KVRAFT_TEST_COMPILED") != "1":
     compiled.disable()
@@ -41,6 +42,10 @@ if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)
 
 gc.set_threshold(20_000)  # each full collection traverses all collected tests
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(requirements.Plugin(config))
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -76,11 +76,11 @@ def steps(minutes: int) -> list[Step]:
         Step("client libraries", "python -m tests.clients"),
         Step("OpenAPI fuzzing", "python -m tests.cluster.openapi_fuzz {seed}"),
         Step("gateway abuse", "python -m tests.cluster.gateway_abuse {seed}"),
-        Step("long tests", f"{parallel} -m nightly --durations=20"),
+        Step("long tests", f"{parallel} -m 'nightly or acceptance' --durations=20"),
         Step("image", "python -m tests.deploy.image"),
         Step("rolling upgrade", "python -m pytest -q tests/cluster/rolling_upgrade.py"),
         Step("membership changes", "python -m pytest -qs tests/cluster/tour.py"),
-        Step("main suite without a compiler", f"{WITHOUT_COMPILER} make test"),
+        Step("main suite without a compiler", f"{WITHOUT_COMPILER} make --keep-going test test-programs"),
         Step("clients without a compiler", f"{WITHOUT_COMPILER} make clients"),
     ]
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import ast
 import os
 import re
-import runpy
 import shutil
 import signal
 import subprocess
@@ -16,7 +15,6 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[1]
-OBSTACLE = runpy.run_path(str(ROOT / "deploy" / "extensions.py"))["obstacle"]()
 COPIED = (
     *("pyproject.toml", "README.md", "LICENSE", "deploy/build_hook.py", "deploy/extensions.py"),
     *("kvraft/__init__.py", "kvraft/compiled.py", "kvraft/version.py"),
@@ -35,12 +33,7 @@ assert compiled.in_use() == upper.__file__.endswith(".so")
 print(upper.twice(), compiled.in_use(), find_spec("kvraft.binding") is not None)
 """
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(
-        OBSTACLE is not None or sys.platform != "linux", reason="needs Linux and a C compiler"
-    ),
-]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
@@ -65,6 +58,7 @@ def python(tree: Path, *arguments: str, **variables: str) -> str:
 
 
 @pytest.mark.nightly
+@pytest.mark.needs("cc")
 def test_an_edited_source_is_never_shadowed(tree: Path) -> None:
     assert python(tree, "-c", PROBE) == "2 False False"
     python(tree, "deploy/extensions.py")
@@ -81,6 +75,7 @@ def test_an_edited_source_is_never_shadowed(tree: Path) -> None:
     assert python(tree, "-c", PROBE) == "4 True False"
 
 
+@pytest.mark.needs("cc")
 def test_a_quick_build_never_replaces_an_optimized_one(tree: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tree / "cache"))
     for name in ("upper.pxd", "binding.pyx"):
@@ -91,6 +86,7 @@ def test_a_quick_build_never_replaces_an_optimized_one(tree: Path, monkeypatch: 
     assert python(tree, "deploy/extensions.py", "--quick") == ""
 
 
+@pytest.mark.needs("cc")
 def test_ctrl_c_ends_the_build_without_a_traceback(tree: Path) -> None:
     variables = os.environ | {"CC": "sh -c 'kill -INT 0'"}
     command = [sys.executable, "deploy/extensions.py"]
@@ -101,12 +97,14 @@ def test_ctrl_c_ends_the_build_without_a_traceback(tree: Path) -> None:
     assert python(tree, "-c", PROBE) == "2 True True"
 
 
+@pytest.mark.needs("cc")
 def test_a_binding_that_fails_is_left_out_alone(tree: Path) -> None:
     (tree / "kvraft/binding.pyx").write_text("cdef syntax error\n")
     assert "warning: kvraft.binding was not compiled" in python(tree, "deploy/extensions.py")
     assert python(tree, "-c", PROBE) == "2 True False"
 
 
+@pytest.mark.needs("cc")
 def test_a_module_that_fails_disables_all_modules(tree: Path) -> None:
     (tree / "kvraft/upper.pxd").write_text("cdef syntax error\n")
     output = python(tree, "deploy/extensions.py")
@@ -124,6 +122,7 @@ def test_a_module_that_fails_disables_all_modules(tree: Path) -> None:
         ({"CC": "false"}, False),
     ],
 )
+@pytest.mark.needs("cc")
 def test_a_wheel_works_with_and_without_a_compiler(
     tree: Path, variables: dict[str, str], is_compiled: bool
 ) -> None:

@@ -1,8 +1,9 @@
-"""`make demo` after a failed or interrupted installation. A shell script stands in for Python."""
+"""The Makefile and `.ci/run` when a step fails or is interrupted. A shell script stands in for Python."""
 
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -20,14 +21,14 @@ case "$*" in
     *--editable*) step=kvraft ;;
     *--quick*) step=quick ;;
     *extensions.py*) step=optimized ;;
+    *pytest*--ignore*) step=in-process ;;
+    *pytest*) step=nodes ;;
     *) exit 0 ;;
 esac
 echo "step $step"
 if [ "$step" = "$HANG" ]; then echo hanging > log; exec tail -f log; fi
 test "$step" != "$FAIL"
 """
-
-pytestmark = pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
 
 
 @pytest.fixture(autouse=True)
@@ -66,6 +67,31 @@ def test_a_failed_step_runs_again(step: str) -> None:
     """Without Debian's python3-venv, `python -m venv` fails after it has created `bin/python`."""
     make("install-demo", fail=step)
     assert step in make("install-demo")
+
+
+@pytest.mark.parametrize("half", ["in-process", "nodes"])
+def test_both_halves_of_the_suite_run_if_one_fails(half: str) -> None:
+    assert {"in-process", "nodes"} <= set(make("test", fail=half))
+
+
+@pytest.mark.parametrize("failing", ["", "check"])
+def test_ci_runs_and_reports_every_step(tmp_path: Path, failing: str) -> None:
+    stubs = {
+        ".ci/tools": "",
+        "bin/make": 'test "$KVRAFT_TEST_STRICT" = 1 && test "$1" != "$FAIL"',
+        ".venv/bin/python": 'shift 2; exec "$@"',
+    }
+    for name, script in stubs.items():
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    shutil.copy(ROOT / ".ci" / "run", ".ci")
+    variables = {"FAIL": failing, "PATH": f"{tmp_path / 'bin'}{os.pathsep}{os.environ['PATH']}"}
+    ran = subprocess.run(["bash", ".ci/run"], env=variables, capture_output=True, text=True, check=False)
+    results = dict(re.findall(r"(?m)^ *\d+ s  (?:.* )?make (\S+).*: (passed|FAILED)$", ran.stdout))
+    assert {"check", "test", "test-programs", "test-acceptance", "clients"} <= results.keys()
+    assert [target for target, result in results.items() if result == "FAILED"] == failing.split()
+    assert ran.returncode == bool(failing)
 
 
 def test_ctrl_c_stops_pip() -> None:

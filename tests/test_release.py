@@ -6,7 +6,6 @@ import hashlib
 import json
 import os
 import runpy
-import shutil
 import subprocess
 import sys
 import tarfile
@@ -47,9 +46,7 @@ def test_the_libraries_have_the_version_of_the_server() -> None:
 
 
 @pytest.mark.nightly
-@pytest.mark.skipif(
-    shutil.which("git") is None or not (ROOT / ".git").exists(), reason="only a checkout knows its commit"
-)
+@pytest.mark.needs("git")
 def test_a_wheel_of_the_checkout_is_that_of_its_source_distribution(tmp_path: Path) -> None:
     with tarfile.open(built(ROOT, "sdist", tmp_path / "sdist")) as source:
         source.extractall(tmp_path, filter="data")

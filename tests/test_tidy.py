@@ -97,6 +97,7 @@ FOREIGN = (
 )
 
 
+@pytest.mark.needs("git")
 def test_the_text_speaks_of_the_project_alone() -> None:
     patterns = [argument for pattern in FOREIGN for argument in ("-e", pattern)]
     command = ["git", "grep", "-nIE", *patterns, "--", ".", ":!tests/test_tidy.py"]

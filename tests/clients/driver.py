@@ -26,7 +26,7 @@ What goes on for a while has an `event` each time before, until it fails or is s
 | `register` | `user_id`, `device_id` | | |
 | `revoke` | `user_id` | | |
 | `send` | `sender_id`, `user_id`, `message_id`, `text` | `revision`, `duplicate` | |
-| `receive` | `user_id`, `device_id` | | each message: `seq`, `message_id`, `text`; of an edit, `edited` |
+| `receive` | `user_id`, `device_id`; perhaps `is_worker` | | each: `seq`, `message_id`, `text`, `edited` |
 | `ack` | `of` (the `id` of a `receive`), `seq` | when it is confirmed | |
 | `watch` | `prefix`, `start_revision` | | each revision: `revision`, `keys`, in order |
 | `hold` | `ttl_s` | when the lease is revoked | once: `lease_id` |
@@ -35,6 +35,7 @@ What goes on for a while has an `event` each time before, until it fails or is s
 | `stop` | `of` | when that has ended | |
 | `load` | `callers`, `seconds`, `plain` | `puts`, so many were answered | |
 
+`is_worker` sets `fail_on_disconnect`. Only an edit has `edited`.
 Keys and values are text. `connect` may come again: a new client takes the place of the one before. At the
 end of its input the driver closes its client and exits with 0; what it writes to stderr is shown if a script
 fails. A lease or a lock that is lost ends with the reason LEASE_LOST.

@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 
 
@@ -22,7 +24,9 @@ class Language:
     directory: Path = ROOT
     """In which it is built."""
     build: Sequence[str] = ()
-    """Makes the driver, if it has to be made. Where its first word is not installed, all is skipped."""
+    """Makes the driver, if it has to be made."""
+    needs: str = ""
+    """Its toolchain in `tests.requirements`."""
     run: Sequence[str]
     check: Sequence[str] = ()
     """Proves its format, lint and own tests. Python's are in `make check` and `make test`."""
@@ -33,6 +37,11 @@ class Language:
         if self.build and shutil.which(self.build[0]) is None:
             return f"{self.name}: {self.build[0]} is not installed"
         return ""
+
+    @property
+    def parameter(self) -> object:
+        """This language as a test's parameter, with the mark of its toolchain."""
+        return pytest.param(self, id=self.name, marks=[pytest.mark.needs(self.needs)] if self.needs else [])
 
     def make(self) -> None:
         """Builds the driver, while no other process does. Raises CalledProcessError."""
@@ -56,6 +65,7 @@ LANGUAGES = {
         Language(name="python", run=(sys.executable, "-m", "tests.clients.python_driver")),
         Language(
             name="go",
+            needs="go",
             directory=ROOT / "clients" / "go",
             build=("go", "build", "-o", f"{_BUILT}/go-driver", "./internal/driver"),
             run=(f"{_BUILT}/go-driver",),
@@ -63,6 +73,7 @@ LANGUAGES = {
         ),
         Language(
             name="java",
+            needs="java",
             directory=_JAVA,
             build=("mvn", "-q", "test-compile", "dependency:copy-dependencies"),
             run=("java", "-cp", _CLASSES, "dev.kvraft.Driver"),
@@ -70,6 +81,7 @@ LANGUAGES = {
         ),
         Language(
             name="typescript",
+            needs="node",
             directory=ROOT / "clients" / "ts",
             build=("npm", "run", "--silent", "setup"),
             run=("node", f"{ROOT}/clients/ts/test/driver.js"),

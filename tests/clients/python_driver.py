@@ -118,9 +118,11 @@ class PythonDriver:
         sent = await self._client.messages.send(sender_id, to=user_id, text=text, message_id=message_id)
         return {"revision": sent.header.revision, "duplicate": sent.duplicate}
 
-    async def receive(self, user_id: str, device_id: str, number: int, tell: Tell) -> None:
+    async def receive(
+        self, user_id: str, device_id: str, number: int, tell: Tell, is_worker: bool = False
+    ) -> None:
         received = self._received[number] = {}
-        async for message in self._client.messages.receive(user_id, device_id):
+        async for message in self._client.messages.receive(user_id, device_id, fail_on_disconnect=is_worker):
             received[message.seq] = message
             edited = {"edited": message.event.message_id} if isinstance(message.event, MessageEdited) else {}
             tell(

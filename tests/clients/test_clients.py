@@ -22,17 +22,9 @@ PATIENCE_S = 150.0
 FAULTS = (signal.SIGKILL, signal.SIGKILL, signal.SIGKILL, signal.SIGSTOP)
 
 
-@pytest.fixture(
-    scope="module",
-    params=[
-        pytest.param(each, marks=[pytest.mark.toolchain] if each.build else [], id=name)
-        for name, each in LANGUAGES.items()
-    ],
-)
+@pytest.fixture(scope="module", params=[each.parameter for each in LANGUAGES.values()])
 def language(request: pytest.FixtureRequest) -> Language:
     language: Language = request.param
-    if language.missing:
-        pytest.skip(language.missing)
     language.make()
     return language
 
@@ -62,6 +54,10 @@ def test_a_library_repeats_what_was_not_answered(language: Language, cluster: Lo
 
 def test_a_device_is_taken_over(language: Language, cluster: LocalCluster) -> None:
     play(language, scripts.is_taken_over, cluster)
+
+
+def test_a_worker_gets_past_a_poison_message(language: Language, cluster: LocalCluster) -> None:
+    play(language, scripts.gets_past_a_poison_message, cluster)
 
 
 def test_an_error_says_whether_it_was_applied(language: Language, cluster: LocalCluster) -> None:

@@ -10,7 +10,7 @@ from kvraft.testing import LocalCluster
 from tests.clients.languages import LANGUAGES
 from tests.cluster.fronts import front
 
-pytestmark = [pytest.mark.slow, pytest.mark.toolchain]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("node")]
 
 STORY = """
 import assert from "node:assert/strict";
@@ -37,8 +37,6 @@ for (const useBinaryFormat of [true, false]) {
 
 def test_a_client_of_connect_reads_writes_and_is_refused() -> None:
     typescript = LANGUAGES["typescript"]
-    if typescript.missing:
-        pytest.skip(typescript.missing)
     typescript.make()
     with LocalCluster(1) as cluster, front(cluster.endpoints) as gateway:
         command = ["node", "--input-type=module", "--eval", STORY, f"http://127.0.0.1:{gateway.port}"]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shlex
-import shutil
 import subprocess
 
 import pytest
@@ -12,7 +11,7 @@ import pytest
 from kvraft.testing import LocalCluster
 from tests.clients.languages import ROOT
 
-pytestmark = [pytest.mark.slow, pytest.mark.toolchain]
+pytestmark = pytest.mark.slow
 
 EXAMPLES = {
     "go": "go run . {endpoints}",
@@ -20,19 +19,22 @@ EXAMPLES = {
     "rust": "cargo run --quiet -- {endpoints}",
     "typescript": "npm start {endpoints}",
 }
-"""How each is built and run, in its folder. Where the first word is not installed, it is skipped."""
+"""How each is built and run, in its folder."""
 EXPECTED = [f"Hello {number}" for number in range(1, 301)]
 KILL_AT = (60, 120, 180)
 
 
 @pytest.mark.parametrize(
     "language",
-    [pytest.param(each, marks=pytest.mark.nightly) if each == "rust" else each for each in EXAMPLES],
-)  # Rust's dependencies take minutes to compile
+    [
+        pytest.param("go", marks=pytest.mark.needs("go")),
+        pytest.param("java", marks=pytest.mark.needs("java")),
+        # Its dependencies take minutes to compile.
+        pytest.param("rust", marks=[pytest.mark.needs("rust"), pytest.mark.nightly]),
+        pytest.param("typescript", marks=pytest.mark.needs("node")),
+    ],
+)
 def test_each_message_comes_once_and_in_order(language: str) -> None:
-    tool = EXAMPLES[language].split()[0]
-    if shutil.which(tool) is None:
-        pytest.skip(f"examples/{language}: {tool} is not installed")
     with LocalCluster() as cluster:
         command = shlex.split(EXAMPLES[language].format(endpoints=cluster.endpoints.replace(",", " ")))
         folder = ROOT / "examples" / language

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -15,7 +14,7 @@ from kvraft.client import SyncClient
 from kvraft.testing import LocalCluster
 from tests.docs.blocks import ROOT, blocks_of
 
-pytestmark = [pytest.mark.nightly, pytest.mark.toolchain]
+pytestmark = pytest.mark.nightly
 
 GO = """package main
 
@@ -80,7 +79,7 @@ def install(library: str) -> None:
     run("sh", "-ec", sample(library, "sh"))
 
 
-@pytest.mark.skipif(shutil.which("go") is None, reason="go is not installed")
+@pytest.mark.needs("go", "tar")
 def test_go(cluster: LocalCluster) -> None:
     run("go", "mod", "init", "example.org/app")
     Path("main.go").write_text(GO.replace("SAMPLE", sample("go", "go", cluster.endpoints)))
@@ -90,7 +89,7 @@ def test_go(cluster: LocalCluster) -> None:
         assert client.kv.get(b"greeting").kv.value == b"hello"
 
 
-@pytest.mark.skipif(shutil.which("mvn") is None, reason="mvn is not installed")
+@pytest.mark.needs("java", "tar")
 def test_java(cluster: LocalCluster) -> None:
     install("java")
     Path("pom.xml").write_text(POM.replace("SAMPLE", sample("java", "xml")))
@@ -103,7 +102,7 @@ def test_java(cluster: LocalCluster) -> None:
         assert [each.device_id for each in client.sessions.list_devices("bob").devices] == ["phone"]
 
 
-@pytest.mark.skipif(shutil.which("npm") is None, reason="npm is not installed")
+@pytest.mark.needs("node")
 def test_typescript(cluster: LocalCluster) -> None:
     run("npm", "init", "--yes")
     install("ts")

@@ -16,17 +16,15 @@ from tests.clients.languages import LANGUAGES, Language
 from tests.clients.secured import PATIENCE_S, admin, connect, secured_cluster
 from tests.clients.test_clients import play
 
-pytestmark = [pytest.mark.nightly, pytest.mark.toolchain]
+pytestmark = pytest.mark.nightly
 
 PARTS = (scripts.messages, scripts.counter, scripts.watched, scripts.lease, scripts.lock)
 COUNTED = ("messages", "counter", "watched")
 
 
-@pytest.fixture(scope="module", params=[name for name, each in LANGUAGES.items() if each.build])
+@pytest.fixture(scope="module", params=[each.parameter for each in LANGUAGES.values() if each.build])
 def language(request: pytest.FixtureRequest) -> Language:
-    language = LANGUAGES[request.param]
-    if language.missing:
-        pytest.skip(language.missing)
+    language: Language = request.param
     language.make()
     return language
 

@@ -8,15 +8,11 @@ import pytest
 
 from tests.clients.languages import LANGUAGES, Language
 
-pytestmark = [pytest.mark.slow, pytest.mark.toolchain]
+pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize(
-    "language", [each for each in LANGUAGES.values() if each.check], ids=lambda each: each.name
-)
+@pytest.mark.parametrize("language", [each.parameter for each in LANGUAGES.values() if each.check])
 def test_a_library_passes_its_own_checks(language: Language) -> None:
-    if language.missing:
-        pytest.skip(language.missing)
     language.make()
     checked = subprocess.run(
         language.check,

@@ -116,7 +116,7 @@ class Cells:
 
     async def boot(self, cluster: Cluster) -> None:
         """Starts the nodes of `rebuild`."""
-        await self._enter(cluster)
+        await self._enter(cluster, features.CELL_RESTORE)
 
     async def add(self, cell_id: int) -> None:
         """Adds a cell, starting it if it is new, and waits until all running nodes know it."""
@@ -223,10 +223,10 @@ class Cells:
         self.clusters[cell_id] = cluster
         return cluster
 
-    async def _enter(self, cluster: Cluster) -> None:
+    async def _enter(self, cluster: Cluster, level: int = features.LATEST) -> None:
         async def has_level() -> bool:
             levels = [status.feature_level for status in await cluster.statuses()]
-            return levels == [features.LATEST] * len(cluster.members)
+            return len(levels) == len(cluster.members) and min(levels) >= level
 
         await self.stack.enter_async_context(cluster)
         await eventually(has_level, "a new cell records its feature level")

@@ -18,7 +18,7 @@ LAYOUTS = (
     "records.HEADER",
     "send_result._DEVICE",
     "users.core.keys._SLOT",
-    "users.queues.queue_rows._ENTRY",
+    "users.queues.queue_rows._ENTRY_HEAD",
     "users.queues.queue_rows._QUEUE",
 )
 
@@ -26,5 +26,7 @@ if __name__ == "__main__":
     compiled.disable()
     module_name, _, name = sys.argv.pop(1).rpartition(".")
     module = importlib.import_module(f"kvraft.machine.{module_name}")
+    if not isinstance(getattr(module, name), struct.Struct):
+        module, name = getattr(module, name), "_struct"  # of a `Layout`
     setattr(module, name, struct.Struct(getattr(module, name).format.translate(str.maketrans("<>", "><"))))
     runpy.run_path(str(Path(__file__).with_name("wrong_clock.py")), run_name="__main__")

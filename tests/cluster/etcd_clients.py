@@ -15,6 +15,8 @@ from kvraft.testing import LocalCluster
 from tests.cluster.etcd_tools import program, serving
 from tests.cluster.harness import PATIENCE_S
 
+pytestmark = pytest.mark.needs("go")
+
 KILLS = 3
 
 

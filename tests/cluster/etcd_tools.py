@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -10,7 +9,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import grpc
-import pytest
 
 from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
@@ -21,8 +19,6 @@ SOURCE = Path(__file__).with_name("etcd")
 
 def program(name: str) -> str:
     """Builds a tool of `etcd/go.mod`, if Go has not kept it since the last time, and returns where it is."""
-    if shutil.which("go") is None:
-        pytest.skip("etcd's clients are not tried: Go is not installed, which builds them")
     command = ["go", "tool", "-C", SOURCE, "-n", name]
     return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
 

@@ -196,7 +196,7 @@ class Cluster:
             script, *arguments = self.programs[node_id]
             command[1:3] = [str(Path(__file__).with_name(script)), *arguments]
         if open_files is not None:
-            command = ["prlimit", f"--nofile={open_files}:{open_files}", *command]
+            command = ["sh", "-c", f'ulimit -n {open_files} && exec "$@"', "sh", *command]
         with self._log_path(node_id).open("ab") as log:
             self.processes[node_id] = subprocess.Popen([*command, *flags], stdout=log, stderr=log)
 

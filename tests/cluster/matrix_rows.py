@@ -10,17 +10,22 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
+import pytest
+
 from kvraft.api.reasons import Reason
 from kvraft.client import Grant, InvalidArgument, NotFound, SyncClient
 from kvraft.v1 import admin_pb2, group_pb2, history_pb2, message_pb2
 from tests.cluster.fronts import Front
-from tests.cluster.harness import PATIENCE_S, Cluster
+from tests.cluster.harness import PATIENCE_S, Cluster, until
 from tests.cluster.inboxes import INBOXES
-from tests.cluster.routes import OK, Connection, Outcome
+from tests.cluster.routes import OK, Connection, Outcome, carries
 
-ROLE, END_USER = "limited role", "end user"
+ROLE, END_USER, ADMINISTRATOR = "limited role", "end user", "administrator"
 _TRANSIENT = {reason.name for reason in Reason if reason.action != "give up"} | {"DEADLINE_EXCEEDED"}
-_MUTE_END_S = 4_000_000_000
+_MUTE_END_S = _SUSPENSION_END_S = 4_000_000_000
+_FORBIDDEN = ("FORBIDDEN", "no")
+_GRANTS = {ROLE: ["write:users:{}"], ADMINISTRATOR: ["admin:users:{}", "admin:cluster"]}
+_QUEUE_SHARE = {"paths": ["queue_share_percent"]}
 _numbers = itertools.count()
 
 
@@ -33,6 +38,20 @@ def settle(attempt: Callable[[], Outcome]) -> Outcome:
         time.sleep(0.1)
     assert "127.0.0.1" not in str(outcome.result), outcome
     return outcome
+
+
+def admin_calls(user_id: str) -> list[Any]:
+    """Returns a request of each unary RPC of AdminService that needs an `admin` permission."""
+    return [
+        admin_pb2.SuspendUserRequest(user_id=user_id, end_time={"seconds": _SUSPENSION_END_S}),
+        admin_pb2.EraseUserRequest(user_id=user_id),
+        admin_pb2.UpdateQuotasRequest(quotas={"queue_share_percent": 1}, update_mask=_QUEUE_SHARE),
+        admin_pb2.GetErasureRequest(erasure_id=1),
+        admin_pb2.ForceRewriteRequest(),
+        admin_pb2.ListAuditEntriesRequest(),
+        admin_pb2.PreviewLifetimePolicyRequest(),
+        admin_pb2.UpdateLifetimePolicyRequest(policy=admin_pb2.LIFETIME_POLICY_STANDARD),
+    ]
 
 
 class Row(ABC):
@@ -48,13 +67,14 @@ class Row(ABC):
 
     def create(self) -> None:
         self._admin.sessions.register_device(self.user, "phone")
-        if self.caller == ROLE:
-            self._admin.auth.update_role(self.user, [Grant.parse(f"write:users:{self.user}")])
+        if self.caller != END_USER:
+            grants = [Grant.parse(each.format(self.user)) for each in _GRANTS[self.caller]]
+            self._admin.auth.update_role(self.user, grants)
             self._admin.auth.update_principal(self.user, [self.user])
 
     def log_in(self, lifetime_s: float = 3_600) -> None:
         self.disconnect()
-        if self.caller == ROLE:
+        if self.caller != END_USER:
             created = self._admin.auth.create_token(self.user, days=lifetime_s / 86_400)
             self._token, self._token_id = created.token, created.token_id
         else:
@@ -71,7 +91,7 @@ class Row(ABC):
         raise AssertionError("no short-lived token was accepted")
 
     def revoke(self) -> None:
-        if self.caller == ROLE:
+        if self.caller != END_USER:
             self._admin.auth.delete_token(self._token_id)
         else:
             self._admin.sessions.revoke(self.user)
@@ -83,7 +103,7 @@ class Row(ABC):
 
     def check_service(self) -> None:
         """Another user's data is forbidden, and a write is applied once however often it is sent."""
-        assert settle(self._trespass).verdict == ("FORBIDDEN", "no")
+        assert settle(self._trespass).verdict == _FORBIDDEN
         self.prepare()
         assert not self._is_applied()
         self.check_retry()
@@ -93,6 +113,9 @@ class Row(ABC):
         outcome = settle(self.write)
         assert outcome.verdict == OK, outcome
         assert self._is_applied()
+
+    def check_admin_calls(self) -> None:  # noqa: B027 - a stream carries none
+        """Only an administrator makes them."""
 
     def write_once(self) -> None:
         self._interrupted = self.write()
@@ -137,7 +160,20 @@ class Row(ABC):
     def _is_applied(self) -> bool: ...
 
 
-class RequestRow(Row):
+class _CallingRow(Row):
+    """Makes unary calls."""
+
+    def _send(self, request: Any, key: str = "") -> Outcome:
+        self._link = self._link or Connection(self.route, self.gateway, self._token, self.user)
+        return self._link.call(request, key)
+
+    def _result(self, request: Any, key: str = "") -> Any:
+        outcome = settle(partial(self._send, request, key))
+        assert outcome.verdict == OK, outcome
+        return outcome.result
+
+
+class RequestRow(_CallingRow):
     """Creates a group with an idempotency key. A second application would fail with GROUP_EXISTS."""
 
     _cursor = ""
@@ -145,10 +181,6 @@ class RequestRow(Row):
     @property
     def _group(self) -> str:
         return f"{self.user}-group-{self._step:04}"
-
-    def _send(self, request: Any, key: str = "") -> Outcome:
-        self._link = self._link or Connection(self.route, self.gateway, self._token, self.user)
-        return self._link.call(request, key)
 
     def _call(self, group_id: str, owner_id: str, key: str) -> Outcome:
         return self._send(group_pb2.CreateGroupRequest(group={"group_id": group_id}, owner_id=owner_id), key)
@@ -175,16 +207,23 @@ class RequestRow(Row):
         if self.route == "Pipeline":  # it carries only key-value reads
             super().check_service()
             return
-        assert self._synchronize("stranger").verdict == ("FORBIDDEN", "no")
+        assert self._synchronize("stranger").verdict == _FORBIDDEN
         self._cursor = self._cursor or self._synchronize(self.user).result.cursor
         super().check_service()
-        for user_id, verdict in (("stranger", ("FORBIDDEN", "no")), (self.user, OK)):
+        for user_id, verdict in (("stranger", _FORBIDDEN), (self.user, OK)):
             for request in self._controls(user_id):
                 assert settle(partial(self._send, request)).verdict == verdict, request
         response = self._synchronize(self.user).result
         assert response.changes[-1].settings.mute_until.seconds == _MUTE_END_S
         assert (response.changes[-1].group_id, response.changes[-1].group.member_count) == (self._group, 1)
         self._cursor = response.cursor
+
+    def check_admin_calls(self) -> None:
+        """They are forbidden even for the caller's own user."""
+        for request in admin_calls(self.user):
+            if carries(self.route, request):
+                assert settle(partial(self._send, request)).verdict == _FORBIDDEN, request
+        assert self._admin.admin.user_status(self.user).suspension_end_time is None
 
     def write(self) -> Outcome:
         return self._call(self._group, self.user, self._group)
@@ -210,6 +249,70 @@ class RequestRow(Row):
         except NotFound:
             return False
         return True
+
+
+class AdminRow(_CallingRow):
+    """Suspends a user with an idempotency key. A second application would add an audit entry."""
+
+    @property
+    def _subject(self) -> str:
+        return f"{self.user}-subject"
+
+    @property
+    def _note(self) -> str:
+        return f"{self.user}-note-{self._step:04}"
+
+    def create(self) -> None:
+        super().create()
+        self._admin.sessions.register_device(self._subject, "phone")
+
+    def _suspend(self, user_id: str, note: str, key: str) -> Outcome:
+        end_time = {"seconds": _SUSPENSION_END_S + self._step}
+        return self._send(admin_pb2.SuspendUserRequest(user_id=user_id, end_time=end_time, note=note), key)
+
+    def write(self) -> Outcome:
+        return self._suspend(self._subject, self._note, self._note)
+
+    def check_retry(self) -> None:
+        super().check_retry()
+        reused = settle(lambda: self._suspend(self._subject, "other", self._note))
+        assert reused.verdict == ("IDEMPOTENCY_KEY_REUSED", "no"), reused
+
+    def check_restored(self) -> None:
+        assert not self._is_applied()
+        self.check_retry()
+
+    def check_admin_calls(self) -> None:
+        """Omits `ForceRewrite`, which would erase the stored results of the other rows' writes."""
+        assert (
+            settle(partial(self._send, admin_pb2.EraseUserRequest(user_id="stranger"))).verdict == _FORBIDDEN
+        )
+        quotas = {"queue_share_percent": self._admin.admin.quotas().quotas.queue_share_percent}
+        updated = self._result(admin_pb2.UpdateQuotasRequest(quotas=quotas, update_mask=_QUEUE_SHARE))
+        assert updated.quotas.queue_share_percent == quotas["queue_share_percent"] > 0
+        erasure = admin_pb2.EraseUserRequest(user_id=self._subject, note=f"{self.user}-note-erasure")
+        erased, retried = (self._result(erasure, erasure.note) for _ in range(2))
+        assert (erased.existed, retried.existed, retried.erasure_id) == (True, True, erased.erasure_id)
+        with pytest.raises(NotFound):
+            self._admin.admin.user_status(self._subject)
+        if self.route == "Pipeline":  # it carries only key-value reads
+            return
+        assert self._result(admin_pb2.GetQuotasRequest()).quotas == updated.quotas
+        if carries(self.route, audit := admin_pb2.ListAuditEntriesRequest(page_size=100)):
+            entries = self._result(audit).entries
+            assert [each.principal for each in entries if each.note == erasure.note] == [self.user]
+        progress = admin_pb2.GetErasureRequest(erasure_id=erased.erasure_id)
+        until(lambda: self._result(progress).applied, "the responding node has applied the erasure")
+
+    def _trespass(self) -> Outcome:
+        return self._suspend("stranger", "", "")
+
+    def _is_applied(self) -> bool:
+        end_time = self._admin.admin.user_status(self._subject).suspension_end_time
+        is_applied = end_time is not None and end_time.timestamp() == _SUSPENSION_END_S + self._step
+        entries = self._admin.admin.audit(page_size=100).entries
+        assert [each.principal for each in entries if each.note == self._note] == [self.user] * is_applied
+        return is_applied
 
 
 class StreamRow(Row):

@@ -67,6 +67,13 @@ def _of_info(encoded: bytes, text: str) -> Outcome:
     return Outcome(info.reason, info.metadata["applied"], text)
 
 
+def carries(route: str, request: Message) -> bool:
+    """Returns whether a route can make a unary call."""
+    if route == "REST":
+        return any(each.method is _RPCS[type(request)][1] for each in routes())
+    return route != "Pipeline" or type(request) in _COMMANDS or type(request) in _USER_COMMANDS
+
+
 def _response_to(request: Message) -> Any:
     return message_factory.GetMessageClass(_RPCS[type(request)][1].output_type)()
 

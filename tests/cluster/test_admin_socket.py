@@ -21,9 +21,9 @@ from kvraft.client import Client, KvraftError, PermissionDenied, Unavailable
 from kvraft.local.child_nodes import loopback_members
 from kvraft.tls.authority import Authorities
 from tests.cluster.harness import Cluster, eventually, run, until
-from tests.deploy.test_chart import needs_helm, template
+from tests.deploy.test_chart import template
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.acceptance
 
 
 @pytest.fixture
@@ -80,7 +80,7 @@ class Pods(ExitStack):
         self._nodes[cell_id] = self.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE))
 
 
-@needs_helm
+@pytest.mark.needs("helm")
 @pytest.mark.parametrize(("tls", "cell_id"), [(True, 0), (False, 1)], ids=["TLS in cell 0", "RBAC in cell 1"])
 def test_commands_cover_all_cells(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tls: bool, cell_id: int

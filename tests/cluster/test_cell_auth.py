@@ -124,7 +124,7 @@ async def reason_of_end(call: grpc.aio.StreamStreamCall) -> str:
     return error_details_pb2.ErrorInfo.FromString(status.details[0].value).reason
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 @pytest.mark.parametrize("deleted", ["token", "role", "principal"])
 def test_a_deletion_ends_calls_and_streams_in_every_cell(site: Secured, deleted: str) -> None:
     async def story() -> None:

@@ -67,7 +67,7 @@ async def assert_mixtures_are_refused(cells: Cells, saved: Path, new: Cluster, e
             await anext(aiter(admin.cluster.backup()))
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_a_restore_has_each_acknowledged_group_message_once_and_no_erased_user(tmp_path: Path) -> None:
     saved, key, erasures = tmp_path / "monday", tmp_path / "key", tmp_path / "erasures.jsonl"
     key.write_bytes(bytes(range(32)))
@@ -135,7 +135,7 @@ def test_a_restore_has_each_acknowledged_group_message_once_and_no_erased_user(t
     asyncio.run(story())
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_scheduled_backups_cover_every_cell_and_can_be_restored(tmp_path: Path) -> None:
     (shelf := tmp_path / "backups").mkdir()
     (copies := tmp_path / "copies").mkdir()

@@ -40,7 +40,7 @@ async def leave_traces(cells: Cells) -> None:
         await eventually(has_left_traces, "the files of every cell hold the user's ID")
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_an_erasure_is_complete_only_when_every_cell_has_rewritten_its_files(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cells(tmp_path, cells=3, auth=True, flags=FLAGS) as cells:
@@ -70,7 +70,7 @@ def test_an_erasure_is_complete_only_when_every_cell_has_rewritten_its_files(tmp
     asyncio.run(story())
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_a_forced_erasure_rewrites_only_the_cells_with_the_users_bytes(tmp_path: Path) -> None:
     loner, secret = "loner-5be1c07a", b"words-of-erin-90c4"
 

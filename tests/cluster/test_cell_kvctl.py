@@ -28,7 +28,7 @@ async def run_as(cells: Cells, grant: str, *words: str, cell_id: int = 0):
     return await asyncio.to_thread(run_at, cells[cell_id].endpoints, *words, *flags)
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_commands_explain_a_missing_permission_or_a_wrong_address(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cells(tmp_path, auth=True) as cells, cells.client() as client:

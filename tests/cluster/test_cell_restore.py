@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kvraft.api.shards import shard_of
-from kvraft.client import Client, DeadlineExceeded, NotFound, Unauthenticated, Unavailable
+from kvraft.client import Client, DeadlineExceeded, NotFound, OutcomeUnknown, Unauthenticated, Unavailable
 from kvraft.local.auth import SERVICE
 from kvraft.local.child_nodes import loopback_members
 from kvraft.rescue.terminal import WORDS
@@ -18,7 +18,7 @@ from tests.cluster.cell_restore_drill import SCENARIOS, drill
 from tests.cluster.cells import Cells
 from tests.cluster.harness import Cluster, eventually, run
 
-pytestmark = [pytest.mark.slow, pytest.mark.nightly]
+pytestmark = [pytest.mark.slow, pytest.mark.acceptance]
 
 
 async def restore(
@@ -58,14 +58,17 @@ async def assert_refuses(cluster: Cluster, user_id: str, cause: str) -> None:
         async with cluster.admin(timeout_s=1) as client:
             try:
                 await client.sessions.register_device(user_id, "phone")
-            except (Unavailable, DeadlineExceeded) as error:
+            except (Unavailable, DeadlineExceeded, OutcomeUnknown) as error:
                 return cause in str(error)
         return False
 
     await eventually(refuses, f"the cell says that it {cause}")
 
 
-@pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.parametrize(
+    "scenario",
+    [each if each == "cell" else pytest.param(each, marks=pytest.mark.nightly) for each in SCENARIOS],
+)
 def test_the_drill(tmp_path: Path, scenario: str) -> None:
     assert "has rejoined" in drill(tmp_path, scenario)
 

@@ -71,7 +71,7 @@ def test_a_node_of_a_sharded_cluster_refuses_another_cell(tmp_path: Path, stop: 
     asyncio.run(story())
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_a_node_of_an_unsharded_cluster_refuses_another_cell(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, nodes=1) as cluster:

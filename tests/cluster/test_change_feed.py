@@ -288,7 +288,7 @@ def test_the_index_recovers_from_a_gap_and_a_restore(tmp_path: Path) -> None:
         asyncio.run(run(workers))
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_a_search_returns_nothing_that_the_history_has_removed_without_an_event(tmp_path: Path) -> None:
     async def story(endpoints: str, client: Client, workers: Workers) -> None:
         async def send(text: str, **to: Any) -> None:

@@ -5,7 +5,6 @@ Needs Chromium, and Playwright, which drives it (`make tools`).
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -16,13 +15,10 @@ from kvraft.client import SyncClient
 from kvraft.testing import LocalCluster
 from tests.cluster.fronts import Front, front
 from tests.cluster.harness import PATIENCE_S
+from tests.requirements import program
 
 playwright = pytest.importorskip("playwright.sync_api", reason="Playwright is not installed: make tools")
-CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(CHROMIUM is None, reason="there is no chromium on PATH"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("chromium")]
 
 PAGES = (
     "/",
@@ -77,7 +73,7 @@ def client(cluster: LocalCluster, token: str) -> Iterator[SyncClient]:
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Any]:
     with playwright.sync_playwright() as started:
-        browser = started.chromium.launch(executable_path=CHROMIUM)
+        browser = started.chromium.launch(executable_path=program("chromium"))
         yield browser
         browser.close()
 

@@ -46,7 +46,7 @@ def test_a_majority_is_killed_under_load(tmp_path: Path, killed: int) -> None:
     asyncio.run(story())
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_the_leader_is_frozen_for_ten_seconds_under_load(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, auth=True) as cluster:

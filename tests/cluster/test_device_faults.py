@@ -19,7 +19,7 @@ import pytest
 
 from kvraft.client import SyncClient
 from kvraft.local.ports import free_ports
-from kvraft.v1 import group_pb2, message_pb2
+from kvraft.v1 import group_pb2, history_pb2, message_pb2
 from kvraft.v1.device_pb2 import DeviceError
 from tests.cluster.cell_chat import running
 from tests.cluster.cells import Cells
@@ -114,6 +114,32 @@ def test_a_connection_survives_a_failover(site: Site, fault: str) -> None:
     idle.close()
     ann.wait(lambda: ann.is_online(idle_id) is False)
     site.run(cluster.assert_equal_states())
+
+
+def test_ephemeral_read_receipts_converge_after_a_failover(site: Site) -> None:
+    ann, bob = site.phone(ephemeral_read_receipts=True), site.phone()
+    ann_id, bob_id = ann.ready().user_id, bob.ready().user_id
+
+    def send(message_id: str) -> int:
+        request = text(bob_id, message_id)
+        request.keep_history = True
+        return ann.call(request).header.revision
+
+    def read(revision: int) -> None:
+        bob.call(history_pb2.MarkReadRequest(user_id=bob_id, peer_id=ann_id, through_revision=revision))
+
+    first, second = send("first"), send("second")
+    read(first)
+    receipt = ann.receive()
+    assert (receipt.seq, receipt.ephemeral, receipt.message.event.read.through_revision) == (0, True, first)
+    cursor = ann.call(history_pb2.SynchronizeRequest(user_id=ann_id)).cursor
+    site.admin.cluster.transfer_leadership(site.run(site.cluster.followers())[0])
+    read(second)
+    ann.wait(lambda: any(each.message.event.HasField("synchronize") for each in ann.state.deliveries))
+    (change,) = ann.call(history_pb2.SynchronizeRequest(user_id=ann_id, cursor=cursor)).changes
+    assert [(each.user_id, each.read_revision) for each in change.read_markers] == [(bob_id, second)]
+    assert site.admin.messages.queue(ann_id, "phone").queue.next_seq == 1
+    assert not any(each.ephemeral for each in bob.state.deliveries)
 
 
 def test_a_write_without_a_key_is_not_repeated(site: Site) -> None:

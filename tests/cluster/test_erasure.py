@@ -108,7 +108,7 @@ def test_no_file_holds_what_was_erased(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_a_node_that_was_down_does_it_when_it_is_back(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with Cluster(tmp_path, flags=FLAGS) as cluster, cluster.client() as operator:
@@ -133,7 +133,7 @@ def test_a_node_that_was_down_does_it_when_it_is_back(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_a_node_killed_at_any_moment_of_it_finishes_the_job(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with Cluster(tmp_path, flags=FLAGS) as cluster, cluster.client() as operator:

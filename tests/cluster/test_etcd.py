@@ -37,7 +37,7 @@ OF_THE_MOMENT = {
 }
 
 
-@pytest.mark.toolchain
+@pytest.mark.needs("go")
 def test_etcdctl_prints_what_it_prints_for_etcd(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     etcdctl = program("etcdctl")
     recorded = SESSION.read_text()

@@ -43,7 +43,7 @@ async def _kill_leaders(cluster: Cluster, progress: Progress) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_increments_by_compare_and_set_are_exact_while_two_leaders_die(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, auth=True) as cluster, cluster.client() as client:
@@ -70,7 +70,7 @@ def test_increments_by_compare_and_set_are_exact_while_two_leaders_die(tmp_path:
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_numbered_puts_are_applied_once_while_two_leaders_die(tmp_path: Path) -> None:
     """A put is not idempotent for the version: one applied twice shows."""
 

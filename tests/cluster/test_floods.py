@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from kvraft.api.limits import PAYLOAD_BYTES_MAX, QUEUE_BYTES_MAX
+from kvraft.machine import features
 from kvraft.v1 import admin_pb2, group_pb2, history_pb2
 from kvraft.v1.device_pb2 import DeviceError
 from tests.cluster.cell_chat import running
@@ -20,9 +21,10 @@ from tests.cluster.cells import Cells
 from tests.cluster.devices import Device, text
 from tests.cluster.test_upgrade import install
 
-pytestmark = [pytest.mark.slow, pytest.mark.nightly]
+pytestmark = [pytest.mark.slow, pytest.mark.acceptance]
 
-FLOOD_S = 60
+FLOOD_S, FLOOD_S_MAX = 60, 180
+"""On a slow machine, a flood continues after `FLOOD_S` until it has sent twice the history quota."""
 HISTORY_BYTES_MAX = 64 << 20
 DAILY_BYTES_MAX = 256 << 20
 LARGE = bytes(PAYLOAD_BYTES_MAX)
@@ -30,7 +32,7 @@ LARGE = bytes(PAYLOAD_BYTES_MAX)
 
 def flood(attacker: Device, victim: str) -> Counter[str]:
     """Mixes messages with history, scheduled ones and posts in new groups. Returns the outcomes."""
-    outcomes, end_s = Counter[str](), time.monotonic() + FLOOD_S
+    outcomes, started_s = Counter[str](), time.monotonic()
     next_year = {"seconds": int(time.time()) + 360 * 86_400}
     for turn in count():
         group = {"group_id": f"spam-{turn // 20}"}
@@ -49,12 +51,13 @@ def flood(attacker: Device, victim: str) -> Counter[str]:
         ]
         for result in map(attacker.result, list(map(attacker.start, requests))):
             outcomes[result.reason if isinstance(result, DeviceError) else "accepted"] += 1
-        if time.monotonic() > end_s:
+        is_large = outcomes["accepted"] * PAYLOAD_BYTES_MAX > 2 * HISTORY_BYTES_MAX
+        if time.monotonic() - started_s > (FLOOD_S if is_large else FLOOD_S_MAX):
             break
     return outcomes
 
 
-@pytest.mark.parametrize("attackers_cell", [0, 1])
+@pytest.mark.parametrize("attackers_cell", [0, pytest.param(1, marks=pytest.mark.nightly)])
 def test_friends_get_through_and_the_state_stays_within_the_quota(
     tmp_path: Path, attackers_cell: int
 ) -> None:
@@ -103,7 +106,7 @@ def test_a_new_cell_gives_up_its_default_quotas_in_an_upgraded_cluster(tmp_path:
         cells[0].programs = {1: ["version.py", "2"]}
         async with cells[0] as first, cells[1], first.admin() as admin:
             await admin.sessions.register_device("ann", "phone")
-            await install(first, 1, 3)
+            await install(first, 1, features.LATEST)
             await admin.cluster.finalize_upgrade()
             await cells.add(1)
             await cells.move("ann", 1)

@@ -20,7 +20,7 @@ MEMBERS = [f"member{number}" for number in range(20)]
 PAYLOADS = [bytes([number]) * 16_000 for number in range(40)]
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_a_full_cell_0_is_drained_and_accepts_writes_again(tmp_path: Path) -> None:
     (config := tmp_path / "source.toml").write_text("")
 

@@ -14,6 +14,8 @@ import pytest
 from kvraft.client import AlarmKind, Client, KeyRange, KvraftError, ResourceExhausted
 from tests.cluster.harness import Cluster, eventually
 
+pytestmark = pytest.mark.needs("mount")
+
 MIB = 1 << 20
 DISK_BYTES = 64 * MIB
 FLAGS = (f"--segment-bytes={MIB}", f"--disk-reserve-bytes={24 * MIB}", "--flush-interval-ms=200")
@@ -24,28 +26,13 @@ ALL = KeyRange.prefix(b"")
 @pytest.fixture
 def disks(tmp_path: Path) -> Iterator[Path]:
     """A directory in which the data directory of each of three nodes is a file system of its own."""
-    mounted: list[Path] = []
-    for node_id in (1, 2, 3):
-        path = tmp_path / f"node{node_id}"
-        path.mkdir()
-        done = subprocess.run(
-            ["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", path],
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        if done.returncode:
-            break
-        mounted.append(path)
-    try:
-        if len(mounted) < 3:
-            pytest.skip(
-                f"no small disk was filled: no file system can be mounted here: {done.stderr.strip()}"
-            )
+    with contextlib.ExitStack() as mounted:
+        for node_id in (1, 2, 3):
+            path = tmp_path / f"node{node_id}"
+            path.mkdir()
+            subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", path], check=True)
+            mounted.callback(subprocess.run, ["umount", "--lazy", path], check=True)
         yield tmp_path
-    finally:
-        for path in mounted:
-            subprocess.run(["umount", "--lazy", path], check=True)
 
 
 def free_bytes(path: Path) -> int:
@@ -126,7 +113,7 @@ async def full_cluster(directory: Path) -> AsyncIterator[tuple[Cluster, Client, 
         yield cluster, client, await fill(client, b"first")
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 @pytest.mark.slow
 def test_a_full_disk_takes_deletes_and_then_writes_again_with_no_operator(disks: Path) -> None:
     async def story() -> None:
@@ -148,7 +135,7 @@ def test_a_full_disk_takes_deletes_and_then_writes_again_with_no_operator(disks:
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_when_something_else_takes_the_rest_of_a_disk_its_node_lives_on(disks: Path) -> None:
     async def story() -> None:
         async with full_cluster(disks) as (cluster, client, keys):
@@ -176,7 +163,7 @@ def test_when_something_else_takes_the_rest_of_a_disk_its_node_lives_on(disks: P
     asyncio.run(story())
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 @pytest.mark.slow
 def test_a_follower_without_room_for_a_snapshot_lives_on_and_catches_up_when_there_is_some(
     disks: Path,

@@ -55,7 +55,7 @@ def test_reads_that_take_old_values_need_no_node() -> None:
         assert reads("hit") == hits + 1
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_a_caller_finds_there_what_they_may_read_and_no_more() -> None:
     with LocalCluster(1) as cluster, SyncClient(cluster.endpoints) as client:
         client.kv.put(b"config/a", b"1")

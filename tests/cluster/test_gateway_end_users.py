@@ -238,10 +238,7 @@ def test_enabling_auth_applies_to_open_streams_at_once(site: Site) -> None:
         until(lambda: send_anonymously("before") == 200, "auth is disabled")
         with site.stream(inbox("kim"), {}) as stream:
             admin.auth.enable()
-            # A send that crosses the end of the gateway's anonymous stream has an unknown outcome. Its retry
-            # is refused, and the queue shows that neither was applied.
-            status = send_anonymously("after")
-            assert (send_anonymously("after") if status == 504 else status) == 401
+            assert send_anonymously("after") == 401
             assert admin.messages.pull("lee", "phone").deliveries[-1].message.message_id == "before"
             site.send("kim")
             assert next_event(stream)["status"] == 401

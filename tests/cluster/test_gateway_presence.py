@@ -8,7 +8,7 @@ import socket as sockets
 import time
 import uuid
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPResponse
 from typing import Any
 
@@ -16,7 +16,7 @@ import grpc
 import pytest
 from websockets.sync.client import connect
 
-from kvraft.client import SyncClient
+from kvraft.client import SessionEventKind, SyncClient
 from kvraft.testing import LocalCluster
 from kvraft.v1 import session_pb2, session_pb2_grpc
 from tests.cluster.fronts import EVENTS, Front, bearer, secured_front
@@ -24,6 +24,7 @@ from tests.cluster.harness import PATIENCE_S, until
 from tests.cluster.test_gateway_end_users import authorize, inbox, next_event, receive
 
 pytestmark = pytest.mark.slow
+_OPENINGS = (SessionEventKind.OPENED, SessionEventKind.REPLACED)
 
 
 class Site:
@@ -45,6 +46,15 @@ class Site:
 
     def session(self, user: str) -> Any:
         return self.gateway.ask("GET", f"/v1/users/{user}/devices/phone/session").json.get("session", {})
+
+    def end_of(self, session: Any) -> SessionEventKind:
+        """Waits for the end of a session, and returns whether it was closed or has expired."""
+        until(lambda: not self.session(session["userId"]), "the end of the session")
+        epoch = int(session["epoch"])
+        with self.service.sessions.watch(user_ids=[session["userId"]], from_revision=epoch) as events:
+            ended = next(each for each in events if each.kind not in _OPENINGS)
+        assert ended.session.epoch == epoch
+        return ended.kind
 
     def open_session(self, user: str) -> str:
         """Returns the lease of a new session."""
@@ -82,9 +92,10 @@ def test_a_reader_is_online_and_acknowledges_without_an_epoch(site: Site) -> Non
         with site.stream(f"{inbox('ann')}?online=true", ann) as messages:
             assert next_event(messages)["seq"] == "1"
             assert online(next_event(presence)) == {"ann": True}
-            key = str(uuid.uuid4())
+            session, key = site.session("ann"), str(uuid.uuid4())
             assert [site.acknowledge("ann", ann, key)["acknowledged"] for _ in range(2)] == [1, 1]
         assert online(next_event(presence)) == {"ann": False}
+    assert site.end_of(session) is SessionEventKind.CLOSED
 
 
 def test_a_reader_has_no_session_unless_it_asks(site: Site) -> None:
@@ -112,8 +123,18 @@ def test_a_reader_yields_to_other_sessions(site: Site) -> None:
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("user", ["reconnects", "leaves"])
-def test_a_reader_stays_online_while_it_renews_its_token(site: Site, user: str) -> None:
+@pytest.mark.parametrize(
+    ("user", "end"),
+    [
+        ("reconnects", SessionEventKind.CLOSED),
+        ("leaves", SessionEventKind.EXPIRED),
+        ("leaves-busy-gateway", SessionEventKind.CLOSED),
+    ],
+)
+def test_a_reader_stays_online_while_it_renews_its_token(
+    site: Site, user: str, end: SessionEventKind
+) -> None:
+    """An idle gateway's lease expires. If another reader keeps it alive, the session is closed instead."""
     path = f"{inbox(user)}?online=true"
     site.login(user)
     site.service.messages.send("sender", to=user, payload=b"hello")
@@ -127,7 +148,10 @@ def test_a_reader_stays_online_while_it_renews_its_token(site: Site, user: str) 
         with site.stream(path, site.login(user)) as renewed:
             next_event(renewed)
             assert site.session(user) == session
-    until(lambda: not site.session(user), "the end of the session")
+    with ExitStack() as stack:
+        if user == "leaves-busy-gateway":
+            stack.enter_context(site.stream(f"{inbox('max')}?online=true", site.login("max")))
+        assert site.end_of(session) is end
 
 
 @pytest.mark.nightly
@@ -189,8 +213,9 @@ def test_sessions_by_default_end_with_a_crashed_gateway(site: Site) -> None:
     with secured_front(site.cluster, "--sse-online") as other, site.stream(inbox("hal"), token, other):
         until(lambda: bool(site.session("hal")), "the reader's session")
         assert site.acknowledge("hal", token)["acknowledged"] == 1  # at the first gateway
+        session = site.session("hal")
         other.process.send_signal(signal.SIGKILL)
-        until(lambda: not site.session("hal"), "the end of the session")
+        assert site.end_of(session) is SessionEventKind.EXPIRED
 
 
 @pytest.mark.nightly

@@ -44,7 +44,7 @@ def shown(gateway: Front) -> bytes:
         return connection.sock.getpeercert(binary_form=True)
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_certificates_are_asked_for_and_renewed_under_load(cluster: LocalCluster, tmp_path: Path) -> None:
     log = tmp_path / "log"
     authorities = Authorities.create(tmp_path / "certificates", "local")

@@ -51,7 +51,7 @@ def statuses(gateway: Front, path: str) -> set[int]:
     return {gateway.ask("GET", path).status for _ in range(REQUESTS)}
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_workers_share_the_port_the_policy_tickets_and_metrics(tmp_path: Path) -> None:
     log, policy, metrics = tmp_path / "log", tmp_path / "policy.toml", f"127.0.0.1:{free_ports(1)[0]}"
     policy.write_text("")

@@ -15,7 +15,7 @@ from kvraft.client import STALE, Client, KvraftError, PermissionDenied, TlsFiles
 from kvraft.local.ports import free_ports
 from tests.cluster.harness import PATIENCE_S, eventually, run
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.acceptance
 
 
 class Deployment(ExitStack):

@@ -16,17 +16,10 @@ from kvraft.local.ports import free_ports
 from kvraft.version import __version__
 
 ROOT = Path(__file__).parents[2]
-OBSTACLE = runpy.run_path(str(ROOT / "deploy" / "extensions.py"))["obstacle"]()
 MANYLINUX = ROOT / "deploy" / "release" / "manylinux.py"
 FAST = "runtime: nghttp2 transport, compiled modules"
 
-pytestmark = [
-    pytest.mark.nightly,
-    pytest.mark.skipif(
-        OBSTACLE is not None or sys.platform != "linux", reason="needs Linux and a C compiler"
-    ),
-]
-needs_git = pytest.mark.skipif(not (ROOT / ".git").exists(), reason="needs a checkout")
+pytestmark = [pytest.mark.nightly, pytest.mark.needs("cc")]
 
 
 @pytest.fixture(autouse=True)
@@ -90,7 +83,7 @@ def test_no_wheel_is_released_without_its_extensions(monkeypatch: pytest.MonkeyP
     assert list(Path().glob("dist/*")) == []
 
 
-@needs_git
+@pytest.mark.needs("git")
 def test_installation_from_a_git_url_compiles_and_shows_progress(tmp_path: Path) -> None:
     programs = new_venv(tmp_path / "venv")
     output = run(programs / "pip", "install", "--verbose", f"git+{ROOT.as_uri()}")
@@ -98,7 +91,7 @@ def test_installation_from_a_git_url_compiles_and_shows_progress(tmp_path: Path)
     assert FAST in node_of(programs)[0]
 
 
-@needs_git
+@pytest.mark.needs("git")
 def test_make_demo_installs_no_development_tools(tmp_path: Path) -> None:
     run("git", "clone", ROOT, "clone")
     assert "C extensions ..." in run("make", "-C", "clone", "demo", f"PYTHON={sys.executable}")

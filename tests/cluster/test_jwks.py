@@ -21,7 +21,7 @@ from tests.cluster.harness import run, tls_flags, until
 from tests.unit.rpc.test_end_users import ISSUER, OTHER, SECRET, signed
 from tests.unit.rpc.test_jwks_refresh import NEW, key_set, providing, rsa_keys
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.acceptance
 
 
 def token(key: Any, kid: str, user_id: str, audience: str) -> str:

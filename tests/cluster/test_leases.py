@@ -63,7 +63,7 @@ async def _is_renewed(client: Client, lease_id: int) -> None:
     await eventually(has_more, "a renewal")
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_leases_that_nobody_keeps_alive_end_on_every_node(tmp_path: Path) -> None:
     ttl_s = 6.0
 

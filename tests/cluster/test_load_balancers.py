@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import os
 import re
-import shutil
 import ssl
 import subprocess
 import sys
@@ -33,7 +31,14 @@ pytestmark = pytest.mark.slow
 CONFIGURATIONS = Path(__file__).parents[2] / "deploy" / "load-balancers"
 COMMANDS = {
     "haproxy.cfg": ["haproxy", "-db", "-f"],
-    "envoy.yaml": ["envoy", "--log-level", "error", "--concurrency", "1", "-c"],
+    "envoy.yaml": [
+        Path(sys.executable).with_name("envoy"),
+        "--log-level",
+        "error",
+        "--concurrency",
+        "1",
+        "-c",
+    ],
     "nginx.conf": [
         "nginx",
         "-e",
@@ -45,16 +50,14 @@ COMMANDS = {
         "-c",
     ],
 }
-PROGRAMS = f"{sys.prefix}/bin{os.pathsep}{os.environ['PATH']}{os.pathsep}/usr/sbin"
-"""Where they are looked for: `make tools` brings an Envoy."""
+HAPROXY = pytest.param("haproxy.cfg", marks=pytest.mark.needs("haproxy"))
+NGINX = pytest.param("nginx.conf", marks=pytest.mark.needs("nginx"))
 CALLERS = 8
 
 
 @contextlib.contextmanager
 def balancer(name: str, addresses: dict[str, str], directory: Path) -> Iterator[subprocess.Popen[bytes]]:
     """Runs one with its own file, in which only the addresses and paths are others."""
-    if shutil.which(COMMANDS[name][0], path=PROGRAMS) is None:
-        pytest.skip(f"{COMMANDS[name][0]} is not installed")
     text = (CONFIGURATIONS / name).read_text()
     for shown, address in addresses.items():
         host, port = address.split(":")
@@ -68,7 +71,7 @@ def balancer(name: str, addresses: dict[str, str], directory: Path) -> Iterator[
     text = re.sub("/etc/nginx/tls|/var/log/nginx", str(directory), text)
     file = directory / name
     file.write_text(text)
-    process = subprocess.Popen([*COMMANDS[name], file], cwd=directory, env={**os.environ, "PATH": PROGRAMS})
+    process = subprocess.Popen([*COMMANDS[name], file], cwd=directory)
     try:
         yield process
     finally:
@@ -77,7 +80,7 @@ def balancer(name: str, addresses: dict[str, str], directory: Path) -> Iterator[
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("name", ["haproxy.cfg", "envoy.yaml"])
+@pytest.mark.parametrize("name", [HAPROXY, "envoy.yaml"])
 def test_no_call_fails_that_may_be_repeated(name: str, tmp_path: Path) -> None:
     ops = free_ports(3)
     grpc_port, http_port = free_ports(2)
@@ -172,7 +175,7 @@ async def receive(socket: ClientConnection, field: str) -> None:
         assert "close" not in frame
 
 
-@pytest.mark.parametrize("name", COMMANDS)
+@pytest.mark.parametrize("name", [HAPROXY, "envoy.yaml", NGINX])
 @pytest.mark.parametrize(
     ("sockets", "streams"), [(10, 10), pytest.param(5_000, 1_000, marks=pytest.mark.nightly)]
 )

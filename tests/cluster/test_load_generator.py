@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -20,8 +19,7 @@ MAILBOXES = 3
 pytestmark = [
     pytest.mark.nightly,
     pytest.mark.slow,
-    pytest.mark.toolchain,
-    pytest.mark.skipif(shutil.which("go") is None, reason="Go is not installed"),
+    pytest.mark.needs("go"),
 ]
 
 

@@ -60,15 +60,15 @@ class Site:
         assert self.admin.findings() == []
 
 
-@pytest.fixture(scope="module", params=["directory", pytest.param("s3", marks=pytest.mark.toolchain)])
+@pytest.fixture(
+    scope="module", params=["directory", pytest.param("s3", marks=pytest.mark.needs("seaweedfs"))]
+)
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     """The directory is served by 3 nodes on the default transport, and S3 by 1 node on grpcio."""
     directory = tmp_path_factory.mktemp("media")
     with ExitStack() as stack:
         if request.param == "directory":
             nodes, flags, objects = 3, [f"--media-store={directory}"], lambda: files_in(directory)
-        elif not seaweed.is_installed():
-            pytest.skip(seaweed.MISSING)
         else:
             environment = stack.enter_context(pytest.MonkeyPatch.context())
             for name in [name for name in os.environ if name.startswith("AWS_")]:

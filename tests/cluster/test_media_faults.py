@@ -66,7 +66,7 @@ def test_a_leader_killed_during_an_upload_leaves_nothing(tmp_path: Path) -> None
             assert survivor.findings() == []
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_a_stalled_upload_is_aborted(tmp_path: Path) -> None:
     with LocalCluster(1, flags=[f"--media-store={tmp_path}", "--media-upload-timeout-ms=500"]) as cluster:
         register(cluster.endpoints)
@@ -209,7 +209,7 @@ def test_damage_is_reported_and_never_served_as_complete(tmp_path: Path) -> None
     asyncio.run(story())
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_a_restored_cluster_changes_the_store_only_after_adopting_it(tmp_path: Path) -> None:
     saved, store = tmp_path / "monday.kvraft", tmp_path / "media"
     flag = f"--media-store={store}"

@@ -16,7 +16,7 @@ USERS = [f"user-{number}" for number in range(10)]
 OF_EACH = 100
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_a_thousand_callers_get_a_thousand_prekeys(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, auth=True) as cluster:

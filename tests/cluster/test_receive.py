@@ -75,7 +75,7 @@ def test_a_receiver_leaves_a_leader_that_hangs(tmp_path: Path, monkeypatch: pyte
     asyncio.run(story())
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 @pytest.mark.slow
 def test_an_offline_user_gets_everything_in_order_on_each_device(tmp_path: Path) -> None:
     async def story() -> None:

@@ -17,7 +17,7 @@ from tests.cluster.devices import Device
 from tests.cluster.fronts import bearer, secured_front
 from tests.cluster.harness import Cluster, eventually, run, tls_flags, until
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.acceptance
 
 WARNING = "TLS is on but auth is disabled"
 

@@ -17,11 +17,22 @@ from pathlib import Path
 
 import pytest
 
+from kvraft.api.operations import of_rpc
 from kvraft.client import SyncClient
+from kvraft.v1 import admin_pb2, operation_pb2
 from tests.cluster.fronts import front
 from tests.cluster.harness import PATIENCE_S, Cluster, restore, run, tls_flags, until
 from tests.cluster.inboxes import INBOXES
-from tests.cluster.matrix_rows import END_USER, ROLE, RequestRow, Row, StreamRow
+from tests.cluster.matrix_rows import (
+    ADMINISTRATOR,
+    END_USER,
+    ROLE,
+    AdminRow,
+    RequestRow,
+    Row,
+    StreamRow,
+    admin_calls,
+)
 from tests.cluster.routes import REQUEST_ROUTES
 
 pytestmark = pytest.mark.slow
@@ -44,8 +55,8 @@ class Deployment:
         admin = SyncClient(self.cluster.endpoints, tls=self.cluster.auth.admin_tls, timeout_s=PATIENCE_S)
         self.admin = self.stack.enter_context(admin)
         # pytest parses each module that it imports, which is not thread-safe in Python 3.11.7.
-        _ = admin.auth, admin.cluster, admin.groups, admin.lease, admin.messages
-        self._threads = self.stack.enter_context(ThreadPoolExecutor(len(CALLERS) * len(ROUTES)))
+        _ = admin.admin, admin.auth, admin.cluster, admin.groups, admin.lease, admin.messages
+        self._threads = self.stack.enter_context(ThreadPoolExecutor(len(COMPLETE) // len(EVENTS)))
         self.stack.enter_context(self._gateways)
         await asyncio.to_thread(admin.sessions.register_device, "stranger", "phone")
         self.start_gateway(self.cluster.endpoints)
@@ -61,14 +72,15 @@ class Deployment:
     async def each(self, step: Callable[[Row], object]) -> None:
         """Runs a step for all rows at once. A row that fails drops out, and the others continue."""
 
-        async def run_row(row: Row) -> None:
+        def run_row(row: Row) -> None:
             try:
-                await asyncio.wrap_future(self._threads.submit(step, row))
-            except Exception as error:  # noqa: BLE001 - reported at the end
+                step(row)
+            except Exception as error:  # noqa: BLE001 - caught here, because a future loses StopIteration
                 error.add_note(f"{row.caller} over {row.route}")
                 self.failures[row] = error
 
-        await asyncio.gather(*(run_row(row) for row in self.rows if row not in self.failures))
+        running = [self._threads.submit(run_row, row) for row in self.rows if row not in self.failures]
+        await asyncio.gather(*map(asyncio.wrap_future, running))
 
     @asynccontextmanager
     async def writes_in_flight(self) -> AsyncIterator[int]:
@@ -92,7 +104,7 @@ class Deployment:
     async def run(self, event: str, cases: Sequence[tuple[str, str, str]]) -> None:
         self.failures = {}
         self.rows = [
-            (StreamRow if route in INBOXES else RequestRow)(
+            (StreamRow if route in INBOXES else AdminRow if caller == ADMINISTRATOR else RequestRow)(
                 caller, route, self.cluster, self.admin, self.gateway
             )
             for caller, route, its_event in cases
@@ -104,6 +116,7 @@ class Deployment:
             await self.each(lambda row: row.check_service())
             await EVENTS[event](self)
             await self.each(lambda row: row.check_service())
+            await self.each(lambda row: row.check_admin_calls())
         finally:
             for row in self.rows:
                 row.disconnect()
@@ -148,7 +161,7 @@ async def expire_tokens(deployment: Deployment) -> None:
 
 
 async def revoke_tokens(deployment: Deployment) -> None:
-    reasons = {ROLE: "CREDENTIALS_INVALID", END_USER: "SESSION_REVOKED"}
+    reasons = {ROLE: "CREDENTIALS_INVALID", ADMINISTRATOR: "CREDENTIALS_INVALID", END_USER: "SESSION_REVOKED"}
     await deployment.each(lambda row: row.revoke())
     await deployment.each(lambda row: row.check_refused(reasons[row.caller]))
     await deployment.each(lambda row: row.log_in())
@@ -177,11 +190,12 @@ EVENTS = {
     "revocation": revoke_tokens,
     "restore": restore_backup,
 }
-COMPLETE = list(product(CALLERS, ROUTES, EVENTS))
+ADMINISTRATION = list(product([ADMINISTRATOR], REQUEST_ROUTES, EVENTS))
+COMPLETE = list(product(CALLERS, ROUTES, EVENTS)) + ADMINISTRATION
 PAIRWISE = [
     (CALLERS[(i + j) % len(CALLERS)], route, event)
     for (i, route), (j, event) in product(enumerate(ROUTES), enumerate(EVENTS))
-]
+] + ADMINISTRATION
 
 RunEvent = Callable[[str, Sequence[tuple[str, str, str]]], None]
 
@@ -200,6 +214,14 @@ def run_event(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunEvent]:
 def test_the_short_table_covers_every_pair() -> None:
     short, complete = ({p for case in table for p in combinations(case, 2)} for table in (PAIRWISE, COMPLETE))
     assert short == complete
+
+
+def test_every_unary_admin_call_is_listed() -> None:
+    assert {each.DESCRIPTOR for each in admin_calls("ann")} == {
+        method.input_type
+        for method in admin_pb2.DESCRIPTOR.services_by_name["AdminService"].methods
+        if of_rpc(method.full_name).access == operation_pb2.ACCESS_ADMIN and not method.server_streaming
+    }
 
 
 @pytest.mark.parametrize("event", [each for each in EVENTS if each != "gateway restart"])

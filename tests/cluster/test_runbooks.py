@@ -56,7 +56,7 @@ def assert_serves(machines: Machines, machine: int, *, voters: list[int]) -> Non
     assert "CREDENTIALS_MISSING" in machines.run(f"unset KVRAFT_TOKEN_FILE; ! {kvctl} get chat/greeting")
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_lost_tokens(secured: Machines) -> None:
     token = secured.root / "root.token"
     token.unlink()  # KVRAFT_TOKEN_FILE still names it

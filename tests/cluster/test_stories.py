@@ -215,7 +215,7 @@ def test_who_is_blocked_is_not_heard_and_cannot_tell(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_everything_killed_at_once_costs_no_message_and_brings_no_acknowledged_one_back(
     tmp_path: Path,
 ) -> None:

@@ -72,7 +72,7 @@ def check(found: list[EventBatch], writes: Writes) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.nightly
+@pytest.mark.acceptance
 def test_a_watch_outlives_two_leaders_and_the_log(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, flags=SMALL_LOG) as cluster, cluster.client() as client:

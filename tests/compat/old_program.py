@@ -42,6 +42,9 @@ async def messages(client: Client, name: str) -> None:
     assert (await client.messages.send(ann, group=name, text="hi", message_id="m0")).duplicate
     await client.contacts.block(bob, others[0])
     await client.messages.send(others[0], to=bob, text="blocked")
+    async with asyncio.timeout(60):  # a sharded cluster may queue a group's messages after the response
+        while len((await client.messages.pull(bob, "phone", max_messages=200)).deliveries) < len(ids):  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
     received = []
     async for each in client.messages.receive(bob, "phone", until_empty=True):
         received.append(each.delivery.message.message_id)

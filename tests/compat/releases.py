@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import io
 import os
+import re
 import subprocess
 import sys
+import zipfile
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+
+import kvraft
 
 ROOT = Path(__file__).parents[2]
 BUF = Path(sys.executable).with_name("buf")
@@ -16,8 +21,20 @@ COMMITS = {
     "0.1.0": "0e30f34783e887421ed4031d2a233aaf75e57a01",
     "0.2.0": "cc2beb1e4f13dafea1c0089ebfa17e1d80310c67",
     "0.3.0": "612c39e2742166783e750bec8cddc5a321278198",
+    "0.4.0": "edd2f640f06fdaa24482cff97e508b42bb270e8a",
 }
 """Every release, oldest first. Entries are only added."""
+EARLIER = [version for version in COMMITS if version != kvraft.__version__]
+RECENT = EARLIER[-2:]
+"""The releases from which CI upgrades."""
+
+
+def since(first: str) -> list[object]:
+    """Returns the earlier releases from `first` on as parameters. Those before `RECENT` run nightly."""
+    return [
+        pytest.param(version, marks=[] if version in RECENT else [pytest.mark.nightly])
+        for version in list(COMMITS)[list(COMMITS).index(first) : len(EARLIER)]
+    ]
 
 
 @dataclass(frozen=True)
@@ -25,6 +42,12 @@ class Tree:
     """The source of one version. It runs on the dependencies of the current environment."""
 
     path: Path
+
+    @property
+    def level(self) -> int:
+        """The highest feature level that it supports. Releases before 0.3.0 have only level 1."""
+        file = self.path / "kvraft" / "machine" / "features.py"
+        return int(re.findall(r"(?m)^LATEST = (\d+)", file.read_text())[0]) if file.exists() else 1
 
     @property
     def environment(self) -> dict[str, str]:
@@ -49,11 +72,15 @@ class Tree:
 CURRENT = Tree(ROOT)
 
 
+def unpack(version: str, directory: Path, *paths: str | Path) -> None:
+    """Writes paths of a release into a directory. The test needs the mark `needs("releases")`."""
+    command = ["git", "archive", "--format=zip", "-0", COMMITS[version], *paths]
+    archive = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True)
+    with zipfile.ZipFile(io.BytesIO(archive.stdout)) as files:
+        files.extractall(directory)
+
+
 def extract(version: str, directory: Path) -> Tree:
     """Writes the source of a release into a directory."""
-    command = ["git", "archive", COMMITS[version], "kvraft", "cli"]
-    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode != 0:
-        pytest.skip(f"release {version} is not in the git history: run `git fetch --unshallow`")
-    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+    unpack(version, directory, "kvraft", "cli")
     return Tree(directory)

@@ -6,10 +6,14 @@ A version is compatible with a release if it has all of the release's facts and 
 from __future__ import annotations
 
 import enum
+import json
 import re
+import tempfile
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import fields
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -21,14 +25,18 @@ from kvraft.api.reasons import Reason
 from kvraft.commands.main import main as kvraft_command
 from kvraft.config.settings import environment_variable
 from kvraft.config.values import FORMER_KEYS, KEYS
+from kvraft.gateway import chat_module, tickets
 from kvraft.gateway.metrics import METRICS as GATEWAY_METRICS
 from kvraft.gateway.routes import routes
 from kvraft.process import exit_codes
 from kvraft.proxy.policy import Policy
 from kvraft.server.ops.metrics import METRICS as NODE_METRICS
+from tests.compat import device_protocol
 from tests.compat.python_api import exports
+from tests.compat.releases import ROOT
 
 FROZEN = Path(__file__).parent / "frozen"
+CHART_SCHEMA = ROOT / "deploy/helm/kvraft/values.schema.json"
 _REQUIRES = " requires "
 
 
@@ -38,8 +46,12 @@ def facts() -> set[str]:
         *_command("kvraft", kvraft_command),
         *_command("kvctl", kvctl_command),
         *_settings(),
+        *_gateway_settings(),
+        *_chart(),
         *_errors(),
         *_http(),
+        *_chat_module(),
+        *device_protocol.facts(),
         *_literals(),
         *_types(),
     }
@@ -87,6 +99,43 @@ def _settings() -> Iterator[str]:
     yield from (f"policy {each.name}" for each in fields(Policy))
 
 
+def _gateway_settings() -> Iterator[str]:
+    """The keys that `kvraft gateway --config` accepts, and those that may be lists."""
+    context = click.Context(kvraft_command.get_command(click.Context(kvraft_command), "gateway"))
+    (config,) = (each for each in context.command.params if "--config" in each.opts)
+    flags = [flag for each in context.command.params for flag in each.opts]
+    with tempfile.TemporaryDirectory() as directory:
+        file = Path(directory) / "gateway.toml"
+        for key in (flag.removeprefix("--").replace("-", "_") for flag in flags):
+            for value, suffix in (('"1"', ""), ('["1"]', " LIST")):
+                file.write_text(f"{key} = {value}")
+                with suppress(click.BadParameter):
+                    config.callback(context, config, file)
+                    yield f"gateway-config {key}{suffix}"
+
+
+def _chart() -> Iterator[str]:
+    """The Helm chart's values, with their types and choices."""
+    root = json.loads(CHART_SCHEMA.read_text())
+
+    def values(path: str, schema: dict[str, Any]) -> Iterator[str]:
+        if reference := schema.get("$ref"):
+            schema = root
+            for name in reference.split("/")[1:]:
+                schema = schema[name]
+        yield f"chart {path}"
+        types = schema.get("type", [])
+        yield from (f"chart {path} type={each}" for each in ([types] if isinstance(types, str) else types))
+        yield from (f"chart {path}={each}" for each in schema.get("enum", ()))
+        yield from (f"chart {path}{_REQUIRES}{each}" for each in schema.get("required", ()))
+        others = {"*": schema.get("additionalProperties"), "[]": schema.get("items")}
+        for name, each in (schema.get("properties", {}) | others).items():
+            if isinstance(each, dict):
+                yield from values(f"{path}.{name}", each)
+
+    return values("values", root)
+
+
 def _errors() -> Iterator[str]:
     yield f"exit-code kvraft SAFETY_VIOLATION {exit_codes.UNKNOWN_COMMAND}"  # its name in 0.1.0
     yield from (f"exit-code kvctl {each.name} {each.value}" for each in ExitCode)
@@ -103,9 +152,16 @@ def _errors() -> Iterator[str]:
 def _http() -> Iterator[str]:
     for each in routes():
         yield f"route {each.verb} {each.template} {each.method.name} body={each.body}:{each.response_body}"
+    yield from (f"route gateway {path}" for path in (tickets.PATH, chat_module.PATH))
     for metric in (*NODE_METRICS, *GATEWAY_METRICS):
         yield f"metric {metric.name} {metric.kind.value}"
         yield from (f"metric {metric.name} label={label}" for label in metric.labels)
+
+
+def _chat_module() -> Iterator[str]:
+    """The exports of /v1/chat.js. `libraries/test_chat_api.py` compares their types."""
+    (exported,) = re.findall(r"export\{([^{}]*)\};\s*$", chat_module.FILE.read_text())
+    yield from (f"chat.js export {each.split()[-1]}" for each in exported.split(","))
 
 
 def _literals() -> Iterator[str]:

@@ -1,8 +1,9 @@
-"""No cell reaches feature level 3 while another runs the real 0.3.0, which cannot apply its commands."""
+"""No cell reaches the latest feature level while another runs a release that cannot apply its commands."""
 
 from __future__ import annotations
 
 import asyncio
+import re
 from pathlib import Path
 
 import pytest
@@ -12,11 +13,12 @@ from kvraft.machine import features
 from tests.cluster.cell_admin import kvctl
 from tests.cluster.cells import Cells
 from tests.cluster.harness import Cluster, eventually, run
+from tests.cluster.test_cell_restore import rejoin
 from tests.cluster.test_rescue import WORDS
-from tests.compat.releases import Tree
+from tests.compat.releases import Tree, since
 from tests.compat.test_upgrade_to_cells import upgrade
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.acceptance
 
 
 async def reaches(cell: Cluster, level: int) -> None:
@@ -26,19 +28,21 @@ async def reaches(cell: Cluster, level: int) -> None:
     await eventually(is_reached, f"{cell.directory.name} is at feature level {level}")
 
 
-def test_cells_are_raised_together(tmp_path: Path, releases: dict[str, Tree]) -> None:
+@pytest.mark.parametrize("old", since("0.3.0"))
+def test_cells_are_raised_together(tmp_path: Path, releases: dict[str, Tree], old: str) -> None:
+    level = releases[old].level
     cells = Cells(tmp_path, cells=3, auth=True)
     for cell in (cells[0], cells[1]):
-        cell.programs = {1: ["released_node.py", str(releases["0.3.0"].path)]}
+        cell.programs = {1: ["released_node.py", str(releases[old].path)]}
 
     async def story() -> None:
         async with cells[0], cells[1]:
-            await asyncio.gather(*(reaches(cells[each], 2) for each in (0, 1)))
+            await asyncio.gather(*(reaches(cells[each], level) for each in (0, 1)))
             await cells.add(1)
             await upgrade(cells[0], 1)
             for flags in ((), ("--dry-run",)):
                 refusal = await kvctl(cells, "upgrade", "finalize", *flags, exit_code=1)
-                assert "needs another version on cell 1 (kvraft 0.3.0)" in refusal
+                assert re.search(rf"needs another version on (node 1 of )?cell 1 \(kvraft {old}\)", refusal)
 
             async with cells[2] as new:
                 await reaches(new, features.LATEST)
@@ -55,11 +59,13 @@ def test_cells_are_raised_together(tmp_path: Path, releases: dict[str, Tree]) ->
                 del cells[1].programs[1]
                 cells[1].start(1)
                 await cells[1].leader()
-                assert [(await cells[each].status(1)).feature_level for each in (0, 1)] == [2, 2]
+                if level >= features.CELL_RESTORE:
+                    await rejoin(cells, 1)
+                assert [(await cells[each].status(1)).feature_level for each in (0, 1)] == [level] * 2
 
                 async with cells.admin(1) as admin:
                     result = await admin.cluster.finalize_upgrade()
-                assert (result.previous_level, result.feature_level) == (2, features.LATEST)
+                assert (result.previous_level, result.feature_level) == (level, features.LATEST)
                 await asyncio.gather(*(reaches(cell, features.LATEST) for cell in cells))
                 await cells.add(2)
 

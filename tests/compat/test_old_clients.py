@@ -1,4 +1,4 @@
-"""The real libraries and kvctl of the releases work against this version."""
+"""The real libraries, kvctl and gateways of the releases work against this version."""
 
 from __future__ import annotations
 
@@ -14,11 +14,14 @@ import pytest
 import kvraft
 from tests.cli.served import serving
 from tests.cli.test_scripts import _commands
+from tests.cluster.cell_chat import Site, positions, running
 from tests.cluster.cells import Cells
+from tests.cluster.devices import Device, text
+from tests.cluster.fronts import secured_front
 from tests.cluster.harness import Cluster
-from tests.compat.releases import COMMITS, CURRENT, ROOT, Tree
+from tests.compat.releases import CURRENT, RECENT, ROOT, Tree, since
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.acceptance
 
 HERE = Path(__file__).parent
 USAGE = 2
@@ -49,20 +52,82 @@ def test_an_old_program_runs_on_four_cells(tmp_path: Path, releases: dict[str, T
             await cells.spread()
             tls = cells[0].tls
             files = [tls.ca_file, tls.cert_file, tls.key_file, cells[0].auth.service_token_file]
-            printed = releases["0.2.0"].python(HERE / "old_program.py", cells[entry].endpoints, "old", *files)
-            assert printed.strip() == "0.2.0"
+            for version in sorted({"0.2.0", *RECENT}):
+                printed = releases[version].python(
+                    HERE / "old_program.py", cells[entry].endpoints, version, *files
+                )
+                assert printed.strip() == version
             await cells.settled()
 
     asyncio.run(story())
 
 
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    directory = tmp_path_factory.mktemp("cells")
+    with running(Cells(directory, auth=True)) as site:
+        site.run(site.cells.spread())
+        yield site
+
+
+@pytest.mark.parametrize("version", since("0.3.0"))
+def test_a_released_gateway_serves_end_users_of_two_cells(
+    site: Site, releases: dict[str, Tree], version: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, value in releases[version].environment.items():
+        monkeypatch.setenv(name, value)
+    with secured_front(site.cells[0]) as gateway:
+        monkeypatch.setattr(site, "gateway", gateway)
+        assert gateway.ask("GET", "/openapi.json").body == _openapi(releases[version])
+        ann, bob, eve = site.user(0), site.user(1), site.user(1)
+        photo = ann.upload(b"a photo")
+        with bob.receiving() as receive:
+            sent = [ann.send(bob, "hello"), ann.send(bob, "photo", photo)]
+            assert [receive(), receive()] == sent
+        sent.append(bob.send(ann, "reply"))
+        site.settle()
+        for user, peer in ((ann, bob), (bob, ann)):
+            assert positions(user.history(peer)) == positions(user.queue("laptop")) == sent
+        assert bob.download(photo) == b"a photo"
+        assert eve.download(photo) in (403, 404)
+        assert eve.ask("GET", f"/v1/users/{bob.id}/conversations").status == 403
+        site.admin.sessions.revoke(bob.id)
+        site.settle()
+        assert bob.ask("GET", f"/v1/users/{bob.id}/conversations").status == 401
+
+
+def _openapi(tree: Tree) -> bytes:
+    return (tree.path / "kvraft" / "gateway" / "openapi.json").read_bytes()
+
+
+@pytest.mark.parametrize("version", since("0.4.0"))
+def test_a_released_gateway_serves_the_device_protocol(
+    site: Site, releases: dict[str, Tree], version: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home, ann, bob = site.cells[0], site.user(0).id, site.user(1).id
+    for name, value in releases[version].environment.items():
+        monkeypatch.setenv(name, value)
+    with (
+        secured_front(home) as gateway,
+        Device(gateway.address, home.user_token(ann, device_id="phone")) as sender,
+        Device(gateway.address, home.user_token(bob, device_id="phone")) as recipient,
+    ):
+        sender.ready()
+        recipient.ready()
+        for message_id in ("first", "second"):
+            sender.call(text(bob, message_id))
+            assert recipient.receive().message.message_id == message_id
+        site.admin.sessions.revoke(bob)
+        assert recipient.closed().reason == "SESSION_REVOKED"
+
+
 @pytest.mark.parametrize("script", ["cluster", "contacts_and_groups", "keys", "leases", "messages", "users"])
-@pytest.mark.parametrize("version", COMMITS)
+@pytest.mark.parametrize("version", since("0.1.0"))
 def test_kvctl_keeps_exit_codes_and_json_fields(releases: dict[str, Tree], version: str, script: str) -> None:
-    text = (ROOT / "tests" / "cli" / "scripts" / f"{script}.txt").read_text()
+    transcript = (ROOT / "tests" / "cli" / "scripts" / f"{script}.txt").read_text()
     commands = [
         ([*shlex.split(command)[1:], "-o", "json"], "\n".join(stdin))
-        for command, stdin in _commands(text)
+        for command, stdin in _commands(transcript)
         # Revisions depend on whether kvctl registers a client.
         if not re.search("--expect|--etag|--since|revision|session close|kvctl (help|version)", command)
     ]

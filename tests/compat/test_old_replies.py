@@ -1,4 +1,4 @@
-"""Replies across cells keep their order for the library of 0.3.0, the first release with history."""
+"""Replies across cells keep their order for the released libraries since 0.3.0, the first with history."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ import pytest
 
 from tests.cluster.cell_chat import Site, positions, running
 from tests.cluster.cells import Cells
-from tests.compat.releases import Tree
+from tests.compat.releases import Tree, since
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.acceptance
 
-OLD, COUNT = "0.3.0", 50
+COUNT = 50
 
 
 @pytest.fixture(scope="module")
@@ -26,18 +26,19 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 
 @pytest.mark.parametrize("busy_cell", [0, 1])
 @pytest.mark.parametrize("is_held", [False, True], ids=["flowing", "held"])
+@pytest.mark.parametrize("old", since("0.3.0"))
 def test_a_reply_follows_its_question(
-    site: Site, releases: dict[str, Tree], is_held: bool, busy_cell: int
+    site: Site, releases: dict[str, Tree], old: str, is_held: bool, busy_cell: int
 ) -> None:
     home, ann, bob = site.cells[0], site.user(0), site.user(1)
     files = home.tls.ca_file, home.tls.cert_file, home.tls.key_file
     logins = [word for each in (ann, bob) for word in (each.id, home.user_token(each.id, device_id="phone"))]
     program = Path(__file__).with_name("old_replies.py")
     with site.hold(is_held), site.traffic(busy_cell):
-        seen = json.loads(releases[OLD].python(program, home.endpoints, *files, str(COUNT), *logins))
+        seen = json.loads(releases[old].python(program, home.endpoints, *files, str(COUNT), *logins))
 
     sent = [tuple(each) for each in seen["sent"]]
-    assert (seen["version"], len(sent)) == (OLD, 2 * COUNT)
+    assert (seen["version"], len(sent)) == (old, 2 * COUNT)
     for user, peer in ((ann, bob), (bob, ann)):
         assert positions(user.history(peer)) == positions(user.queue("laptop")) == sent
     assert [seen["delivered"], *seen["paged"]] == [seen["sent"]] * 3

@@ -1,4 +1,4 @@
-"""A secured cluster of the real 0.2.0 is upgraded under load, rolled back, upgraded again and finalized."""
+"""A secured cluster of a real release is upgraded under load, rolled back, upgraded again and finalized."""
 
 from __future__ import annotations
 
@@ -15,33 +15,33 @@ import pytest
 
 import kvraft
 from kvraft.client import Client, RefusedError, Unauthenticated
-from kvraft.node import levels
+from kvraft.machine import features
 from kvraft.process import exit_codes
 from tests.cluster.fronts import front
 from tests.cluster.harness import Cluster, Load, eventually, tls_flags
-from tests.compat.releases import CURRENT, Tree
+from tests.compat.releases import CURRENT, Tree, since
 
-pytestmark = pytest.mark.nightly
+pytestmark = [pytest.mark.acceptance, pytest.mark.parametrize("old", since("0.2.0"))]
 
-OLD, NEW = "0.2.0", kvraft.__version__
+NEW = kvraft.__version__
 
 
 class Upgrade:
-    def __init__(self, cluster: Cluster, old: Tree) -> None:
+    def __init__(self, cluster: Cluster, version: str, tree: Tree) -> None:
         self.cluster = cluster
-        self.old = old
+        self.old, self.old_tree = version, tree
         self.rounds = 0
         self.revoked: list[tuple[str, str]] = []
         """Users and their revoked tokens."""
         self.sent: list[str] = []
         self.received: list[str] = []
         for node_id in cluster.node_ids:
-            self.select(node_id, OLD)
+            self.select(node_id, self.old)
 
     def select(self, node_id: int, version: str) -> None:
         self.cluster.programs.pop(node_id, None)
-        if version == OLD:
-            self.cluster.programs[node_id] = ["released_node.py", str(self.old.path)]
+        if version == self.old:
+            self.cluster.programs[node_id] = ["released_node.py", str(self.old_tree.path)]
 
     async def install(self, node_id: int, version: str, stop: signal.Signals = signal.SIGTERM) -> None:
         """Replaces one node under load, then checks the whole cluster."""
@@ -137,40 +137,47 @@ class Upgrade:
                 assert answer.status == status, answer.body
 
 
-async def _register(admin: Client) -> None:
+async def _register(admin: Client, level: int) -> None:
+    async def is_reached() -> bool:
+        return (await admin.cluster.status()).feature_level == level
+
+    await eventually(is_reached, f"the new cluster is at feature level {level}")
     for user in ("ann", "bob"):
         await admin.sessions.register_device(user, "phone")
     await admin.groups.create("team", "ann", member_ids=["bob"])
 
 
 async def _story(upgrade: Upgrade) -> None:
+    old, old_level = upgrade.old, upgrade.old_tree.level
     async with upgrade.cluster as cluster, cluster.admin() as admin:
-        await _register(admin)
+        await _register(admin, old_level)
         await upgrade.install(1, NEW)
         for leader in (1, 2, 1):
             await upgrade.lead(leader)
-        with pytest.raises(RefusedError) as refused:
-            await admin.cluster.finalize_upgrade()
-        assert refused.value.reason == "MEMBER_TOO_OLD"
+        if old_level < features.LATEST:
+            with pytest.raises(RefusedError) as refused:
+                await admin.cluster.finalize_upgrade()
+            assert refused.value.reason == "MEMBER_TOO_OLD"
         await upgrade.install(2, NEW, signal.SIGKILL)
         await upgrade.install(3, NEW)
 
-        await upgrade.install(1, OLD, signal.SIGKILL)
-        await upgrade.install(2, OLD)
-        await upgrade.install(3, OLD)
+        await upgrade.install(1, old, signal.SIGKILL)
+        await upgrade.install(2, old)
+        await upgrade.install(3, old)
         upgrade.read_through_gateway(CURRENT)
 
         for node_id in cluster.node_ids:
             await upgrade.install(node_id, NEW)
         async with upgrade.load():
             raised = await admin.cluster.finalize_upgrade()
-        assert (raised.previous_level, raised.feature_level) == (1, levels.OWN.level_max)
-        upgrade.read_through_gateway(upgrade.old)
+        assert (raised.previous_level, raised.feature_level) == (old_level, features.LATEST)
+        upgrade.read_through_gateway(upgrade.old_tree)
 
         await cluster.kill(1)
-        upgrade.select(1, OLD)
-        cluster.start(1)
-        assert await cluster.ended(1) == exit_codes.FEATURE_LEVEL
+        if old_level < features.LATEST:
+            upgrade.select(1, old)
+            cluster.start(1)
+            assert await cluster.ended(1) == exit_codes.FEATURE_LEVEL
         upgrade.select(1, NEW)
         cluster.start(1)
         await cluster.assert_equal_states()
@@ -178,19 +185,21 @@ async def _story(upgrade: Upgrade) -> None:
         assert [finding async for step in admin.admin.check() for finding in step.findings] == []
 
 
-def test_upgrade_rollback_and_finalize(tmp_path: Path, releases: dict[str, Tree]) -> None:
-    asyncio.run(_story(Upgrade(Cluster(tmp_path, auth=True), releases[OLD])))
+def test_upgrade_rollback_and_finalize(tmp_path: Path, releases: dict[str, Tree], old: str) -> None:
+    asyncio.run(_story(Upgrade(Cluster(tmp_path, auth=True), old, releases[old])))
 
 
-@pytest.mark.parametrize(("sender", "receiver"), [(OLD, NEW), (NEW, OLD)])
+@pytest.mark.parametrize("is_sender_old", [True, False], ids=["to new", "to old"])
 def test_a_snapshot_is_installed_across_versions(
-    tmp_path: Path, releases: dict[str, Tree], sender: str, receiver: str
+    tmp_path: Path, releases: dict[str, Tree], old: str, is_sender_old: bool
 ) -> None:
+    sender, receiver = (old, NEW) if is_sender_old else (NEW, old)
+
     async def story() -> None:
         flags = "--log-retained-bytes=0", "--segment-bytes=65536", "--flush-interval-ms=100"
-        upgrade = Upgrade(Cluster(tmp_path, auth=True, flags=flags), releases[OLD])
+        upgrade = Upgrade(Cluster(tmp_path, auth=True, flags=flags), old, releases[old])
         async with upgrade.cluster as cluster, cluster.admin() as admin:
-            await _register(admin)
+            await _register(admin, releases[old].level)
             for node_id in (1, 2):
                 await upgrade.install(node_id, sender)
             await cluster.kill(3)

@@ -1,4 +1,4 @@
-"""A secured, sharded cluster of the real 0.3.0 is upgraded node by node while end users chat across cells."""
+"""A secured, sharded cluster of a real release is upgraded node by node while end users chat across cells."""
 
 from __future__ import annotations
 
@@ -16,12 +16,11 @@ from kvraft.machine import features
 from tests.cluster.cell_admin import kvctl
 from tests.cluster.cells import Cells
 from tests.cluster.harness import eventually
-from tests.compat.releases import Tree
+from tests.compat.releases import Tree, since
 from tests.compat.test_upgrade_to_cells import upgrade
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.acceptance
 
-OLD, OLD_LEVEL = "0.3.0", 2
 STEPS = ((1, 1, 1), (0, 1, 1), (1, 2, 3), (0, 2, 2), (0, 3, 2), (1, 3, 3))
 """The cell, the node to upgrade, and the cell's next leader. Old and new leaders exchange effects in both
 arrangements, and each cell restarts a leader."""
@@ -141,16 +140,17 @@ async def all_at_level(cells: Cells, level: int) -> None:
     await eventually(is_reached, f"every node of every cell is at feature level {level}")
 
 
+@pytest.mark.parametrize("old", since("0.3.0"))
 def test_a_sharded_cluster_is_upgraded_with_waiting_entries(
-    tmp_path: Path, releases: dict[str, Tree]
+    tmp_path: Path, releases: dict[str, Tree], old: str
 ) -> None:
     cells = Cells(tmp_path, nodes=3, auth=True)
     for cluster in cells:
-        cluster.programs = {each: ["released_node.py", str(releases[OLD].path)] for each in cluster.node_ids}
+        cluster.programs = {each: ["released_node.py", str(releases[old].path)] for each in cluster.node_ids}
 
     async def story() -> None:
         async with cells[0], cells[1]:
-            await all_at_level(cells, OLD_LEVEL)
+            await all_at_level(cells, releases[old].level)
             await cells.add(1)
             await cells.spread()
             async with chatting(cells) as chat:
@@ -158,7 +158,7 @@ def test_a_sharded_cluster_is_upgraded_with_waiting_entries(
                     async with entries_waiting(cells, chat), cells.admin(cell_id) as admin:
                         await upgrade(cells[cell_id], node_id)
                         await admin.cluster.transfer_leadership(leader_id)
-                await all_at_level(cells, OLD_LEVEL)  # so that a rollback is still possible
+                await all_at_level(cells, releases[old].level)  # so that a rollback is still possible
                 async with entries_waiting(cells, chat):
                     await kvctl(cells, "upgrade", "finalize")
                     await all_at_level(cells, features.LATEST)

@@ -1,10 +1,16 @@
-"""Commands, flags, settings, exit codes, routes, reasons and metrics of every release still exist."""
+"""The commands, settings, chart values, routes, errors, metrics and device protocol of releases remain."""
 
 from __future__ import annotations
+
+import json
+from pathlib import Path
 
 import click
 import pytest
 
+from kvraft.gateway import chat_module
+from kvraft.gateway.devices import endpoints, json_frames
+from kvraft.proxy import problems
 from tests.compat import surface
 from tests.compat.releases import COMMITS
 
@@ -36,3 +42,54 @@ def test_a_removed_flag_and_a_new_required_flag_are_detected(monkeypatch: pytest
 def test_a_removed_config_key_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(surface.FORMER_KEYS, "members")
     assert _breaks("0.1.0") == ["removed: config members", "removed: variable KVRAFT_MEMBERS"]
+
+
+def test_a_renamed_gateway_key_and_a_removed_init_flag_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    context = click.Context(surface.kvraft_command)
+    gateway, init = (surface.kvraft_command.get_command(context, name) for name in ("gateway", "init"))
+    (workers,) = (each for each in gateway.params if "--workers" in each.opts)
+    monkeypatch.setattr(workers, "opts", ["--processes", "--workers"])  # only the first name is a key
+    monkeypatch.setattr(init, "params", [each for each in init.params if "--issuer" not in each.opts])
+    assert _breaks("0.4.0") == [
+        "removed: command kvraft init --issuer VALUE",
+        "removed: gateway-config workers",
+    ]
+
+
+def test_changed_chart_values_are_detected(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    schema = json.loads(surface.CHART_SCHEMA.read_text())
+    values = schema["properties"]
+    del values["gateway"]["properties"]["workers"]
+    values["balance"]["properties"]["by"]["enum"].remove("count")
+    values["image"]["required"] = ["tag"]
+    monkeypatch.setattr(surface, "CHART_SCHEMA", tmp_path / "schema.json")
+    surface.CHART_SCHEMA.write_text(json.dumps(schema))
+    assert _breaks("0.4.0") == [
+        "new: chart values.image requires tag",
+        "removed: chart values.balance.by=count",
+        "removed: chart values.gateway.workers",
+        "removed: chart values.gateway.workers type=integer",
+    ]
+
+
+def test_a_changed_device_protocol_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    read, write = json_frames.read_frame, json_frames.write_frame
+    monkeypatch.setattr(endpoints, "SOCKET_PATH", "/v1/devices")
+    monkeypatch.setattr(endpoints, "JSON", "kvraft.json")
+    monkeypatch.setitem(problems._OF_REASONS, "SESSION_SUPERSEDED", 410)
+    monkeypatch.setattr(json_frames, "read_frame", lambda text: read(text.replace(b'"ping"', b'"echo"')))
+    monkeypatch.setattr(json_frames, "write_frame", lambda *each: write(*each).replace('g":"1"', 'g":1'))
+    assert _breaks("0.4.0") == [
+        'removed: device accepts {"ping": "1"}',
+        "removed: device close SESSION_SUPERSEDED 4409",
+        'removed: device sends frame.pong "1"',
+        "removed: device subprotocol json kvraft.v1.json",
+        "removed: device websocket /v1/device",
+    ]
+
+
+def test_a_changed_chat_module_is_detected(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    (tmp_path / "chat.js").write_text(chat_module.FILE.read_text().replace(" as connect,", " as open,"))
+    monkeypatch.setattr(chat_module, "FILE", tmp_path / "chat.js")
+    monkeypatch.setattr(chat_module, "PATH", "/chat.js")
+    assert _breaks("0.4.0") == ["removed: chat.js export connect", "removed: route gateway /v1/chat.js"]

@@ -27,7 +27,7 @@ from tests.cluster.test_cell_reads import Caller
 from tests.compat.releases import Tree
 from tests.golden import story as golden
 
-pytestmark = pytest.mark.nightly
+pytestmark = pytest.mark.acceptance
 
 OLD = "0.2.0"
 TALKERS = ("speaker", "listener1", "listener2", "listener3")

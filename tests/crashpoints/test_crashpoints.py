@@ -7,20 +7,15 @@ import asyncio
 import pytest
 
 from tests.crashpoints.operations import OPERATIONS, Commit, Operation
-from tests.crashpoints.strace import Fault, why_not
+from tests.crashpoints.strace import Fault
 from tests.crashpoints.sweep import sample, sweep
+
+pytestmark = pytest.mark.needs("strace")
 
 SAMPLE = 3
 
 
-@pytest.fixture(scope="module")
-def _strace_works() -> None:
-    if (reason := why_not()) is not None:
-        pytest.skip(f"no crash point was tried: {reason}")
-
-
 @pytest.mark.slow
-@pytest.mark.usefixtures("_strace_works")
 def test_every_disk_call_of_a_commit() -> None:
     findings = asyncio.run(sweep(Commit()))
     assert findings.failures + findings.missed == []
@@ -28,7 +23,6 @@ def test_every_disk_call_of_a_commit() -> None:
 
 @pytest.mark.nightly
 @pytest.mark.slow
-@pytest.mark.usefixtures("_strace_works")
 @pytest.mark.parametrize("operation", OPERATIONS[1:], ids=lambda operation: operation.name)
 def test_some_disk_calls(operation: Operation) -> None:
     findings = asyncio.run(sample(operation, SAMPLE))

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
-import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
@@ -17,22 +15,20 @@ import pytest
 from bench.processes import running
 from kvraft.local.ports import free_ports
 from tests.cluster.harness import PATIENCE_S, Cluster, tls_flags
-from tests.compat.releases import COMMITS
+from tests.compat.releases import unpack
 from tests.docs.blocks import ROOT
 from tests.docs.network import Network
+from tests.requirements import program
 
 playwright = pytest.importorskip("playwright.async_api", reason="Playwright is not installed: make tools")
-CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
-NGINX = shutil.which("nginx") or shutil.which("/usr/sbin/nginx")
-NEEDS_CHROMIUM = [
-    pytest.mark.slow,
-    pytest.mark.skipif(CHROMIUM is None, reason="there is no chromium on PATH"),
-]
+NEEDS_CHROMIUM = [pytest.mark.slow, pytest.mark.needs("chromium")]
 
 SERVER = ROOT / "examples" / "browser" / "server.py"
 RELEASE = "0.3.0"
 """Its example uses REST, tickets, server-sent events and `/v1/socket`, which today's no longer does."""
-BOTH_EXAMPLES = pytest.mark.parametrize("release", [None, RELEASE], ids=["current", RELEASE])
+BOTH_EXAMPLES = pytest.mark.parametrize(
+    "release", [pytest.param(None, id="current"), pytest.param(RELEASE, marks=pytest.mark.needs("releases"))]
+)
 PHOTO = ROOT / "docs" / "operating" / "console.png"
 CONTRASTS = (ROOT / "tests" / "cluster" / "contrasts.js").read_text()
 PHONE = {"width": 360, "height": 680}
@@ -53,11 +49,7 @@ def secured_cluster(directory: Path) -> Cluster:
 
 def released_server(release: str, directory: Path) -> Path:
     """Extracts the example of a release, and returns its `server.py`."""
-    command = ["git", "archive", COMMITS[release], "examples/browser"]
-    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode != 0:
-        pytest.skip(f"release {release} is not in the git history: run `git fetch --unshallow`")
-    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+    unpack(release, directory, "examples/browser")
     return directory / SERVER.relative_to(ROOT)
 
 
@@ -73,7 +65,7 @@ class Browser:
     async def launch(cls, stack: AsyncExitStack, **options: Any) -> Browser:
         driver = await stack.enter_async_context(playwright.async_playwright())
         flags = ["--use-fake-device-for-media-stream"]
-        chromium = await driver.chromium.launch(executable_path=CHROMIUM, args=flags)
+        chromium = await driver.chromium.launch(executable_path=program("chromium"), args=flags)
         stack.push_async_callback(chromium.close)
         return cls(chromium, {"viewport": {"width": 720, "height": 480}, **options})
 
@@ -260,7 +252,7 @@ class Site:
         assert "10.0.0." not in text
         (file := self.directory / "nginx.conf").write_text(text)
         options = f"daemon off; master_process off; pid {here}/pid; error_log stderr info;"
-        self.start("nginx", [NGINX, "-e", "stderr", "-c", str(file), "-g", options], self.proxy_port)
+        self.start("nginx", ["nginx", "-e", "stderr", "-c", str(file), "-g", options], self.proxy_port)
 
     async def start_browser(self, **options: Any) -> None:
         self.browser = await Browser.launch(self._stack, **options)

@@ -16,13 +16,15 @@ import sys
 import tarfile
 from pathlib import Path
 
+from tests.requirements import program
+
 _SYSTEM_PATH = re.compile(r"(?<![\w/])/(?=(etc|run|var/lib|opt)/(kvraft|systemd|credentials))")
 _PROGRAMS = {
     "id": '[ "$1" != -u ] || echo 0',
     "useradd": "exit 1",
     "systemctl": '[ "$1 $2" = "enable --now" ] && echo "$4" >> "$MACHINE/enabled"',
     "install": 'for each; do shift; [ "$each" = -o ] || [ "${last:-}" = -o ] || set -- "$@" "$each"; '
-    f'last=$each; done; exec {shutil.which("install")} "$@"',
+    f'last=$each; done; exec {program("install")} "$@"',
 }
 """They act as root would, except that all files belong to the current user."""
 

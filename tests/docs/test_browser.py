@@ -15,7 +15,7 @@ import pytest
 from tests.cluster.fronts import secured_front
 from tests.cluster.harness import PATIENCE_S, Cluster, eventually, restore, run, tls_flags
 from tests.docs.blocks import ROOT, blocks_of
-from tests.docs.messenger import BOTH_EXAMPLES, NEEDS_CHROMIUM, NGINX, Browser, Device, Site, expect
+from tests.docs.messenger import BOTH_EXAMPLES, NEEDS_CHROMIUM, Browser, Device, Site, expect
 
 pytestmark = NEEDS_CHROMIUM
 LIFETIME_S = 10
@@ -66,7 +66,7 @@ class Chat:
             await expect(device.subtitle).to_have_text("online")
 
 
-@pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
+@pytest.mark.needs("nginx")
 @pytest.mark.nightly
 @BOTH_EXAMPLES
 def test_secured_chat_survives_failover_refresh_and_restore(tmp_path: Path, release: str | None) -> None:

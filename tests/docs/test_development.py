@@ -101,6 +101,7 @@ def test_a_new_write_takes_at_most_four_server_files() -> None:
 
 @pytest.mark.slow
 @pytest.mark.nightly
+@pytest.mark.needs("git")
 def test_the_new_write_works_through_the_library_and_rest(copy: Path) -> None:
     run(copy, "git", "apply", "-", given=example())
     protos = sorted(str(path.relative_to(copy)) for path in copy.glob("protos/**/*.proto"))

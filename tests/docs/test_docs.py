@@ -19,18 +19,18 @@ LONG_PAGES = {
     "kvctl.md",
     "leases.md",
     "python.md",
-    "security.md",
     "sessions.md",
     "transactions.md",
-    "user-data.md",
     "watch.md",
 }
+MARKS = dict.fromkeys(LONG_PAGES, pytest.mark.nightly)
+MARKS |= dict.fromkeys(("security.md", "user-data.md"), pytest.mark.acceptance)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "page",
-    [pytest.param(each, marks=pytest.mark.nightly) if each.name in LONG_PAGES else each for each in PAGES],
+    [pytest.param(each, marks=MARKS.get(each.name, ())) for each in PAGES],
     ids=lambda page: page.name,
 )
 def test_every_block_of_a_page_works(page: Path, tmp_path: Path) -> None:

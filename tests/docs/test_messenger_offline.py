@@ -19,7 +19,7 @@ from tests.cluster.harness import Cluster, eventually
 from tests.docs.messenger import CONTRASTS, NEEDS_CHROMIUM, PHONE, PHOTO, Device, Site, expect
 from tests.docs.network import Network
 
-pytestmark = [*NEEDS_CHROMIUM, pytest.mark.toolchain]
+pytestmark = NEEDS_CHROMIUM
 
 MARKUP = "<img src=x onerror=alert(1)>"
 OFFLINE = "Offline. Messages are sent when you reconnect."

@@ -18,13 +18,12 @@ from kvraft.local.ports import free_ports
 from tests.cluster.fronts import Front
 from tests.cluster.harness import PATIENCE_S, eventually
 from tests.docs.blocks import ROOT, blocks_of
-from tests.docs.messenger import NEEDS_CHROMIUM, Browser, expect
+from tests.docs.messenger import Browser, expect
 from tests.docs.running import commands_of, looks_like
 
 PAGE = ROOT / "docs" / "tutorial.md"
 PICTURE = ROOT / "docs" / "clients" / "messenger.png"
 FIRST_CHAT_LINES_MAX = 15
-pytestmark = NEEDS_CHROMIUM
 
 
 class Reader:
@@ -107,7 +106,8 @@ def test_the_first_chat_is_short() -> None:
     assert len(first.code.splitlines()) <= FIRST_CHAT_LINES_MAX
 
 
-@pytest.mark.toolchain
+@pytest.mark.slow
+@pytest.mark.needs("chromium")
 def test_the_tutorial_works(tmp_path: Path) -> None:
     async def story(reader: Reader, browser: Browser) -> None:
         dev, server, run_server, html, app, pictures, push_token, worker, run_worker = reader.blocks

@@ -4,14 +4,16 @@
     answers.jsonl   what it answers about everything in it
     frames.json     what nodes say to each other
 
-It also runs the three `record` modules. At a release, append the checksums of the new files to SHA256SUMS,
+It also runs the `record` modules. At a release, append the checksums of the new files to SHA256SUMS,
 which freezes them.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
+import subprocess
 import sys
 import tarfile
 import tempfile
@@ -19,7 +21,7 @@ from pathlib import Path
 
 from kvraft.version import __version__
 from tests.cluster.harness import Cluster
-from tests.golden import frames, record, record_messenger, record_simulation
+from tests.golden import frames, record, record_messenger
 from tests.golden.story import FLAGS, GOLDEN, answers, tell
 
 
@@ -40,7 +42,9 @@ if __name__ == "__main__":
         sys.exit(f"{__version__} is released: its golden data is frozen")
     record.main(GOLDEN / "clusters" / __version__)
     record_messenger.main(GOLDEN / "messengers" / __version__)
-    record_simulation.main(GOLDEN / "messengers" / __version__)
+    for module in ("record_simulation", "record_tests"):  # in their own processes, because they patch modules
+        command = [sys.executable, "-m", f"tests.golden.{module}", GOLDEN / "messengers" / __version__]
+        subprocess.run(command, env=os.environ | {"KVRAFT_PURE_PYTHON": "1"}, check=True)
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "frames.json").write_text(frames.written())
     with tempfile.TemporaryDirectory() as temporary:

@@ -9,11 +9,13 @@ from __future__ import annotations
 import base64
 import hashlib
 import itertools
+import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
+from kvraft.api.limits import QUEUE_MESSAGES_MAX
 from kvraft.api.shards import shard_of
 from tests.golden.record import JWKS
 
@@ -21,6 +23,8 @@ DAY_S = 86_400
 HALF = 512
 """The first shard of cell 1."""
 DEVICES = ("phone", "tablet")
+QUOTAS = {"queue_share_percent": 30, "user_history_bytes": 32 << 20, "group_history_bytes": 16 << 20}
+"""Those that `history_quotas` leaves. They differ from the defaults."""
 
 
 def b64(text: str) -> str:
@@ -64,6 +68,10 @@ class Cast:
 
     def to(self, destination: str) -> dict[str, str]:
         return {"group_id" if destination in (self.team, self.club) else "user_id": destination}
+
+    def talk(self, user: str, other: str) -> dict[str, str]:
+        """Returns the fields that name one of a user's conversations."""
+        return {"user_id": user, "group_id" if other in (self.team, self.club) else "peer_id": other}
 
     def sending(self, sender: str, to: str, text: str, more: Any = (), **options: Any) -> dict[str, Any]:
         """Returns a request whose message ID is its text. `more` are further fields of the message."""
@@ -265,7 +273,7 @@ async def media(c: Cast) -> None:
 async def read_markers(c: Cast) -> None:
     pairs = ((c.bob, c.ann), (c.ann, c.bob), (c.bob, c.team), (c.amy, c.team), (c.eve, c.team))
     for user, other in pairs:
-        talk = {"user_id": user, "group_id" if other == c.team else "peer_id": other}
+        talk = c.talk(user, other)
         entries = (await c.do("History.ListHistory", **talk))["entries"]
         first, *_, last = sorted(int(each["revision"]) for each in entries)
         await c.do("History.MarkRead", **talk, through_revision=first, suppress_receipt=user == c.eve)
@@ -349,6 +357,134 @@ async def groups(c: Cast) -> None:
     await c.send(c.ann, c.club, "again")
 
 
+async def second_devices(c: Cast) -> None:
+    """A device that is registered late has no queued messages, and acts beside the first one."""
+    tablet, own = {"user_id": c.amy, "device_id": "tablet"}, {"sender_device_id": "tablet"}
+    await c.do("Session.RegisterDevice", **tablet)
+    for to in (c.bob, c.team):
+        await c.send(c.amy, to, "second-device", own | {"request_receipt": True}, copy_to_sender=True)
+        revision = await c.send(c.bob, c.amy if to == c.bob else to, "to-both", {"request_receipt": True})
+        await c.do("History.MarkRead", **c.talk(c.amy, to), through_revision=revision, device_id="tablet")
+    last = (await c.do("Message.PullMessages", **tablet))["deliveries"][-1]
+    await c.do("Message.AcknowledgeMessages", **tablet, through_seq=last["seq"])
+
+
+async def muting(c: Cast) -> None:
+    for user, other, days in (
+        (c.bob, c.ann, 1),
+        (c.bob, c.team, 300),
+        (c.ann, c.amy, 300),
+        (c.eve, c.team, 1),
+    ):
+        muted = {"settings": {"mute_until": c.at(days * DAY_S)}, "device_id": "phone"}
+        for _ in range(2):
+            await c.do("History.UpdateConversationSettings", **c.talk(user, other), **muted)
+    await c.refused("History.UpdateConversationSettings", **c.talk(c.nobody, c.ann), **muted)
+    for sender, to in ((c.ann, c.bob), (c.ann, c.team), (c.amy, c.ann)):
+        await c.send(sender, to, "no-alert")
+    await c.do("History.UpdateConversationSettings", **c.talk(c.eve, c.team), update_mask="muteUntil")
+    await c.send(c.ann, c.team, "alert")
+
+
+async def disappearing(c: Cast) -> None:
+    for settings in ({"disappear_after": f"{DAY_S}s"}, {"disappear_after": f"{100 * DAY_S}s"}, {}):
+        mask, name = {"update_mask": "disappearAfter"}, settings.get("disappear_after", "never")
+        for user, other in ((c.ann, c.bob), (c.amy, c.ann)):
+            await c.do("History.UpdateConversationSettings", **c.talk(user, other), settings=settings, **mask)
+        await c.do("Group.UpdateGroup", group={"group_id": c.team, **settings}, actor_id=c.ann, **mask)
+        for to in (c.bob, c.amy, c.team):
+            await c.send(c.ann, to, f"disappears-{name}", {"sender_device_id": "phone"}, copy_to_sender=True)
+            await c.do(
+                "Message.EditMessage", **c.message(c.ann, to, f"disappears-{name}"), payload=b64("new")
+            )
+            await c.send(c.ann, to, f"file-{name}", await c.upload(c.ann, f"file-{name}"))
+        await c.send(c.bob, c.ann, f"reply-{name}")
+
+
+async def forwarding(c: Cast) -> None:
+    """Forwards files of a direct conversation and of a group, and then deletes the originals."""
+    for to, name in ((c.bob, "direct-original"), (c.team, "group-original")):
+        file = await c.upload(c.ann, name)
+        await c.send(c.ann, to, name, file)
+        for onward in (c.amy, c.club):
+            await c.send(c.bob, onward, f"forwarded-{name}", file)
+        await c.do("Message.DeleteMessage", **c.message(c.ann, to, name))
+    await c.do("Message.DeleteMessage", **c.message(c.bob, c.club, "forwarded-direct-original"))
+    await c.do("Media.DeleteMedia", user_id=c.ann, media_id="group-original")
+
+
+async def moderation(c: Cast) -> None:
+    await c.send(c.bob, c.team, "offensive", await c.upload(c.bob, "offensive"))
+    target = c.message(c.bob, c.team, "offensive")
+    await c.refused("Message.DeleteMessage", **target, actor_id=c.amy)
+    await c.do("Message.DeleteMessage", **target, actor_id=c.ann)
+    await c.send(c.bob, c.team, "scheduled-by-a-member", deliver_time=c.at(DAY_S), keep_history=False)
+    group, mask = {"group_id": c.team}, {"update_mask": "adminsOnly", "actor_id": c.ann}
+    await c.do("Group.UpdateGroup", group=group | {"admins_only": True}, **mask)
+    await c.cannot_send(c.bob, c.team, "not-an-admin")
+    await c.send(c.ann, c.team, "announcement")
+    await c.do("Group.UpdateGroup", group=group, **mask)
+    for user, days in ((c.amy, 1), (c.zoe, 2)):
+        await c.do("Admin.SuspendUser", user_id=user, end_time=c.at(days * DAY_S), note="spam")
+        await c.send(c.ann, user, "while-suspended")
+        await c.do("Admin.SuspendUser", user_id=user)
+    await c.refused("Admin.SuspendUser", user_id=c.ann, end_time=c.at(-DAY_S))
+    for to in (c.zoe, c.club):
+        await c.send(c.ann, to, "scheduled-before-a-block", deliver_time=c.at(DAY_S), keep_history=False)
+    await c.do("Contact.BlockUser", user_id=c.zoe, blocked_id=c.ann, scope="BLOCK_SCOPE_DIRECT_AND_GROUPS")
+    await c.do("Contact.UnblockUser", user_id=c.zoe, blocked_id=c.ann)
+
+
+async def clearing(c: Cast) -> None:
+    for user, other in ((c.amy, c.bob), (c.amy, c.team), (c.eve, c.team)):
+        entries = (await c.do("History.ListHistory", **c.talk(user, other)))["entries"]
+        revisions = sorted(int(each["revision"]) for each in entries)
+        for through in (revisions[len(revisions) // 2], revisions[0], *([0] if user == c.eve else [])):
+            await c.do(
+                "History.ClearConversation",
+                **c.talk(user, other),
+                through_revision=through,
+                device_id="phone",
+            )
+    await c.refused("History.ClearConversation", **c.talk(c.nobody, c.ann))
+    for to in (c.amy, c.team):
+        await c.send(c.bob, to, "after-clearing")
+
+
+async def token_claims(c: Cast) -> None:
+    """A push token passes between users, as when they share a phone."""
+    token = {"provider": "apns", "token": f"shared by {c.tag}"}
+    for user in (c.amy, c.zoe, c.amy):
+        await c.do("Push.SetPushToken", user_id=user, device_id="phone", token=token)
+        await c.send(c.ann, user, f"claimed-by-{user}")
+
+
+async def subscribe(c: Cast) -> None:
+    """Precedes the chapters, which read only `worker`. `brief` drops its events, and `archive` keeps them."""
+    for subscription in (
+        {"name": "archive", "include_payloads": True, "max_age": f"{30 * DAY_S}s"},
+        {"name": "worker", "kinds": ["CHANGE_KIND_SEND", "CHANGE_KIND_GROUP", "CHANGE_KIND_ERASURE"]},
+        {"name": "brief", "max_age": f"{DAY_S}s", "max_bytes": 4_096},
+        {"name": "deleted"},
+    ):
+        await c.do("Change.UpdateSubscription", subscription=subscription)
+
+
+async def change_feed(c: Cast) -> None:
+    for _ in range(2):
+        await c.do("Change.DeleteSubscription", subscription="deleted")
+    await c.refused("Change.LeaseChanges", subscription="deleted")
+    for name, delay in (("worker", {}), ("worker", {"retry_delay": "60s"}), ("brief", {}), ("worker", None)):
+        leased = await c.do("Change.LeaseChanges", subscription=name, max_events=40, lease_duration="3600s")
+        await c.send(c.ann, c.bob, f"changed-{leased['header']['revision']}", keep_history=False)
+        results = [
+            {field: each[field] for field in ("partition", "lease_revision")} for each in leased["batches"]
+        ]
+        for _ in range(2 if results and delay is not None else 0):
+            results = [each | delay for each in results]
+            await c.do("Change.AcknowledgeChanges", subscription=name, results=results)
+
+
 async def retention(c: Cast) -> None:
     for user, limits in ((c.bob, {"max_messages": 12}), (c.amy, {"max_age": f"{DAY_S}s"})):
         settings = {"history_retention": limits, "presence_visibility": "PRESENCE_VISIBILITY_CONTACTS"}
@@ -390,8 +526,9 @@ async def erasure(c: Cast) -> None:
 
 
 CHAPTERS = (
-    *(contacts, sessions, prekeys, messages, edits, media, read_markers),
-    *(push, queues, groups, retention, request_ids, erasure),
+    *(contacts, sessions, prekeys, messages, edits, media, read_markers, push, queues, groups),
+    *(second_devices, muting, disappearing, forwarding, moderation, clearing, token_claims, change_feed),
+    *(retention, request_ids, erasure),
 )
 
 
@@ -415,6 +552,101 @@ async def auth(c: Cast) -> None:
     for audience in ("chat", "talk"):
         await c.do("Auth.UpdateIssuer", issuer={"name": "gone", "audience": audience, "jwks": JWKS})
     await c.do("Auth.DeleteIssuer", issuer="gone")
+
+
+async def _set_quotas(c: Cast, **quotas: int) -> None:
+    mask = ",".join(re.sub("_(.)", lambda match: match[1].upper(), name) for name in quotas)
+    await c.do("Admin.UpdateQuotas", quotas=quotas, update_mask=mask)
+
+
+async def _flood(c: Cast, sender: str, to: str, prefix: str) -> int:
+    """Sends until a message is refused, and returns the number that were accepted."""
+    accepted = 0
+    while True:
+        names = (f"{prefix}{accepted + number}" for number in range(100))
+        batch = [c.sending(sender, to, name, {"payload": b64("x")}, keep_history=False) for name in names]
+        results = (await c.do("Message.BatchSendMessages", requests=batch, allow_partial=True))["results"]
+        accepted += sum("response" in each for each in results)
+        if "error" in results[-1]:
+            return accepted
+
+
+async def history_quotas(c: Cast) -> None:
+    """Follows `introduce`, with a cast of its own. Long conversations are packed, and large ones evicted."""
+    await _set_quotas(c, user_history_bytes=1 << 20, group_history_bytes=1 << 20)
+    for number, to in itertools.product(range(70), (c.bob, c.team)):
+        await c.send(c.ann, to, f"packed-{number}", {"payload": b64(f"line {number} " * 10)})
+    await c.do("Group.CreateGroup", group={"group_id": c.club}, owner_id=c.amy, member_ids=[c.zoe])
+    for number, to in itertools.product(range(20), (c.zoe, c.club)):
+        await c.send(c.amy, to, f"large-{number}", {"payload": b64("x" * 60_000)})
+    await c.do("Message.PurgeQueue", user_id=c.zoe, device_id="phone")
+    await _set_quotas(c, **QUOTAS)
+
+
+async def full_queue(c: Cast) -> None:
+    """Follows `history_quotas`. Eve's queue ends full, first of one sender's share and then altogether."""
+    phone = {"user_id": c.eve, "device_id": "phone"}
+    await c.send(c.ann, c.eve, "asks-for-a-receipt", {"request_receipt": True})
+    await c.send(c.eve, c.bob, "receipt-is-dropped", {"request_receipt": True})
+    assert await _flood(c, c.bob, c.eve, "s") < QUEUE_MESSAGES_MAX / 2
+    await c.send(c.bob, c.eve, "beyond-the-share")
+    await c.send(c.zoe, c.eve, "within-the-share", keep_history=False)
+    await _set_quotas(c, queue_share_percent=0)
+    await _flood(c, c.zoe, c.eve, "f")
+    await c.cannot_send(c.ann, c.eve, "no-space", keep_history=False)
+    await c.cannot_send(c.ann, c.eve, "no-space-later", deliver_time=c.at(DAY_S), keep_history=False)
+    for sender, to in ((c.ann, c.eve), (c.bob, c.eve), (c.ann, c.team), (c.bob, c.team)):
+        await c.send(sender, to, "skips-the-queue")
+        await c.do("Message.EditMessage", **c.message(sender, to, "skips-the-queue"), payload=b64("edited"))
+    await c.send(c.ann, c.team, "dropped", keep_history=False)
+    bob = {"user_id": c.bob, "device_id": "phone"}
+    next_seq = int((await c.do("Message.GetQueue", **bob))["queue"]["next_seq"])
+    await c.do("Message.AcknowledgeMessages", **bob, through_seq=next_seq - 1)
+    await c.do("Message.AcknowledgeMessages", **phone, through_seq=20)
+    await _flood(c, c.amy, c.eve, "r")
+    await _set_quotas(c, **QUOTAS)
+
+
+async def change_packed_history(c: Cast) -> None:
+    """Follows `history_quotas` by more than a day."""
+    for to in (c.bob, c.team):
+        entries = (await c.do("History.ListHistory", **c.talk(c.ann, to), page_size=1_000))["entries"]
+        revisions = {each["message"]["message_id"]: each["revision"] for each in entries}
+        edited, deleted = (
+            c.message(c.ann, to, n) | {"revision": revisions[n]} for n in ("packed-5", "packed-40")
+        )
+        await c.do("Message.EditMessage", **edited, payload=b64("edited in a block"))
+        await c.do("Message.DeleteMessage", **deleted)
+        talk = c.talk(c.bob, c.ann if to == c.bob else to)
+        await c.do("History.MarkRead", **talk, through_revision=revisions["packed-50"])
+        await c.do("History.ClearConversation", **talk, through_revision=revisions["packed-20"])
+        await c.send(c.ann, to, "after-packing")
+
+
+async def lost_in_a_restore(c: Cast) -> None:
+    """Follows `media`, and leaves references between the cells that the restore of one of them breaks."""
+    for sender, to in ((c.ann, c.bob), (c.bob, c.ann), (c.ann, c.team), (c.bob, c.team)):
+        await c.send(sender, to, "lost", await c.upload(sender, "lost"), copy_to_sender=True)
+    await c.do("Group.AddGroupMembers", group_id=c.team, user_ids=[c.zoe])
+    await c.do("Group.RemoveGroupMembers", group_id=c.team, user_ids=[c.eve])
+    await c.do("Group.CreateGroup", group={"group_id": c.club}, owner_id=c.ann, member_ids=[c.bob, c.zoe])
+    await c.do("Media.DeleteMedia", user_id=c.ann, media_id="shared")
+    await c.do("Admin.EraseUser", user_id=c.eve)
+
+
+async def continue_conversations(c: Cast) -> None:
+    """Uses rows from before an upgrade or a restore."""
+    own = {"sender_device_id": "phone", "request_receipt": True}
+    for sender, to in ((c.ann, c.bob), (c.bob, c.ann), (c.ann, c.team), (c.bob, c.team)):
+        await c.send(sender, to, "continued", own, copy_to_sender=True)
+        await c.do("Message.EditMessage", **c.message(sender, to, "continued"), payload=b64("edited"))
+    for user, other in ((c.ann, c.bob), (c.bob, c.ann), (c.ann, c.team), (c.bob, c.team)):
+        last = (await c.do("History.GetConversation", **c.talk(user, other)))["conversation"]["last_entry"]
+        await c.do("History.MarkRead", **c.talk(user, other), through_revision=last["revision"])
+    phone = {"user_id": c.bob, "device_id": "phone"}
+    await c.do("Message.RedriveDeadLetters", **phone)
+    deliveries = (await c.do("Message.PullMessages", **phone))["deliveries"]
+    await c.do("Message.AcknowledgeMessages", **phone, through_seq=deliveries[len(deliveries) // 2]["seq"])
 
 
 async def before_the_hold(c: Cast) -> None:

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import struct
+import tarfile
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import closing
+from functools import cache
+from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 
@@ -15,9 +19,14 @@ from kvraft.machine.work import ENDLESS
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import EntryKind
 from kvraft.storage.log.segmented_log import SegmentedLog
+from kvraft.storage.state import examine_state
 from tests.unit.machine.plain_state import PlainState
 
 _HEADER = struct.Struct(">IHB4I")
+_ROW = struct.Struct(">II")
+_FOLLOWER_ID, _FOLLOWER_ALLOWANCE, _RESTART_ENTRIES = 99, 20, 50
+
+Rows = Mapping[bytes, bytes]
 
 
 class Entry(NamedTuple):
@@ -26,6 +35,15 @@ class Entry(NamedTuple):
     data: bytes
     term: int
     level: int
+
+    @property
+    def is_initialization(self) -> bool:
+        return len(self.data) <= 1 and not self.term
+
+
+def initialization(level: int, previous_level: int) -> Entry:
+    """Stands for a configuration that raises the feature level, which `Machine.initialize` applies."""
+    return Entry(bytes((previous_level,)) if previous_level else b"", 0, level)
 
 
 class Outcome(NamedTuple):
@@ -41,10 +59,37 @@ class Outcome(NamedTuple):
     """The cost, which decides where a long list of commands is cut off."""
 
 
+class Log(NamedTuple):
+    """A recorded log."""
+
+    rows: Rows
+    """The state before the first entry. It is empty unless the log begins with a snapshot."""
+    entries: list[Entry]
+    outcomes: list[Outcome]
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(len(each.data) for each in self.entries) + sum(map(len, (*self.rows, *self.rows.values())))
+
+
+class Start(NamedTuple):
+    """The snapshot with which a node's log begins."""
+
+    rows: Rows
+    index: int
+    level: int
+
+
+EMPTY = Start({}, 0, 0)
+
+
 class DigestedState(PlainState):
     """A state with the digest that a node reports."""
 
-    digest = 0
+    def __init__(self, rows: Rows = EMPTY.rows) -> None:
+        super().__init__()
+        self.rows.update(rows)
+        self.digest = sum(row_hash(key, row) for key, row in rows.items()) & MASK
 
     def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
         super().put(key, value, previous)
@@ -59,6 +104,10 @@ class DigestedState(PlainState):
 def replay(entries: Iterable[Entry], state: DigestedState) -> Iterator[Outcome]:
     machine = Machine(state)
     for entry in entries:
+        if entry.is_initialization:
+            machine.initialize(entry.level, int.from_bytes(entry.data))
+            yield Outcome(state.digest & 0xFFFF_FFFF, 0, 0, 0)
+            continue
         machine.allowance = allowance = 2 * ENDLESS - 1  # so that it never pauses
         results = [encode_answer(each) for group in machine.apply(*entry) for each in group.answers]
         changes = [(revision, [tuple(each) for each in made]) for revision, made in machine.changes]
@@ -66,30 +115,88 @@ def replay(entries: Iterable[Entry], state: DigestedState) -> Iterator[Outcome]:
         yield Outcome(state.digest & 0xFFFF_FFFF, *checksums, allowance - machine.allowance)
 
 
-def of_node(data_directory: Path) -> Iterator[Entry]:
-    """Yields the commands in the complete log of a stopped node."""
-    log, level = SegmentedLog.examine(data_directory / "log"), 0
-    try:
-        assert log.recovered.base_index == 0, "the log was compacted"
-        for index in range(1, log.recovered.last_index + 1):
+def replay_as_follower(entries: Iterable[Entry], state: DigestedState) -> Iterator[int]:
+    """Yields `Outcome.rows` on a node that discards the results, pauses often, and restarts at times."""
+    for position, entry in enumerate(entries):
+        if position % _RESTART_ENTRIES == 0:
+            machine = Machine(state)
+            machine.node_id = _FOLLOWER_ID
+        if entry.is_initialization:
+            machine.initialize(entry.level, int.from_bytes(entry.data))
+        else:
+            machine.allowance = _FOLLOWER_ALLOWANCE
+            for _ in machine.apply(*entry):
+                machine.allowance = _FOLLOWER_ALLOWANCE
+        yield state.digest & 0xFFFF_FFFF
+
+
+def start_of(data_directory: Path) -> Start:
+    """Returns the state of a node that was restored and has not run yet."""
+    with closing(SegmentedLog.examine(data_directory / "log")) as log:
+        generation = log.recovered.installed_snapshot.generation
+    with closing(examine_state(data_directory / "state", generation)) as state:
+        return Start(dict(state.scan(b"", None)), state.applied.index, state.applied.configuration.level)
+
+
+def of_node(data_directory: Path, start: Start = EMPTY) -> Iterator[Entry]:
+    """Yields the entries in the log of a stopped node, which must be complete from `start`."""
+    level = start.level
+    with closing(SegmentedLog.examine(data_directory / "log")) as log:
+        assert log.recovered.base_index == start.index, "the log was compacted"
+        for index in range(start.index + 1, log.recovered.last_index + 1):
             (entry,) = log.entries(index, index, 1 << 30)
             if entry.kind is EntryKind.CONFIGURATION:
-                level = Configuration.decode(entry.data).level
+                previous, level = level, Configuration.decode(entry.data).level
+                if level > previous:
+                    yield initialization(level, previous)
             elif entry.kind is EntryKind.COMMAND:
                 yield Entry(entry.data, entry.term, level)
-    finally:
-        log.close()
 
 
-def encode(entries: list[Entry], state: DigestedState) -> bytes:
-    """Returns the entries with their outcomes in this version."""
+def write(directory: Path, name: str, entries: list[Entry], rows: Rows) -> int:
+    """Writes `logs/NAME`, and `states/NAME` if the log begins with rows. Returns the final digest."""
+    state = DigestedState(rows)
     pairs = zip(entries, replay(entries, state), strict=True)
-    return b"".join(_HEADER.pack(len(data), *rest, *outcome) + data for (data, *rest), outcome in pairs)
+    files = {
+        "logs": [_HEADER.pack(len(data), *rest, *outcome) + data for (data, *rest), outcome in pairs],
+        "states": [_ROW.pack(len(key), len(row)) + key + row for key, row in sorted(rows.items())],
+    }
+    for kind, parts in files.items():
+        if parts:
+            (directory / kind).mkdir(exist_ok=True)
+            (directory / kind / name).write_bytes(b"".join(parts))
+    return state.digest
 
 
-def decode(encoded: bytes) -> Iterator[tuple[Entry, Outcome]]:
-    end = 0
+@cache
+def in_archive(archive: Path) -> dict[str, Log]:
+    """Returns the logs by their file names."""
+    files = {}
+    with tarfile.open(archive) as opened:
+        for member in takewhile(lambda each: each.name != "facts.json", opened):
+            if member.name.startswith(("logs/", "states/")):
+                files[member.name] = opened.extractfile(member).read()
+    return {
+        name: Log(dict(_decode_rows(files.get(name.replace("logs/", "states/"), b""))), *_decode(data))
+        for name, data in files.items()
+        if name.startswith("logs/")
+    }
+
+
+def _decode(encoded: bytes) -> tuple[list[Entry], list[Outcome]]:
+    entries, outcomes, end = [], [], 0
     while end < len(encoded):
         size, term, level, *outcome = _HEADER.unpack_from(encoded, end)
         end += _HEADER.size + size
-        yield Entry(encoded[end - size : end], term, level), Outcome(*outcome)
+        entries.append(Entry(encoded[end - size : end], term, level))
+        outcomes.append(Outcome(*outcome))
+    return entries, outcomes
+
+
+def _decode_rows(encoded: bytes) -> Iterator[tuple[bytes, bytes]]:
+    end = 0
+    while end < len(encoded):
+        key_size, row_size = _ROW.unpack_from(encoded, end)
+        middle = end + _ROW.size + key_size
+        end = middle + row_size
+        yield encoded[middle - key_size : middle], encoded[middle:end]

@@ -6,8 +6,11 @@ import asyncio
 import contextlib
 import json
 import signal
+import subprocess
+import sys
 import tarfile
 import time
+import zlib
 from collections import defaultdict
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -22,6 +25,8 @@ from tests.golden.chapters import DEVICES, Cast
 from tests.golden.story import GOLDEN
 
 ARCHIVES = sorted(GOLDEN.glob("messengers/*/*.tar.xz"))
+OF_NODES = [each for each in ARCHIVES if each.name not in ("simulated.tar.xz", "selected.tar.xz")]
+"""The archives that have directories and a backup as well as logs."""
 HOLD_S = 60
 FLAGS = ("--segment-bytes=1048576", "--flush-interval-ms=600000", f"--erasure-delay-ms={1 << 40}")
 """The logs stay complete, and a killed node has to replay their end."""
@@ -34,8 +39,17 @@ def pack(directory: Path, archive: Path) -> None:
             opened.add(each, each.name)
 
 
+def unpack(archive: Path, directory: Path, *names: str) -> None:
+    with tarfile.open(archive) as opened:
+        opened.extractall(directory, (each for each in opened if each.name.startswith(names)), filter="data")
+
+
+def kind_of(archive: Path) -> str:
+    return archive.name.partition(".")[0]
+
+
 def name_of(archive: Path) -> str:
-    return f"{archive.parent.name}-{archive.name.partition('.')[0]}"
+    return f"{archive.parent.name}-{kind_of(archive)}"
 
 
 def facts_of(archive: Path) -> dict[str, Any]:
@@ -47,7 +61,7 @@ class Messenger:
     """One secured node, or two cells of one node each without TLS."""
 
     def __init__(self, directory: Path, kind: str) -> None:
-        self.is_sharded = kind == "sharded"
+        self.is_sharded = kind != "single"
         self.cells = Cells(directory, cells=1 + self.is_sharded, flags=FLAGS, auth=not self.is_sharded)
         self.ahead_s = dict.fromkeys(self.cells.clusters, 0)
         """How far each cell's clock is ahead."""
@@ -81,6 +95,16 @@ class Messenger:
             if cluster.processes:
                 cluster.signal(1, number)
                 await cluster.ended(1)
+
+    def restore(self, backup: Path, time_s: float, cell_id: int, *flags: str) -> None:
+        """Restores a stopped cell that has no data directory."""
+        script = Path(__file__).parents[1] / "cluster" / "wrong_clock.py"
+        member = self.cells[cell_id].members[1]
+        command = [sys.executable, script, str(int(time_s - time.time())), "restore", backup, *flags]
+        command += ["--accept-resurrection", f"--cell={cell_id}", "--node-id=1", "--cluster-name=test"]
+        command += [f"--data-dir={self.cells[cell_id].data_directory(1)}"]
+        command += [f"--initial-member=1={member.client_address},{member.peer_address}"]
+        subprocess.run(command, check=True)
 
     async def _disconnect(self) -> None:
         while self._channels:
@@ -140,6 +164,53 @@ class Messenger:
         seen["push tokens"] = [each["token"] for each in await listed("Push.ListPushTokens", "tokens")]
         seen["settings"] = await listed("Settings.GetUserSettings", "settings")
         return dict(seen)
+
+    async def details_of(self, user: str) -> dict[str, Any]:
+        """Returns what `seen_by` omits, and what is too large for it. Needs feature level 3."""
+
+        async def read(method: str, *fields: str, **request: Any) -> list[Any]:
+            response = await self.call(method, {"user_id": user, **request})
+            assert response.get("error") in (None, "NOT_FOUND"), (method, user, response)
+            return [response.get(field) for field in fields]
+
+        details = {
+            "unread": await read("History.GetUnreadTotal", "unread_count"),
+            "settings": await read("History.ListConversationSettings", "conversations"),
+            "status": await read("Admin.GetUserStatus", "suspension_end_time", "history_bytes"),
+        }
+        (queues,) = await read("Message.ListQueues", "queues")
+        for queue in queues or ():
+            counts = ("live", "live_bytes", "scheduled", "dead_letters", "dropped")
+            details[f"queue of {queue['device_id']}"] = {name: int(queue[name]) for name in counts}
+        (conversations,) = await read("History.ListConversations", "conversations")
+        for each in conversations or ():
+            talk = {field: each[field] for field in ("peer_id", "group_id") if field in each}
+            texts, page_token = [], None
+            while page_token != "":
+                page, page_token = await read(
+                    "History.ListHistory", "entries", "next_page_token", **talk, page_token=page_token or ""
+                )
+                texts += [_described(entry["message"]) for entry in page]
+            details[f"history: {' '.join(talk.values())}"] = [len(texts), _checksum(texts)]
+        return details
+
+    async def drain_changes(self) -> dict[str, list[Any]]:
+        """Consumes the subscription `archive`. Returns the number and a checksum of the events of each kind,
+        except the gaps that a restore adds."""
+        events, request = defaultdict(list), {"subscription": "archive"}
+        while batches := (await self.call("Change.LeaseChanges", request | {"max_events": 1_000}))["batches"]:
+            for event in (event for batch in batches for event in batch["events"]):
+                events[event["kind"]].append(
+                    _described(event["message"]) if "message" in event else event.get("erased_user_id", "")
+                )
+            results = [{field: each[field] for field in ("partition", "lease_revision")} for each in batches]
+            assert "error" not in await self.call("Change.AcknowledgeChanges", request | {"results": results})
+        events.pop("CHANGE_KIND_GAP", None)
+        return {kind: [len(texts), _checksum(sorted(texts))] for kind, texts in events.items()}
+
+
+def _checksum(texts: list[str]) -> int:
+    return zlib.crc32(json.dumps(texts).encode())
 
 
 def _described(message: dict[str, Any]) -> str:

@@ -1,11 +1,17 @@
-"""Records `chapters` on one cell and on two: `python -m tests.golden.record_messenger FOLDER`.
+"""Records `chapters` on real nodes: `python -m tests.golden.record_messenger FOLDER [KIND...]`.
 
-`single.tar.xz` and `sharded.tar.xz` each hold:
+    single      one secured cell
+    sharded     grows from one cell to two
+    upgraded    the previous release's `sharded`, finalized and continued
+    restored    two cells, of which cell 1 was restored alone
+
+Each archive holds:
 
     cellN/node1   a data directory after kill -9; on two cells, with waiting outbox entries
     media         the media store
     backup        a backup of the same state
     logs/cellN    the log, continued until those entries were delivered and all data had expired (`logs`)
+    states/cellN  the rows with which the log of a restored cell begins
     facts.json    the time of the kill, the final digests, and what users saw after the delivery
 """
 
@@ -19,21 +25,38 @@ import shutil
 import signal
 import sys
 import tempfile
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from kvraft.api.limits import NUMBER_MAX
 from kvraft.backup import cell_set, parts
+from kvraft.version import __version__
 from tests.cluster.harness import eventually
 from tests.golden import chapters, logs
 from tests.golden.chapters import DAY_S, Cast
-from tests.golden.messenger import HOLD_S, Messenger, pack
+from tests.golden.messenger import ARCHIVES, HOLD_S, Messenger, facts_of, pack, unpack
 
 HOST = "127.3.0.1"
 """The shard map keeps the recorded addresses, so they must not be those of another test's nodes."""
 HOLD_ID = 1
+_PAUSED = {"kinds": ["CHANGE_KIND_ERASURE"], "include_payloads": True, "max_age": f"{30 * DAY_S}s"}
 WEEK_S = 7 * DAY_S
 """The interval at which a member asks the cell of a group how much of its history is left."""
+
+
+class Story(NamedTuple):
+    """What a scenario has left."""
+
+    users: list[str]
+    large_users: Sequence[str] = ()
+    """Those with too much data for `Messenger.seen_by`."""
+    starts: Mapping[int, logs.Start] = {}
+    """The first state of each restored cell."""
+
+
+def _users(casts: list[Cast]) -> list[str]:
+    return [user for cast in casts for user in cast.users]
 
 
 async def _settle(m: Messenger) -> None:
@@ -113,20 +136,23 @@ async def _leave_entries_waiting(m: Messenger, casts: list[Cast], checked_s: flo
     await _quiet(m)
 
 
-async def _tell(m: Messenger) -> list[Cast]:
+async def _tell(m: Messenger) -> Story:
     await m.start(m.time_s())
     await m.cells[0].provision()
-    casts = [m.cast("a", 0, 1)]
-    await _run(m, casts[0], chapters.auth, chapters.introduce, *chapters.CHAPTERS)
+    casts, large = [m.cast("a", 0, 1)], m.cast("q", 0, 1)
+    await _run(m, casts[0], chapters.auth, chapters.subscribe, chapters.introduce, *chapters.CHAPTERS)
     async with m.cells.admin() as admin:
         assert [line async for line in admin.admin.export_user(casts[0].ann, note="an audit entry")]
     if m.is_sharded:
         casts += await _shard(m)
-    await _settle(m)
+    for name in ("archive", "worker", "brief"):  # a flood would triple the size of the recording
+        await large.do("Change.UpdateSubscription", subscription=_PAUSED | {"name": name})
+    await _run(m, large, chapters.introduce, chapters.history_quotas, chapters.full_queue, chapters.subscribe)
     checked_s = m.time_s() + WEEK_S + DAY_S
     await _pass_time(m, checked_s)
     for cast in casts:
         await _run(m, cast, _change_old_messages)
+    await _run(m, large, chapters.change_packed_history)
     await _pass_time(m, max(m.time_s(), checked_s + 40))
     late = [m.cast("d", 0, 1), m.cast("e", 1, 0)][: len(m.ahead_s)]
     for cast in late:
@@ -136,7 +162,69 @@ async def _tell(m: Messenger) -> list[Cast]:
     else:
         await _run(m, late[0], chapters.while_held)
         await _quiet(m)
-    return casts + late
+    return Story(_users(casts + late), large.users)
+
+
+async def _upgrade(m: Messenger) -> Story:
+    """Finalizes while the previous release's outbox entries are still waiting."""
+    earlier = [each for each in ARCHIVES if each.name == "sharded.tar.xz" and each.parent.name != __version__]
+    facts = facts_of(earlier[-1])
+    unpack(earlier[-1], m.cells.directory, "media", "cell")
+    await m.start(facts["time"])
+    await m.cells.add(1)  # at its new address
+    async with m.cells.admin() as admin:
+        await admin.cluster.finalize_upgrade()
+    await _pass_time(m, m.time_s() + 2 * HOLD_S)
+    await _settle(m)
+    cast = m.cast("u", 1, 0)
+    await _run(m, cast, chapters.subscribe, chapters.introduce, *chapters.CHAPTERS)
+    await _run(m, m.cast("b", 0, 1), chapters.continue_conversations)
+    await m.cells.move(m.cast("b", 0, 1).bob, 0)
+    await _pass_time(m, m.time_s() + 2 * HOLD_S)
+    await _hold(m)
+    return Story([*facts["users"], *cast.users])
+
+
+async def _restore_one_cell(m: Messenger) -> Story:
+    """Cell 1 loses the messages, memberships, files and the erasure of `chapters.lost_in_a_restore`."""
+    await m.start(m.time_s())
+    await m.cells.add(1)
+    await m.cells.spread()
+    casts, late = [m.cast("b", 0, 1), m.cast("c", 1, 0)], [m.cast("d", 0, 1), m.cast("e", 1, 0)]
+    await _run(m, casts[0], chapters.auth, chapters.subscribe)
+    for cast in casts:
+        await _run(m, cast, chapters.introduce, chapters.sessions, chapters.messages, chapters.media)
+        await _run(m, cast, chapters.queues)
+    await _hold(m)
+    await _back_up(m, backup := m.cells.directory / "earlier")
+    await _pass_time(m, m.time_s() + 2 * HOLD_S)
+    for cast in casts:
+        await _run(m, cast, chapters.lost_in_a_restore)
+    await m.stop(signal.SIGKILL, 1)
+    shutil.rmtree(m.cells[1].data_directory(1))
+    m.restore(backup, m.time_s(), 1, "--rejoin")
+    start = logs.start_of(m.cells[1].data_directory(1))
+    await m.start(m.time_s(), 1)
+    await m.cells.call("RejoinCell", cell_id=1, peer_addresses=m.cells.peer_addresses(1))
+
+    async def has_rejoined() -> bool:
+        restore = (await m.cells.call("GetCellRestore", cell_id=1)).restore
+        return bool(restore.incarnation) and not restore.waiting and not restore.repairing_cell_ids
+
+    await eventually(has_rejoined, "cell 1 has rejoined")
+    for cast in casts:
+        await _run(m, cast, chapters.continue_conversations)
+    for cast in late:
+        await _run(m, cast, chapters.introduce, chapters.before_the_hold)
+    for cast in late:
+        await _hold(m)
+        await chapters.while_held(cast)
+    await _hold(m)
+    await _quiet(m)
+    return Story(_users(casts + late), starts={1: start})
+
+
+SCENARIOS = {"single": _tell, "sharded": _tell, "upgraded": _upgrade, "restored": _restore_one_cell}
 
 
 async def _back_up(m: Messenger, path: Path) -> None:
@@ -161,8 +249,8 @@ def _save(files: list[bytes], path: Path) -> None:
     (path / cell_set.MANIFEST).write_bytes(cell_set.manifest_of(HOLD_ID, saved))
 
 
-async def _record(m: Messenger, kept: Path) -> None:
-    casts = await _tell(m)
+async def _record(m: Messenger, kind: str, kept: Path) -> None:
+    story = await SCENARIOS[kind](m)
     await _back_up(m, kept / "backup")
     await m.stop(signal.SIGKILL)
     facts: dict[str, Any] = {"time": int(max(map(m.time_s, m.ahead_s))) + 1, "digests": {}}
@@ -172,16 +260,19 @@ async def _record(m: Messenger, kept: Path) -> None:
 
     await _pass_time(m, facts["time"] + 2 * HOLD_S)
     await _settle(m)
-    facts["users"] = {user: await m.seen_by(user) for cast in casts for user in cast.users}
+    facts["users"] = {user: await m.seen_by(user) for user in story.users}
+    facts["details"] = {user: await m.details_of(user) for user in (*story.users, *story.large_users)}
+    facts["quotas"] = (await m.call("Admin.GetQuotas", {})).get("quotas")
+    facts["changes"] = await m.drain_changes()
     await _pass_time(m, m.time_s() + 400 * DAY_S)  # everything expires
     digests = [(await cluster.status(1)).state_digest for cluster in m.cells]
     await m.stop(signal.SIGKILL)
-    (kept / "logs").mkdir()
     for cell_id, cluster in m.cells.clusters.items():
-        entries, state = list(logs.of_node(cluster.data_directory(1))), logs.DigestedState()
-        (kept / "logs" / f"cell{cell_id}").write_bytes(logs.encode(entries, state))
-        assert state.digest & NUMBER_MAX == digests[cell_id], "the replay differs from the node"
-        facts["digests"][f"logs/cell{cell_id}"] = state.digest
+        start = story.starts.get(cell_id, logs.EMPTY)
+        entries = list(logs.of_node(cluster.data_directory(1), start))
+        digest = logs.write(kept, f"cell{cell_id}", entries, start.rows)
+        assert digest & NUMBER_MAX == digests[cell_id], "the replay differs from the node"
+        facts["digests"][f"logs/cell{cell_id}"] = digest
     (kept / "facts.json").write_text(json.dumps(facts, indent=1))
 
 
@@ -195,16 +286,16 @@ async def _archive(kind: str, directory: Path, folder: Path) -> None:
             member, **{name: address.replace("127.0.0.1", HOST) for name, address in moved.items()}
         )
     async with m.running():
-        await _record(m, kept)
+        await _record(m, kind, kept)
     pack(kept, folder / f"{kind}.tar.xz")
 
 
-def main(folder: Path) -> None:
+def main(folder: Path, *kinds: str) -> None:
     folder.mkdir(parents=True, exist_ok=True)
-    for kind in ("single", "sharded"):
+    for kind in kinds or SCENARIOS:
         with tempfile.TemporaryDirectory() as path:
             asyncio.run(_archive(kind, Path(path), folder))
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main(Path(sys.argv[1]), *sys.argv[2:])

@@ -17,7 +17,7 @@ from tests.cluster.harness import Cluster, Load
 from tests.compat.releases import CURRENT, Tree, extract
 from tests.golden.recorded import Recorded
 
-pytestmark = pytest.mark.nightly
+pytestmark = [pytest.mark.nightly, pytest.mark.needs("releases")]
 
 
 def start(cluster: Cluster, tree: Tree, *node_ids: int, member: str = "--member") -> None:

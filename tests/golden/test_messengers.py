@@ -4,36 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import io
-import subprocess
-import sys
-import tarfile
-import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.golden.chapters import b64
-from tests.golden.messenger import ARCHIVES, HOLD_S, Messenger, facts_of, name_of
+from tests.golden.messenger import HOLD_S, OF_NODES, Messenger, facts_of, kind_of, name_of, unpack
+from tests.golden.recorded import assert_same
 from tests.golden.test_releases import assert_consistent
-
-RECORDED = [each for each in ARCHIVES if each.name in ("single.tar.xz", "sharded.tar.xz")]
-
-
-def restore(m: Messenger, backup: Path, time_s: float) -> None:
-    script = Path(__file__).parents[1] / "cluster" / "wrong_clock.py"
-    for cell_id, cluster in m.cells.clusters.items():
-        member = cluster.members[1]
-        command = [sys.executable, script, str(int(time_s - time.time())), "restore", backup]
-        command += ["--accept-resurrection", f"--cell={cell_id}", "--node-id=1", "--cluster-name=test"]
-        command += [f"--data-dir={cluster.data_directory(1)}"]
-        command += [f"--initial-member=1={member.client_address},{member.peer_address}"]
-        subprocess.run(command, check=True)
-
-
-def unpack(archive: Path, directory: Path, *names: str) -> None:
-    with tarfile.open(archive) as opened:
-        opened.extractall(directory, (each for each in opened if each.name.startswith(names)), filter="data")
 
 
 async def assert_waiting_messages_arrived_once(m: Messenger, tag: str, near: int, far: int) -> None:
@@ -55,6 +34,11 @@ async def assert_waiting_messages_arrived_once(m: Messenger, tag: str, near: int
 async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
     for user, seen in facts["users"].items():
         assert await m.seen_by(user) == seen, user
+    if "details" in facts:  # recorded from feature level 3
+        for user, details in facts["details"].items():
+            assert await m.details_of(user) == details, user
+        assert_same((await m.call("Admin.GetQuotas", {}))["quotas"], facts["quotas"], "quotas")
+        assert await m.drain_changes() == facts["changes"]
     await assert_waiting_messages_arrived_once(m, "d", 0, 1)
     if m.is_sharded:
         await assert_waiting_messages_arrived_once(m, "e", 1, 0)
@@ -64,13 +48,13 @@ async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("source", ["directories", "backup"])
-@pytest.mark.parametrize("archive", RECORDED, ids=name_of)
+@pytest.mark.parametrize("archive", OF_NODES, ids=name_of)
 def test_users_see_what_they_saw_in_the_release(archive: Path, source: str, tmp_path: Path) -> None:
-    facts, m = facts_of(archive), Messenger(tmp_path, archive.name.partition(".")[0])
+    facts, m = facts_of(archive), Messenger(tmp_path, kind_of(archive))
     time_s = facts["time"] + 2 * HOLD_S
     unpack(archive, tmp_path, "media", "backup" if source == "backup" else "cell")
-    if source == "backup":
-        restore(m, tmp_path / "backup", time_s)
+    for cell_id in m.cells.clusters if source == "backup" else ():
+        m.restore(tmp_path / "backup", time_s, cell_id)
 
     async def scenario() -> None:
         async with m.running():

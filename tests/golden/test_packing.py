@@ -17,11 +17,13 @@ from kvraft.machine.users.history import entries, history_rows
 from kvraft.storage.interfaces import StateReader
 from tests.cluster.harness import eventually
 from tests.golden import logs
-from tests.golden.messenger import ARCHIVES, HOLD_S, Messenger, facts_of, name_of
-from tests.golden.test_messengers import assert_whole, unpack
-from tests.golden.test_replay import logs_in
+from tests.golden.messenger import HOLD_S, OF_NODES, Messenger, facts_of, name_of, unpack
+from tests.golden.test_messengers import assert_whole
 from tests.unit.machine.plain_state import PlainState
 from tests.unit.machine.users.history_store import HistoryStore
+
+UNPACKED = [each for each in OF_NODES if each.parent.name == "0.3.0"]
+"""The recordings from below the level of packed history."""
 
 
 def history_of(state: StateReader) -> tuple[list[tuple[bytes, history_rows.Entry]], int]:
@@ -41,16 +43,14 @@ def findings(state: logs.DigestedState) -> list[object]:
     return list(check.findings)
 
 
-@pytest.mark.parametrize(
-    "archive", [each for each in ARCHIVES if each.name != "simulated.tar.xz"], ids=name_of
-)
+@pytest.mark.parametrize("archive", UNPACKED, ids=name_of)
 def test_idle_history_is_packed_at_the_new_level_only(archive: Path) -> None:
     end_ms = 1_000 * facts_of(archive)["time"]  # the logs go on until all history has expired
-    for log in logs_in(archive).values():
+    for log in logs.in_archive(archive).values():
         store, state = HistoryStore(), logs.DigestedState()
         list(
             logs.replay(
-                (each for each, _ in log if CommandBatch.FromString(each.data).time_ms <= end_ms), state
+                (each for each in log.entries if CommandBatch.FromString(each.data).time_ms <= end_ms), state
             )
         )
         store.state, store.machine = state, Machine(state)
@@ -69,7 +69,7 @@ def test_idle_history_is_packed_at_the_new_level_only(archive: Path) -> None:
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("archive", [each for each in ARCHIVES if each.name == "single.tar.xz"], ids=name_of)
+@pytest.mark.parametrize("archive", [each for each in UNPACKED if each.name == "single.tar.xz"], ids=name_of)
 def test_a_node_packs_its_directory_after_the_upgrade_and_users_see_the_same(
     archive: Path, tmp_path: Path
 ) -> None:

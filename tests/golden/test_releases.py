@@ -23,6 +23,10 @@ from tests.golden.recorded import RELEASES, Recorded, assert_same
 from tests.golden.story import GOLDEN
 
 BACKUPS = sorted(GOLDEN.glob("clusters/*/*.backup"))
+LEVELS = {"0.1.0": 2, "0.2.0": 1, "0.3.0": 2, "0.4.0": 3}
+"""The feature level of each release's cluster when this version has opened it."""
+DEFAULT_QUOTAS = {"0.4.0": (25, 64 << 20, 64 << 20, 256 << 20)}
+"""Those of a new cluster, for the releases that have quotas."""
 
 
 def test_released_data_is_frozen() -> None:
@@ -69,7 +73,7 @@ def test_a_majority_serves_everything_and_a_late_node_drops_its_tail(version: st
             async with cluster.client(golden.ahead) as client:
                 assert (await client.kv.get(b"uncommitted")).kv is None
                 # A rolling upgrade must not raise the level: that would prevent a rollback.
-                assert (await client.cluster.status()).feature_level == (1 if version == "0.2.0" else 2)
+                assert (await client.cluster.status()).feature_level == LEVELS[version]
 
     asyncio.run(scenario())
 
@@ -214,7 +218,7 @@ def test_a_backup_is_restored(backup: Path, tmp_path: Path) -> None:
                 found = await record.exports(client)
                 assert_same(lasting(found), lasting(golden.answers["exports"]), "exports", renumbered)
                 await client.messages.send("ann-a", group="bob-a", text="after the restore")
-                await assert_no_quotas(client)
+                await assert_quotas_are_kept(client, backup.parent.name)
                 await assert_consistent(client)
             keys = next(response for method, _, response in golden.answers["calls"] if method == "Kv.Range")
             keys["kvs"] = [kv for kv in keys["kvs"] if kv["lease_id"] == "0"]
@@ -223,16 +227,19 @@ def test_a_backup_is_restored(backup: Path, tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-async def assert_no_quotas(client: Client) -> None:
+async def assert_quotas_are_kept(client: Client, version: str) -> None:
     await client.cluster.finalize_upgrade()
     found = await client.admin.quotas()
     assert all(astuple(found.defaults))
-    assert not any(astuple(found.quotas))
+    if version in DEFAULT_QUOTAS:
+        assert astuple(found.quotas) == DEFAULT_QUOTAS[version]
+    else:
+        assert not any(astuple(found.quotas))
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 @pytest.mark.parametrize("version", RELEASES)
-def test_an_upgraded_cluster_has_no_quotas(version: str, tmp_path: Path) -> None:
+def test_an_upgrade_neither_adds_nor_changes_quotas(version: str, tmp_path: Path) -> None:
     async def scenario() -> None:
         golden = Recorded(version)
         golden.unpack(tmp_path)
@@ -247,7 +254,7 @@ def test_an_upgraded_cluster_has_no_quotas(version: str, tmp_path: Path) -> None
                 cluster.start(node_id)
             await eventually(all_upgraded, "the nodes know each other's versions")
             async with cluster.client(await cluster.leader()) as client:
-                await assert_no_quotas(client)
+                await assert_quotas_are_kept(client, version)
                 await assert_consistent(client)
 
     asyncio.run(scenario())

@@ -2,29 +2,26 @@
 
 from __future__ import annotations
 
-import tarfile
-from functools import cache
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch
+from tests.compat.releases import ROOT
 from tests.golden import logs
 from tests.golden.messenger import ARCHIVES, HOLD_S, facts_of, name_of
 
 SHARDED = [each for each in ARCHIVES if each.name == "sharded.tar.xz"]
-TO_CELL_0 = {"sessions", "revocations", "erasure"}
+TO_CELL_0 = {
+    "0.3.0": {"sessions", "log_floor", "revocations", "erasure"},
+    "0.4.0": {"sessions", "log_floor", "erased_user", "group_changed", "feed_entry", "feed_erasure"},
+}
 BOTH_WAYS = {
     *("enqueue", "keep_for_sender", "marker", "change", "joined", "left", "erased"),
     *("media_share", "media_withdrawal", "media_unlink", "media_reader", "log_floor_request"),
 }
-
-
-@cache
-def logs_in(archive: Path) -> dict[str, list[tuple[logs.Entry, logs.Outcome]]]:
-    with tarfile.open(archive) as opened:
-        files = (each for each in opened if each.name.startswith("logs/"))
-        return {each.name: list(logs.decode(opened.extractfile(each).read())) for each in files}
 
 
 def commands_of(entry: logs.Entry) -> list[Command]:
@@ -36,22 +33,40 @@ def commands_of(entry: logs.Entry) -> list[Command]:
 @pytest.mark.parametrize("archive", ARCHIVES, ids=name_of)
 def test_each_entry_does_what_it_did_in_the_release(archive: Path) -> None:
     digests = {}
-    for name, log in logs_in(archive).items():
-        state = logs.DigestedState()
-        outcomes = logs.replay((entry for entry, _ in log), state)
-        for position, ((entry, released), found) in enumerate(zip(log, outcomes, strict=True)):
+    for name, log in logs.in_archive(archive).items():
+        state = logs.DigestedState(log.rows)
+        outcomes = zip(log.entries, log.outcomes, logs.replay(log.entries, state), strict=True)
+        for position, (entry, released, found) in enumerate(outcomes):
             assert found == released, f"entry {position} of {name} differs: {commands_of(entry)}"
         digests[name] = state.digest
     assert digests == facts_of(archive)["digests"]
+
+
+def assert_a_follower_has_the_same_rows(archive: Path) -> None:
+    for name, log in logs.in_archive(archive).items():
+        digests = logs.replay_as_follower(log.entries, logs.DigestedState(log.rows))
+        for position, (released, found) in enumerate(zip(log.outcomes, digests, strict=True)):
+            assert found == released.rows, f"entry {position} of {name} in {name_of(archive)} differs"
+
+
+@pytest.mark.acceptance
+def test_the_modules_that_nodes_run_replay_alike_as_leader_and_as_follower() -> None:
+    """A child process uses the compiled modules if they were built, unlike this one."""
+    command = [sys.executable, "-m", "tests.golden.test_replay"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout.split()) == (0, list(map(name_of, ARCHIVES))), done.stderr
 
 
 @pytest.mark.parametrize("archive", SHARDED, ids=name_of)
 def test_every_kind_of_effect_was_delivered_and_is_waiting(archive: Path) -> None:
     """The cells were held from before the kill until `released_ms`."""
     released_ms = (facts_of(archive)["time"] + HOLD_S) * 1_000
-    for name, kinds in (("logs/cell0", BOTH_WAYS | TO_CELL_0 | {"log_floor"}), ("logs/cell1", BOTH_WAYS)):
+    for name, kinds in (
+        ("logs/cell0", BOTH_WAYS | TO_CELL_0[archive.parent.name]),
+        ("logs/cell1", BOTH_WAYS),
+    ):
         delivered, waiting = set(), set()
-        for entry, _ in logs_in(archive)[name]:
+        for entry in logs.in_archive(archive)[name].entries:
             time_ms = CommandBatch.FromString(entry.data).time_ms
             for effect in (each.cell.deliver.effect for each in commands_of(entry)):
                 if effect.clock_ms < released_ms <= time_ms:
@@ -59,3 +74,10 @@ def test_every_kind_of_effect_was_delivered_and_is_waiting(archive: Path) -> Non
                 elif time_ms < released_ms - 3_600_000:
                     delivered.add(effect.WhichOneof("effect"))
         assert (kinds - delivered, kinds - waiting) == (set(), set())
+
+
+if __name__ == "__main__":
+    for each in ARCHIVES:
+        test_each_entry_does_what_it_did_in_the_release(each)
+        assert_a_follower_has_the_same_rows(each)
+        print(name_of(each))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -14,9 +13,8 @@ from tests.fakes.servers import needs_nghttp2
 from tests.interop.service import CA, serving
 
 pytestmark = [
-    pytest.mark.toolchain,
     needs_nghttp2,
-    pytest.mark.skipif(shutil.which("go") is None, reason="go is not installed"),
+    pytest.mark.needs("go"),
 ]
 
 CASES = (

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.powerloss import scenarios, strace
+from tests.powerloss import scenarios
 from tests.powerloss.checker import BAD, MEMORY, RECOVERED, Recording, check
 from tests.powerloss.cuts import QUICK
 from tests.powerloss.mutants import MUTANTS, Mutant, mutated
@@ -20,7 +20,7 @@ SEED = 1
 PUTS = 40
 NAMES = ("one node", "snapshot, node 3")
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.needs("strace")]
 
 
 @pytest.fixture
@@ -32,8 +32,6 @@ def scratch() -> Iterator[Path]:
 
 @pytest.fixture(scope="module")
 def recordings(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Recording]:
-    if (reason := strace.why_not()) is not None:
-        pytest.skip(f"power loss is not tested: {reason}")
     made = (
         recorded(partial(scenarios.one_node, puts=PUTS), tmp_path_factory.mktemp("one_node")),
         recorded(partial(scenarios.snapshot, puts=PUTS // 2), tmp_path_factory.mktemp("snapshot")),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 from pathlib import Path
 
 import pytest
@@ -12,8 +11,7 @@ from tests.clients.chat import story
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.toolchain,
-    pytest.mark.skipif(shutil.which("node") is None, reason="node is not installed"),
+    pytest.mark.needs("node"),
 ]
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -16,8 +15,7 @@ from tests.docs.chat_api import PACKAGE
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.toolchain,
-    pytest.mark.skipif(shutil.which("npm") is None, reason="clients/chat: npm is not installed"),
+    pytest.mark.needs("node"),
 ]
 TYPED = """
 import { ChatError, connect, type Message } from "kvraft-chat";

@@ -6,30 +6,22 @@ import os
 import subprocess
 from pathlib import Path
 
-import pytest
-
 from tests.clients.languages import LANGUAGES
-from tests.compat.releases import COMMITS, ROOT
+from tests.compat.releases import COMMITS, ROOT, unpack
 
 VERSIONS = [version for version in COMMITS if version != "0.1.0"]
 """The releases that have these libraries."""
 
 
 def require(language: str) -> Path:
-    """Returns the directory of the current library. Skips the test if its toolchain is not installed."""
-    if LANGUAGES[language].missing:
-        pytest.skip(LANGUAGES[language].missing)
+    """Returns the directory of the current library."""
     return LANGUAGES[language].directory
 
 
 def extract(version: str, language: str, directory: Path) -> Path:
     """Writes a release's library and `protos` into a directory, and returns the library's directory."""
     library = require(language).relative_to(ROOT)
-    command = ["git", "archive", COMMITS[version], library, "protos"]
-    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode != 0:
-        pytest.skip(f"release {version} is not in the git history: run `git fetch --unshallow`")
-    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+    unpack(version, directory, library, "protos")
     return directory / library
 
 

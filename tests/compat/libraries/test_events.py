@@ -12,7 +12,7 @@ from tests.clients.languages import LANGUAGES
 from tests.compat.libraries.sources import extract, require, run
 from tests.compat.releases import ROOT, Tree
 
-pytestmark = [pytest.mark.slow, pytest.mark.toolchain, pytest.mark.nightly]
+pytestmark = [pytest.mark.slow, pytest.mark.nightly]
 
 EVENT = message_pb2.Message(content_type=message_pb2.CONTENT_TYPE_EVENT).SerializeToString()
 PYTHON = f"""
@@ -42,12 +42,14 @@ def test_python(releases: dict[str, Tree]) -> None:
     assert releases["0.2.0"].python("-c", PYTHON).split() == _documented("Python")
 
 
+@pytest.mark.needs("go", "releases")
 def test_go(tmp_path: Path) -> None:
     library = extract("0.2.0", "go", tmp_path)
     (library / "main.go").write_text(GO.replace("BYTES", BYTES))
     assert run("go", "run", ".", cwd=library).split() == _documented("Go")
 
 
+@pytest.mark.needs("node", "releases")
 def test_typescript(tmp_path: Path) -> None:
     library = extract("0.2.0", "typescript", tmp_path)
     LANGUAGES["typescript"].make()

@@ -11,7 +11,7 @@ import pytest
 
 from tests.compat.libraries.sources import VERSIONS, extract, replace, require, run
 
-pytestmark = [pytest.mark.slow, pytest.mark.toolchain]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("go", "releases")]
 
 APIDIFF = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f"
 ACCEPTED = re.compile(
@@ -24,7 +24,6 @@ ACCEPTED = re.compile(
 
 @pytest.fixture(scope="module")
 def apidiff(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    require("go")
     directory = tmp_path_factory.mktemp("apidiff")
     run("go", "install", APIDIFF, GOBIN=str(directory))
     return directory / "apidiff"

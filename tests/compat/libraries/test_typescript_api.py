@@ -19,11 +19,11 @@ from tests.clients.languages import LANGUAGES
 from tests.compat.libraries.sources import VERSIONS, extract, replace, require, run
 from tests.compat.test_proto_builds import released_files
 
-pytestmark = [pytest.mark.slow, pytest.mark.toolchain]
+pytestmark = [pytest.mark.slow, pytest.mark.needs("node", "releases")]
 
 INPUTS = {"Config", "Device", "TlsFiles", "WatchKeys"}
 """Types that programs pass to the library. They receive all others from it."""
-PRELUDE = """
+COMPARISONS = """
 import type * as Old from "./old/index.js";
 import type * as New from "./new/index.js";
 declare function value<T>(): T;
@@ -36,6 +36,8 @@ type Options<F> = F extends (...args: infer A) => unknown
   ? { [I in keyof A]-?: keyof NonNullable<A[I]> }[number]
   : never;
 type Names<T> = { [K in keyof T]-?: K | `${K & string}(${Options<T[K]> & string})` }[keyof T];
+"""
+PRELUDE = """
 type OldArguments = ConstructorParameters<typeof Old.Client>;
 const Client_constructor: ConstructorParameters<typeof New.Client> = value<OldArguments>();
 """
@@ -70,8 +72,8 @@ def _prepare(package: Path, version: str, directory: Path) -> None:
     for file in [*directory.glob("old/*.d.ts"), *directory.glob("new/*.d.ts")]:
         # A class with private members is compatible only with itself.
         file.write_text(re.sub(r"(?m)^ *(#private;|private (?!constructor).*)\n", "", file.read_text()))
-    checks = [*_export_checks((directory / "old/index.d.ts").read_text()), *_generated_name_checks(version)]
-    (directory / "check.ts").write_text(PRELUDE + "\n".join(checks))
+    checks = [*_export_checks(directory / "old"), *_generated_name_checks(version)]
+    (directory / "check.ts").write_text(COMPARISONS + PRELUDE + "\n".join(checks))
     config = {
         "extends": str(package / "tsconfig.json"),
         "include": ["check.ts"],
@@ -80,9 +82,13 @@ def _prepare(package: Path, version: str, directory: Path) -> None:
     (directory / "tsconfig.json").write_text(json.dumps(config))
 
 
-def _export_checks(index: str) -> Iterator[str]:
+def _export_checks(old: Path) -> Iterator[str]:
+    index, declarations = (old / "index.d.ts").read_text(), "".join(map(Path.read_text, old.glob("*.d.ts")))
     for is_type, names in re.findall(r"export (type )?\{(.*?)\}", index, re.DOTALL):
         for is_own_type, name in re.findall(r"(type )?(\w+)", names):
+            if f"export declare function {name}(" in declarations:
+                yield f"const {name}_function: typeof Old.{name} = value<typeof New.{name}>();"
+                continue
             source, target = ("Old", "New") if name in INPUTS or name == "Reason" else ("New", "Old")
             yield f"const {name}_type: Strict<{target}.{name}> = value<Expanded<Strict<{source}.{name}>>>();"
             yield f"const {name}_names: Names<New.{name}> = value<Names<Old.{name}>>();"
@@ -98,7 +104,7 @@ def _generated_name_checks(version: str) -> Iterator[str]:
             yield f"type {each.name}_export = [{module}.{each.name}, typeof {module}.{each.name}Schema];"
 
 
-def _breaks(directory: Path) -> dict[str, str]:
+def failed_checks(directory: Path) -> dict[str, str]:
     """Returns tsc's errors by the name of the failed check."""
     command = [directory / "node_modules/.bin/tsc", "--pretty", "false"]
     done = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
@@ -111,7 +117,7 @@ def _breaks(directory: Path) -> dict[str, str]:
 @pytest.mark.parametrize("version", VERSIONS)
 def test_the_api_of_a_release_is_kept(package: Path, version: str, tmp_path: Path) -> None:
     _prepare(package, version, tmp_path)
-    assert _breaks(tmp_path) == {}
+    assert failed_checks(tmp_path) == {}
 
 
 def test_breaks_are_detected(package: Path, tmp_path: Path) -> None:
@@ -122,7 +128,7 @@ def test_breaks_are_detected(package: Path, tmp_path: Path) -> None:
     replace(new / "errors.d.ts", "retryAfterMs: number;", "retryAfterMs: number | undefined;")
     replace(new / "index.d.ts", "Revision, ", "")
     replace(new / "gen/kvraft/v1/history_pb.d.ts", 'export * from "./message_pb.js";', "")
-    assert set(_breaks(tmp_path)) == {
+    assert set(failed_checks(tmp_path)) == {
         "Config_names",
         "Client_type",
         "KvraftError_type",
@@ -131,3 +137,9 @@ def test_breaks_are_detected(package: Path, tmp_path: Path) -> None:
         "MarkReadRequest_export",
         "MarkReadResponse_export",
     }
+
+
+def test_a_changed_function_is_detected(package: Path, tmp_path: Path) -> None:
+    _prepare(package, "0.4.0", tmp_path)
+    replace(tmp_path / "new/regions.d.ts", "function shardOf(", "function shardOf(shards: number, ")
+    assert set(failed_checks(tmp_path)) == {"shardOf_function"}
