@@ -4,7 +4,19 @@ from collections.abc import Iterator
 
 import pytest
 
+from kvraft.client.wire import links
 from tests.fakes.kv_server import FakeNode, FakeServer
+
+
+@pytest.fixture(autouse=True)
+def own_connections(request: pytest.FixtureRequest) -> Iterator[None]:
+    """gRPC shares connections, and their backoff, among channels with equal options. A server on the port
+    of an earlier test's would be unreachable until that backoff ends."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(
+            links, "CHANNEL_OPTIONS", (*links.CHANNEL_OPTIONS, ("kvraft.test", request.node.nodeid))
+        )
+        yield
 
 
 @pytest.fixture
