@@ -53,6 +53,9 @@ QUICK = (
     " -DCYTHON_UNPACK_METHODS=0 -DCYTHON_USE_DICT_VERSIONS=0"  # fast paths, repeated at every call
 )
 """The optimization of `--quick`."""
+NOT_QUICK = ("kvraft/node/cells/", "kvraft/node/sharing", "kvraft/rpc/call_group", "kvraft/rpc/devices/")
+"""`--quick` leaves these modules interpreted, and those that depend on their declarations. They serve cells,
+devices and unary calls, which `kvraft demo` hardly uses."""
 COMPILER_HEAP = "--param=ggc-min-heapsize=262144"
 """GCC collects no garbage below 256 MiB, which saves time and does not change the binary."""
 CACHE_SECONDS = 14 * 24 * 3600
@@ -269,16 +272,19 @@ def _build_all(missing: list[Extension], store: Path, target: Path) -> None:
                 print(f"  {done}/{len(missing)}", end=end, flush=True)
 
 
+def _quick(every: list[Extension], places: tuple[Path, ...]) -> list[Extension]:
+    """Returns the extensions of `--quick`, given the directories that may have optimized binaries."""
+    optimized = {each for each in every if any((place / each.binary()).exists() for place in places)}
+    optional = {each for each in every if any(source.startswith(NOT_QUICK) for source in each.hashes())}
+    wanted = every if optional <= optimized else [each for each in every if each not in optional]
+    return [each if each in optimized else replace(each, optimization=QUICK) for each in wanted]
+
+
 def build(target: Path, store: Path, *, is_quick: bool) -> None:
     """Brings the extensions and the manifest in `target` up to date."""
     if reason := obstacle():
         raise BuildError(reason)
-    wanted = [
-        replace(each, optimization=QUICK)
-        if is_quick and not any((place / each.binary()).exists() for place in (target, store))
-        else each
-        for each in extensions()
-    ]
+    wanted = _quick(extensions(), (target, store)) if is_quick else extensions()
     lines = {each: f"{each.name} {each.binary()} {' '.join(each.hashes())}\n" for each in wanted}
     missing = [each for each in wanted if not (target / each.binary()).exists()]
     target.mkdir(parents=True, exist_ok=True)

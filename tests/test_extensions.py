@@ -87,6 +87,19 @@ def test_a_quick_build_never_replaces_an_optimized_one(tree: Path, monkeypatch: 
 
 
 @pytest.mark.needs("cc")
+def test_a_quick_build_leaves_out_the_router_and_what_depends_on_it(tree: Path) -> None:
+    (tree / "kvraft/binding.pyx").unlink()
+    (tree / "kvraft/node/cells").mkdir(parents=True)
+    for suffix in (".py", ".pxd"):
+        shutil.copy(tree / f"kvraft/lower{suffix}", tree / f"kvraft/node/cells/router{suffix}")
+        upper = tree / f"kvraft/upper{suffix}"
+        upper.write_text(upper.read_text().replace("lower", "node.cells.router"))
+    assert python(tree, "deploy/extensions.py", "--quick") == "compiling 1 of 1 C extensions ..."
+    probe = "from kvraft import compiled, upper; print(upper.twice(), compiled.in_use())"
+    assert python(tree, "-c", probe) == "2 True"
+
+
+@pytest.mark.needs("cc")
 def test_ctrl_c_ends_the_build_without_a_traceback(tree: Path) -> None:
     variables = os.environ | {"CC": "sh -c 'kill -INT 0'"}
     command = [sys.executable, "deploy/extensions.py"]

@@ -12,6 +12,7 @@ Modules:
 
     serving          the interface used by the client-facing services
     node             scheduling of turns, group commit and awaitable requests
+    submissions      charges, merges and proposes the writes of all routes
     replica          one turn, from inbox to effects; start here
     core             state shared by the replica's components
     leading          the leader's handling of local and forwarded requests

@@ -10,19 +10,34 @@ from collections.abc import Iterable
 
 from kvraft.api.limits import LIST_WORK_MAX
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine import plain
 from kvraft.machine.users import commands
 from kvraft.machine.work import COMMAND_WORK_MAX, RECIPIENT_WORK
 from kvraft.storage.interfaces import StateReader
 
 _COMPARED_RANGE = 1_000
+_OF_PLAIN: dict[type, int] = {
+    plain.Outgoing: RECIPIENT_WORK,
+    plain.Acknowledgement: commands.fixed_work("acknowledge_messages"),
+    plain.MarkRead: commands.fixed_work("mark_read"),
+}
 
 
 def estimate(state: StateReader, data: bytes) -> int:
     """Returns the work of an encoded `Command`."""
+    if (scanned := plain.scan(data)).is_whole:
+        work = sum(map(_of_plain, scanned.commands))
+        return min(LIST_WORK_MAX, work) if scanned.is_list else work
     command = command_pb2.Command.FromString(data)
     if command.HasField("list"):
         return min(LIST_WORK_MAX, sum(of_command(state, each) for each in command.list.commands))
     return of_command(state, command)
+
+
+def _of_plain(command: plain.Plain | None) -> int:
+    if type(command) is plain.Delivery:
+        return RECIPIENT_WORK * len(command.effect.owner_ids) + 1
+    return _OF_PLAIN.get(type(command), 1)
 
 
 def of_command(state: StateReader, command: command_pb2.Command) -> int:

@@ -14,8 +14,8 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import time
-from collections.abc import Callable, Mapping
-from functools import lru_cache
+from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache, partial
 from math import exp, inf
 from types import MappingProxyType
 
@@ -29,17 +29,18 @@ from kvraft.metrics.histogram import REQUEST_SECONDS, STEP_SECONDS, Histogram
 from kvraft.node import levels
 from kvraft.node.alarms import ADVISORY, Alarms
 from kvraft.node.cells.cells import Cells
-from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions
+from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions, Outcome
 from kvraft.node.cells.router import is_numbered_and_moved
 from kvraft.node.erasures import ErasureProgress
 from kvraft.node.forwarding import ChangeRequest
+from kvraft.node.proposals import OnAnswer
 from kvraft.node.reads import OnFresh
 from kvraft.node.refusals import request_error
 from kvraft.node.replica import Replica
-from kvraft.node.serving import COMMAND_OVERHEAD_BYTES, OnOutcome
-from kvraft.node.sharing import CALLER, CONNECTION, Share
+from kvraft.node.sharing import CALLER, CONNECTION
 from kvraft.node.stages import STAGES, TRACES, of_write
 from kvraft.node.status import status_of
+from kvraft.node.submissions import AT_ONCE, Stages, Submission, Submissions
 from kvraft.node.views import Views
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term
@@ -116,8 +117,7 @@ class Node:
         """The share of the recent time that turns have taken, and when the last one ended."""
         self._is_behind_entry = False
         """Whether requests may be waiting because of `_awaits_entry`."""
-        self.pending_bytes = Share(self.replica.settings.waiting_bytes_max)
-        """Of the bytes of commands that are not answered."""
+        self.submissions = Submissions(self, replica.settings.waiting_bytes_max)
         self.cells = Cells(self)
 
     @staticmethod
@@ -144,16 +144,12 @@ class Node:
         applied; also where the command was applied and refused. A caller that stops waiting takes nothing
         back. `work`: about how much it is, if whoever calls knows (0: it is estimated)."""
         done: asyncio.Future[Answer] = self._loop.create_future()
-        connection, size_bytes = CONNECTION.get(), len(command) + COMMAND_OVERHEAD_BYTES
-        if not self.pending_bytes.take(connection, size_bytes):
-            raise errors.overloaded(self.pending_bytes.refusal(connection, "bytes of pending commands"))
-        stages: Mapping[str, int] = {}
+        stages: Stages = {}
 
-        def on_outcome(answer: Answer | RequestError, its_stages: Mapping[str, int]) -> None:
+        def on_ended(_: object, outcomes: Sequence[Outcome | None], its_stages: Stages) -> None:
             nonlocal stages
-            stages = its_stages
-            self.pending_bytes.give_back(connection, size_bytes)
-            if done.done():
+            stages, answer = its_stages, outcomes[0]
+            if done.done() or answer is None:
                 return
             if isinstance(answer, RequestError):
                 done.set_exception(answer)
@@ -162,17 +158,10 @@ class Node:
             else:
                 done.set_result(answer)
 
-        caller, traces = CALLER.get(), TRACES.get()
-        self.propose(
-            command,
-            caller=caller,
-            grows_state=grows_state,
-            work=work,
-            traces=traces,
-            options=options,
-            on_outcome=on_outcome,
-        )
-        # A routed write gathers once its task has submitted it. An earlier turn would split the batch.
+        write = Submission(CONNECTION.get(), CALLER.get(), TRACES.get(), on_ended)
+        write.command, write.grows_state, write.work, write.options = command, grows_state, work, options
+        self.submissions.submit(write, AT_ONCE)
+        # The router schedules a turn for what it submits later. An earlier turn would split the batch.
         if self.replica.proposals.has_waiting or not self.cells.is_sharded:
             self.gather()
         try:
@@ -188,52 +177,56 @@ class Node:
         grows_state: bool,
         work: int,
         traces: tuple[str, ...],
-        options: ListOptions = DEFAULT_OPTIONS,
-        on_outcome: OnOutcome,
+        options: ListOptions,
+        on_outcome: Callable[[Outcome, Stages], None],
     ) -> None:
+        """Implements `submissions.Proposer`."""
         if caller.name or caller.rights_revision:
             command += _signature(caller)
-        began_s, accepted_ms = time.perf_counter(), self.now_ms()
-
-        def on_answer(answer: Answer | RequestError) -> None:
-            stages: Mapping[str, int] = {}
-            if isinstance(answer, Answer):
-                self.command_seconds.note(time.perf_counter() - began_s)
-                given_ms, committed_ms = self.replica.proposals.given_ms, self.replica.applying.committed_ms
-                stages = of_write(accepted_ms, given_ms, committed_ms, self.now_ms())
-            on_outcome(answer, stages)
-
-        def route() -> None:
-            self.cells.submit(
-                command,
-                grows_state=grows_state,
-                work=work,
-                traces=traces,
-                options=options,
-                on_answer=on_answer,
-            )
-
-        def on_local_answer(answer: Answer | RequestError) -> None:
-            if (
-                self.cells.is_sharded
-                and isinstance(answer, Answer)
-                and is_numbered_and_moved(command, answer)
-            ):
-                route()
-            else:
-                on_answer(answer)
-
-        if self.cells.is_sharded:
+        accepted_ns = time.monotonic_ns()
+        on_answer = partial(self._on_answer, accepted_ns, on_outcome)
+        route = partial(
+            self.cells.submit,
+            command,
+            grows_state=grows_state,
+            work=work,
+            traces=traces,
+            options=options,
+            on_answer=on_answer,
+        )
+        if self.replica.machine.shards is not None:
             route()
             return
         self.replica.submit(
             command,
             grows_state=grows_state,
-            now_ms=accepted_ms,
-            on_answer=on_local_answer,
+            now_ms=accepted_ns // 1_000_000,
+            on_answer=partial(self._on_unrouted, command, route, on_answer),
             work=work,
             traces=traces,
         )
+
+    def _on_unrouted(
+        self, command: bytes, route: Callable[[], None], on_answer: OnAnswer, answer: Outcome
+    ) -> None:
+        """Routes a command again if the cluster has become sharded since it was proposed."""
+        is_sharded = self.replica.machine.shards is not None
+        if is_sharded and isinstance(answer, Answer) and is_numbered_and_moved(command, answer):
+            route()
+            self.gather()
+        else:
+            on_answer(answer)
+
+    def _on_answer(
+        self, accepted_ns: int, on_outcome: Callable[[Outcome, Stages], None], answer: Outcome
+    ) -> None:
+        if not isinstance(answer, Answer):
+            on_outcome(answer, {})
+            return
+        now_ns, replica = time.monotonic_ns(), self.replica
+        self.command_seconds.note((now_ns - accepted_ns) / 1e9)
+        given_ms, committed_ms = replica.proposals.given_ms, replica.applying.committed_ms
+        on_outcome(answer, of_write(accepted_ns // 1_000_000, given_ms, committed_ms, now_ns // 1_000_000))
 
     def when_fresh(self, on_fresh: OnFresh) -> None:
         self.replica.read(now_ms=self.now_ms(), on_fresh=on_fresh)

@@ -78,10 +78,6 @@ class Waiter:
     traces: tuple[str, ...] = ()
     """The trace parents of its calls (`kvraft.node.trail`)."""
 
-    @property
-    def is_heavy(self) -> bool:
-        return self.work >= HEAVY_WORK_MIN
-
 
 @dataclass(frozen=True, slots=True)
 class PendingGroup:
@@ -107,7 +103,7 @@ class PendingGroup:
 
     @property
     def heavy_work(self) -> int:
-        return sum(waiter.work for waiter in self.waiters if waiter.is_heavy)
+        return sum(waiter.work for waiter in self.waiters if waiter.work >= HEAVY_WORK_MIN)
 
 
 class Proposals:
@@ -179,7 +175,7 @@ class Proposals:
         self._queue_of(waiter).append(waiter)
 
     def _queue_of(self, waiter: Waiter) -> deque[Waiter]:
-        return self._heavy if waiter.is_heavy else self._waiting
+        return self._heavy if waiter.work >= HEAVY_WORK_MIN else self._waiting
 
     def suspects_loss(self, term: Term, now_ms: int) -> bool:
         """Returns whether a probe is due, because a group for the leader of `term` may have been lost."""
@@ -195,7 +191,7 @@ class Proposals:
         waiting."""
         waiters: list[Waiter] = []
         size_bytes = 0
-        while self.has_waiting:
+        while self._waiting or self._may_take_heavy:
             queue = self._waiting or self._heavy
             size_bytes += len(queue[0].command)
             if waiters and size_bytes > self._settings.batch_bytes_max:

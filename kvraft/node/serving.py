@@ -7,11 +7,10 @@ reads a view.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Protocol
 
 from kvraft.api.errors import RequestError
-from kvraft.machine.caller import Caller
 from kvraft.machine.results import Answer
 from kvraft.metrics.histogram import Histogram
 from kvraft.node.cells.cells import Cells
@@ -21,7 +20,7 @@ from kvraft.node.deliveries.queue_waiters import QueueWaiters
 from kvraft.node.erasures import ErasureProgress
 from kvraft.node.forwarding import ChangeRequest
 from kvraft.node.reads import OnFresh
-from kvraft.node.sharing import Share
+from kvraft.node.submissions import Submissions
 from kvraft.node.views import Views
 from kvraft.node.watches.watching import WatchHub
 from kvraft.raft.configuration import Configuration
@@ -29,19 +28,13 @@ from kvraft.raft.types import Index, NodeId, Term
 from kvraft.storage.interfaces import StateReader, StateView
 from kvraft.v1 import cluster_pb2
 
-COMMAND_OVERHEAD_BYTES = 1_024
-"""What a command that waits costs beside its bytes, about."""
-
-OnOutcome = Callable[[Answer | RequestError, Mapping[str, int]], None]
-"""Receives the outcome of a command and its latency by stage (`kvraft.node.stages`). Must not raise."""
-
 
 class Serving(Protocol):
     """A node that serves clients. `kvraft.node.node.Node` is the real one."""
 
     node_id: NodeId
     cells: Cells
-    """Ownership and the other cells. `write` and `propose` route by themselves."""
+    """Ownership and the other cells. Writes are routed without the caller's help."""
     watches: WatchHub
     """Tells streams what changes."""
     deliveries: DeliveryHub
@@ -52,8 +45,8 @@ class Serving(Protocol):
     """Moments of the state, for calls that read for long."""
     command_seconds: Histogram
     """What commands took until they were applied."""
-    pending_bytes: Share
-    """Commands that are not answered, by connection. `write` takes from it; callers of `propose` must."""
+    submissions: Submissions
+    """Takes the writes of callers without a task. `write` uses it too."""
 
     async def write(
         self, command: bytes, *, grows_state: bool, work: int = 0, options: ListOptions = DEFAULT_OPTIONS
@@ -61,20 +54,6 @@ class Serving(Protocol):
         """Proposes a command and waits for its answer. Raises RequestError, which says whether it was
         applied; also where the command was applied and refused. A caller that stops waiting takes nothing
         back. `work`: about how much it is, if whoever calls knows (0: it is estimated)."""
-        ...
-
-    def propose(
-        self,
-        command: bytes,
-        *,
-        caller: Caller,
-        grows_state: bool,
-        work: int,
-        traces: tuple[str, ...],
-        options: ListOptions = DEFAULT_OPTIONS,
-        on_outcome: OnOutcome,
-    ) -> None:
-        """Like `write`, with a callback that runs once, possibly at once. For `collect` callbacks."""
         ...
 
     def when_fresh(self, on_fresh: OnFresh) -> None:

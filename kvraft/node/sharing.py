@@ -41,11 +41,7 @@ class Share:
 
     def has_room(self, connection: str, amount: int = 1) -> bool:
         """Returns whether `amount` more would leave to the others as much as the connection then holds."""
-        return self._held.get(connection, 0) + amount <= self._limit - self._taken - amount
-
-    def room(self, connection: str) -> int:
-        """Returns the largest amount that the connection may take."""
-        return (self._limit - self._taken - self._held.get(connection, 0)) // 2
+        return self.held_by(connection) + amount <= self._limit - self._taken - amount
 
     def take(self, connection: str, amount: int = 1) -> bool:
         """Takes `amount`, if there is room for it."""
@@ -56,7 +52,7 @@ class Share:
 
     def add(self, connection: str, amount: int = 1) -> None:
         """Takes `amount` in any case."""
-        self._held[connection] = self._held.get(connection, 0) + amount
+        self._held[connection] = self.held_by(connection) + amount
         self._taken += amount
 
     def refusal(self, connection: str, what: str) -> str:

@@ -24,6 +24,7 @@ checks as unary calls. An RPC that maps to a single log command needs no handler
     auditing                 audit records of administrative calls
     registry                 maps RPCs to handlers
     writes                   requests that map to one log command
+    direct_writes            the same without a task, for devices and batched calls
     *_service                handlers for reads, streams and batches
     batch_call               independent unary calls sent in one request
     carried                  the context of such a call

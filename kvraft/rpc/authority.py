@@ -154,6 +154,12 @@ class Authority:
             return -1 - self._node.revision  # revocations are only in the users' rows
         return self._auth_changes + self._node.watches.revocations
 
+    def validity(self) -> tuple[int, int]:
+        """Returns the version of all credentials and the time for their expiry. Until the next await, they
+        let `Call.is_lapsed_at` check many calls cheaply."""
+        self._refresh()
+        return self._version(), expiry_time_ms(self._node.time_ms())
+
     def _is_throttled(self, credentials: Credentials) -> bool:
         """Failures are counted per token, because behind a gateway all users share a host and connection."""
         if self._failures_s != (now_s := int(time.monotonic())):

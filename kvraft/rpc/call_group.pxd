@@ -3,7 +3,6 @@ cimport cython
 @cython.final
 cdef class CallGroup:
     cdef readonly object call, traces, variables
-    cdef public Py_ssize_t released_bytes
     cdef object _calls, _meter, _node, _operation, _running, _unary
     cdef Py_ssize_t _succeeded
 

@@ -40,7 +40,6 @@ class CallGroup:
         "_succeeded",
         "_unary",
         "call",
-        "released_bytes",
         "traces",
         "variables",
     )
@@ -56,8 +55,6 @@ class CallGroup:
         self._meter = calls.meters.calls[operation.name]
         self._succeeded = 0
         self.call = call
-        self.released_bytes = 0
-        """To be given back to the node's `pending_bytes` by `settle`."""
         self.variables = Context()
         """The context variables that a call's task would have."""
         self.variables.run(self._begin, count)
@@ -112,9 +109,6 @@ class CallGroup:
         if self._succeeded:
             count, self._succeeded = self._succeeded, 0
             self._end(SUCCEEDED, count)
-        if self.released_bytes:
-            self._node.pending_bytes.give_back(self.call.connection, self.released_bytes)
-            self.released_bytes = 0
         self._unary.flush()
 
     def _end(self, outcome: str, count: int = 1) -> None:

@@ -201,6 +201,12 @@ class Call:
             self.lapse = self.recheck(self)
         return self.lapse is not None
 
+    def is_lapsed_at(self, validity: tuple[int, int]) -> bool:
+        """Like `is_lapsed`, given the current `Authority.validity`."""
+        version, now_ms = validity
+        has_expired = self.judgement is not None and 0 < self.judgement.expire_ms <= now_ms
+        return (has_expired or self.checked_version != version or self.lapse is not None) and self.is_lapsed()
+
     def verify(self) -> None:
         """Makes the running task act for the caller. Raises RequestError if the credentials have lapsed."""
         if self.is_lapsed():

@@ -147,6 +147,8 @@ class EndUser:
                 raise _forbidden(path, "must be the token's subject, or omitted")
 
     def _check_owners(self, operation: Operation, request: Message) -> None:
+        if operation.owners == ("user_id",) and getattr(request, "user_id", None) == self.user_id:
+            return
         fields = fields_of(operation, type(request))
         if all(field.kind is Kind.HELD for field in fields):
             return
@@ -174,7 +176,9 @@ class EndUser:
 
     def _check_device(self, request: Any) -> None:
         if isinstance(request, message_pb2.SendMessageRequest):
-            if request.message.sender_device_id not in ("", self.device_id):
+            if (device_id := request.message.sender_device_id) == self.device_id:
+                return
+            if device_id:
                 raise _forbidden("message.sender_device_id", "must be the token's device")
             # A request with a payload for the token's own device treats it as one of the others.
             own = self.user_id, self.device_id

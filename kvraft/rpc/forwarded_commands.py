@@ -28,13 +28,14 @@ from kvraft.api.limits import (
 )
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1 import cell_pb2, command_pb2
+from kvraft.machine import plain
 from kvraft.node.expiry import CANDIDATES_MAX
 from kvraft.node.proposals import size_refusal
 from kvraft.raft.types import Term
 from kvraft.rpc import lease_requests, renewals
 from kvraft.rpc.kv_requests import check_key
 from kvraft.rpc.rules import invalid
-from kvraft.rpc.users import user_requests
+from kvraft.rpc.users import message_requests, user_requests
 
 _RELATIONS = frozenset(range(1, 5))
 
@@ -44,6 +45,10 @@ def check_commands(commands: Sequence[bytes], term: Term) -> None:
     for data in commands:
         if (refusal := size_refusal(data)) is not None:
             raise refusal
+        scanned = plain.scan(data)
+        is_plain = scanned.is_whole and 0 < len(scanned.commands) <= BATCH_COMMANDS_MAX
+        if is_plain and all(map(_is_valid_plain, scanned.commands)):
+            continue
         try:
             command = command_pb2.Command.FromString(data)
         except DecodeError as error:
@@ -55,6 +60,13 @@ def check_commands(commands: Sequence[bytes], term: Term) -> None:
         if command.HasField("renew_leases") and (command.client_id or key):
             raise invalid("renew_leases", "must not have a request ID")
         _check(command, term, is_inner=False)
+
+
+def _is_valid_plain(command: plain.Plain | None) -> bool:
+    """Accepts the commands that cells exchange for every message, without parsing them."""
+    if type(command) is plain.Delivery:
+        return command.source < SHARDS and command.destination <= SHARDS
+    return type(command) is plain.Outgoing and message_requests.is_valid_plain(command)
 
 
 def _check_number(command: command_pb2.Command) -> None:

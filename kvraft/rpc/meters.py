@@ -9,7 +9,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import NamedTuple, Protocol
+from dataclasses import dataclass
+from typing import Protocol
 
 import structlog
 
@@ -48,7 +49,8 @@ class Tracer(Protocol):
     def begin(self, name: str, parents: Iterable[str]) -> TracedCall | None: ...
 
 
-class Running(NamedTuple):
+@dataclass(slots=True)
+class Running:
     """A call that has begun."""
 
     began_s: float | None

@@ -19,6 +19,7 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.users.core import quotas
 from kvraft.node.serving import Serving
 from kvraft.v1.group_pb2 import AddGroupMembersRequest, CreateGroupRequest
+from kvraft.v1.message_pb2 import SendMessageRequest
 
 REQUEST_OVERHEAD_BYTES = 512
 """Added to the size of each request, and for each group member that it adds, for keys and indexes."""
@@ -37,7 +38,7 @@ def is_charged(operation: Operation, request: Message) -> bool:
     return (
         bool(operation.owners)
         and operation.name not in _UNCHARGED
-        and not getattr(request, "ephemeral", False)
+        and not (type(request) is SendMessageRequest and request.ephemeral)
     )
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import weakref
 
 import pytest
 
@@ -13,7 +15,6 @@ from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.results import Failed
 from kvraft.node.cells import host, router
-from kvraft.node.cells.single_writes import SingleWrites
 from kvraft.peers.channels import MESSAGE_BYTES_MAX
 from kvraft.v1 import push_pb2
 from tests.sim.cells.cluster import Node, SimulatedCells
@@ -225,15 +226,15 @@ def test_an_acknowledgement_succeeds_only_if_it_reaches_all_of_its_cells() -> No
     on_three_cells(story)
 
 
-@pytest.mark.parametrize("broken", ["_new_part", "_due", "_list_of", "_route", "_on_applied_elsewhere"])
+@pytest.mark.parametrize("broken", ["_new_part", "_due", "_list_of", "_prepare_send", "_on_forwarded"])
 def test_a_bug_in_routing_fails_only_its_write(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    is_list = hasattr(router.Write, broken)
+    is_list = broken not in ("_prepare_send", "_on_forwarded")
 
     async def story(site: Site) -> None:
         command = send(site.user(2), "1")
         with monkeypatch.context() as patch:
             patch.delattr(SimulatedCells, "report")  # which ends a simulation at any bug
-            patch.setattr(router.Write if is_list else SingleWrites, broken, lambda *_: 1 / 0)
+            patch.setattr(router.Write, broken, lambda *_: 1 / 0)
             error = await site.write(1, batch(command) if is_list else command)
         assert isinstance(error, RequestError)
         assert error.reason is Reason.INTERNAL
@@ -257,3 +258,26 @@ def test_a_routed_write_keeps_its_traces(monkeypatch: pytest.MonkeyPatch) -> Non
 
     on_three_cells(story)
     assert traced == dict.fromkeys(range(CELLS), ("parent",))
+
+
+@pytest.mark.parametrize("cell_id", [1, 2], ids=["within a cell", "across cells"])
+def test_a_routed_send_is_freed_without_the_garbage_collector(
+    cell_id: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    writes, start = [], router.Write.start
+
+    async def story(site: Site) -> None:
+        monkeypatch.setattr(
+            router.Write, "start", lambda write: (writes.append(weakref.ref(write)), start(write))
+        )
+        assert succeeded(
+            await site.write(1, send(site.user(cell_id, 1), "1", site.user(1), keep_history=True))
+        )
+        await asyncio.sleep(2)
+        assert [each() for each in writes] == [None]
+
+    gc.disable()
+    try:
+        on_three_cells(story)
+    finally:
+        gc.enable()

@@ -210,7 +210,8 @@ class Connection(Handle):
             )
         if through_seq > self._acknowledged_seq:
             self._acknowledged_seq = through_seq
-            self._command(acknowledge_through_seq=through_seq)
+            if self.is_open and self.cell is not None:  # as in `_command`, without keyword arguments
+                self.cell.command(self.handle).acknowledge_through_seq = through_seq
 
     async def _on_call(self, call: ConnectDeviceRequest.Call, errors: Mapping[int, Exception]) -> None:
         call_id, request = call.id, call.request

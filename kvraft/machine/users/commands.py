@@ -76,6 +76,12 @@ def declaration_of(command: user_data_pb2.UserDataCommand) -> tuple[Declaration,
     return COMMANDS[kind], getattr(command, kind)
 
 
+def fixed_work(kind: str) -> int:
+    """Returns the approximate work of a kind of command, or 0 if it depends on the request or the state."""
+    work = COMMANDS[kind].work
+    return work if isinstance(work, int) else 0
+
+
 def work_of(state: StateReader, command: user_data_pb2.UserDataCommand) -> int:
     """Returns the approximate work of a command."""
     kind = command.WhichOneof("command") or ""

@@ -1,11 +1,14 @@
 """A node's part in a sharded cluster. `kvraft.machine.cells` has the replicated state.
 
 cells          the entry point: `Serving.cells`
-single_writes  the short path for the writes of end users
 router         sends each command to the cell that owns it
 parts          the commands of a routed write, and their order
 foreign_rows   attaches the rows that they read in other shards
-request_ids    deduplicates them
+sender_rows    does so for the direct sends of many users at once
+forwarder      batches those sends on their way to another cell
+arrivals       waits for the effects that a caller must see
+list_outcome   combines the outcomes of a list's commands
+request_ids    deduplicates routed commands
 feeds          routes the commands of push workers
 retry          the retry loop for reaching a cell
 breaker        fails calls to a cell that is down at once

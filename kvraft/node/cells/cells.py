@@ -43,7 +43,6 @@ from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions
 from kvraft.node.cells.remote_rows import RemoteRows
 from kvraft.node.cells.retry import Retries
-from kvraft.node.cells.single_writes import SingleWrites
 from kvraft.node.cells.tunnel import Handler
 from kvraft.node.cells.usage import Usage
 from kvraft.node.initial_members import AddressBook
@@ -89,7 +88,7 @@ class Cells:
         self._changed_for: dict[int, asyncio.Event] = {}
         self._posted: dict[int, set[int]] = {}
         """By cell, for `take_posted`."""
-        self._single_writes = SingleWrites(self, node)
+        self._router = router.Router(self, node)
         self._copying_auth = asyncio.Lock()
         self._refreshing: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
@@ -218,20 +217,9 @@ class Cells:
         options: ListOptions = DEFAULT_OPTIONS,
         on_answer: OnAnswer,
     ) -> None:
-        """Applies a client's command in the cells that own its parts."""
-        if self._single_writes.submit(
-            command, grows_state=grows_state, work=work, traces=traces, options=options, on_answer=on_answer
-        ):
-            return
-        router.Write(
-            self,
-            command,
-            grows_state=grows_state,
-            work=work,
-            traces=traces,
-            options=options,
-            on_answer=on_answer,
-        ).start()
+        """Applies a client's command in the cells that own its parts. As in an unsharded cluster, the
+        caller schedules a turn for what reaches this node's replica at once."""
+        router.Write(self._router, command, grows_state, work, traces, options, on_answer).start()
 
     def report(self, error: Exception) -> RequestError:
         if isinstance(error, RequestError):
@@ -294,7 +282,6 @@ class Cells:
         )
 
     async def propose_all(self, cell_id: int, request: ProposeAllRequest) -> list[host.Proposed]:
-        """Proposes independent commands in another cell. Raises RequestError."""
         return await self.breaker.call(cell_id, lambda: self.links.propose_all(cell_id, request))
 
     async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse:
@@ -368,7 +355,7 @@ class Cells:
         return posted
 
     def _on_changed(self, touched: Touched) -> None:
-        self._single_writes.on_received(touched.received)
+        self._router.arrivals.on_received(touched.received)
         if touched.posted and self._posted:
             owners = self.shard_map().owners
             for shard in touched.posted:

@@ -9,7 +9,7 @@ from typing import NamedTuple, Protocol, TypeVar
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
-from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
+from kvraft.internal.v1.cell_peer_pb2 import ProposeAllRequest, ReadRowsRequest, ReadRowsResponse
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import keys, shards
 from kvraft.machine.cells import copies
@@ -116,6 +116,10 @@ class RoutingHost(Host, RetryHost, Protocol):
         ...
 
     def serves_shard(self, shard: int) -> bool: ...
+
+    async def propose_all(self, cell_id: int, request: ProposeAllRequest) -> list[Proposed]:
+        """Proposes independent commands in another cell."""
+        ...
 
     def time_ms(self) -> int:
         """Returns this cell's replicated time."""

@@ -9,9 +9,13 @@ from enum import Enum, auto
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import plain, shards
+from kvraft.machine.plain import MarkRead, Outgoing
 from kvraft.machine.results import Answer
+from kvraft.node.cells import request_ids
 
 Outcome = Answer | RequestError
+_USER_DATA_TAG = Command(user_data={}).SerializeToString()[:1]
 
 
 class Stage(Enum):
@@ -30,10 +34,12 @@ class Part:
     """One command of a write."""
 
     __slots__ = (
+        "_command",
         "backlog",
-        "command",
         "earlier",
+        "encoded",
         "ended",
+        "foreign",
         "has_effects",
         "is_idempotent",
         "is_in_doubt",
@@ -43,14 +49,24 @@ class Part:
         "outcome",
         "owner_id",
         "prerequisites",
+        "sender_id",
         "shard",
         "stage",
         "unavailable_cell",
     )
 
-    def __init__(self, command: Command, shard: int, owner_id: str, on_turn: Callable[[], None]) -> None:
-        """`on_turn` is called when an earlier command may have stopped holding this one back."""
-        self.command = command
+    def __init__(
+        self, command: Command | None, shard: int, owner_id: str, on_turn: Callable[[], None]
+    ) -> None:
+        """`on_turn` is called when an earlier command may have stopped holding this one back. Without a
+        `command`, `encoded` must be set."""
+        self._command = command
+        self.encoded = b""
+        """Its whole request, if that is proposed as it is and not in a list."""
+        self.sender_id = ""
+        """With `encoded`, the sender of a direct send that reads no more than `sender_rows` attaches."""
+        self.foreign = b""
+        """What `sender_rows` has attached, as encoded fields of `Command`."""
         self.shard = shard
         self.owner_id = owner_id
         self.on_turn = on_turn
@@ -74,6 +90,18 @@ class Part:
         self.unavailable_cell: int | None = None
         """The cell because of which it has failed."""
 
+    @property
+    def command(self) -> Command:
+        """The command as a member of a list."""
+        if self._command is None:
+            self._command = Command(user_data=Command.FromString(self.encoded).user_data)
+        return self._command
+
+    def drop_encoding(self) -> None:
+        """Makes it travel in a list, so that `command` may be changed."""
+        self._command = self.command
+        self.encoded, self.sender_id, self.foreign = b"", "", b""
+
     def blocker(self) -> Part | None:
         """Returns the latest command that must be applied before this one."""
         earlier = self.earlier
@@ -88,6 +116,37 @@ class Part:
             found.append(later)
             later = later.later if later.may_be_overtaken else None
         return found
+
+
+def lone_part(data: bytes, on_turn: Callable[[], None]) -> Part | None:
+    """Returns the part of a lone direct send or read marker, or None for any other request."""
+    if not data.startswith(_USER_DATA_TAG):
+        return None
+    scanned = plain.scan(data)
+    command = scanned.commands[0] if scanned.is_whole else _direct_send(Command.FromString(data))
+    if isinstance(command, Outgoing):
+        part = Part(None, shards.of_owner(command.user_id), command.user_id, on_turn)
+        part.encoded, part.sender_id = data, command.sender_id
+        part.has_effects = command.keep_history or command.copy_to_sender
+        return part if part.sender_id else None
+    if isinstance(command, MarkRead) and not command.group_id:
+        part = Part(None, shards.of_owner(command.user_id), command.user_id, on_turn)
+        part.encoded, part.stage = data, Stage.READY
+        part.has_effects = part.is_idempotent = False
+        return part
+    return None
+
+
+def _direct_send(command: Command) -> Outgoing | None:
+    """Returns the message of a send to a user that has no request ID, file or device payloads."""
+    request = command.user_data.send_message
+    if not request.message.user_id or request.message.HasField("media"):
+        return None
+    if request.device_payloads or request_ids.has_id(command):
+        return None
+    message = plain.outgoing(request.message)
+    message.keep_history, message.copy_to_sender = request.keep_history, request.copy_to_sender
+    return message
 
 
 class Order:
@@ -108,18 +167,6 @@ class Order:
         elif self._prerequisites and part.stage is Stage.PREPARING:
             part.prerequisites = list(self._prerequisites)
 
-    def may_hold_back(self, owner_id: str) -> bool:
-        """Returns whether a new command of a user or group may have to wait for an earlier one."""
-        return owner_id in self._last or bool(self._prerequisites)
-
-    def replace(self, first: Part, part: Part) -> None:
-        """Gives `part` the place of the oldest command of its owner, if that was appended."""
-        part.later, first.later = first.later, None
-        if part.later is not None:
-            part.later.earlier = part
-        elif self._last.get(part.owner_id) is first:
-            self._last[part.owner_id] = part
-
     def remove(self, part: Part) -> None:
         """Does nothing for a command that was not appended."""
         if part.ended is not None:
@@ -138,7 +185,7 @@ class Order:
                 self._last[part.owner_id] = earlier
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # a frozen one takes four times as long to create
 class ListOptions:
     """How a sharded cluster treats the commands of a list. By default they are ordered among themselves."""
 

@@ -1,14 +1,17 @@
 """Applies each command of a write in the cell that owns it.
 
     _begin      checks the idempotency key, and applies the commands for cell 0 under the request ID
-    _prepare    attaches the rows that the other commands read in other shards (`foreign_rows`)
+    _prepare    attaches the rows that the other commands read in other shards (`foreign_rows`, `sender_rows`)
     _advance    gathers the prepared commands of each cell into one list
-    _propose    applies that list; refused and lost commands are retried (`retry`)
-    _finish     delivers the effects that their callers must see (`urgent`), and records the results
+    _dispatch   proposes that list; refused and lost commands are retried (`retry`)
+    _finish     waits for the effects that their callers must see (`arrivals`), and records the results
 
-Each cell, and each retry, has a task of its own. So a command waits only for the cells that it needs, and for
-earlier commands of the same user or group (`parts`). For the first `STALL_S` the steps also wait for each
-other, so that a list is normally applied in its order, with one log entry in each cell.
+A command waits only for the cells that it needs, and for earlier commands of the same user or group
+(`parts`). For the first `STALL_S` the steps also wait for each other, so that a list is normally applied in
+its order, with one log entry in each cell.
+
+End users write one command at a time. Such a write takes the same steps, but usually without a list, a task
+or a protobuf object of its own (`Part.encoded`).
 """
 
 from __future__ import annotations
@@ -21,17 +24,23 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import features, plain
+from kvraft.machine import features, plain, shards
 from kvraft.machine.cells import routing
+from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.shards import FEED, HOME
-from kvraft.machine.users.changes import subscriptions
+from kvraft.machine.users.changes import recording, subscriptions
 from kvraft.machine.users.commands import reads_of
-from kvraft.node.cells import feeds, foreign_rows, request_ids, urgent
+from kvraft.machine.users.core import outbox
+from kvraft.node.cells import feeds, foreign_rows, list_outcome, request_ids, urgent
+from kvraft.node.cells.arrivals import Arrivals
 from kvraft.node.cells.foreign_rows import ForeignRows
-from kvraft.node.cells.host import RoutingHost
-from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage
+from kvraft.node.cells.forwarder import Forwarder
+from kvraft.node.cells.host import Proposed, RoutingHost
+from kvraft.node.cells.local_node import LocalNode
+from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage, lone_part
 from kvraft.node.cells.retry import STALL_S, TRANSIENT, Retries, in_doubt
+from kvraft.node.cells.sender_rows import SenderRows
 from kvraft.node.proposals import OnAnswer
 from kvraft.node.refusals import request_error
 
@@ -40,7 +49,7 @@ LIST_BYTES_MAX = 1 << 20
 _ELSEWHERE = (Reason.SHARD_MOVED, Reason.SHARD_MOVING)
 _OVERTAKABLE = ("open_session", "mark_read")
 """While these wait for another cell, they hold back no later command, such as a send or a logout."""
-PREREQUISITES = ("register_device", "block_user", "unblock_user")
+_PREREQUISITES = ("register_device", "block_user", "unblock_user")
 """These write rows that later commands of other owners may read."""
 
 
@@ -62,28 +71,39 @@ def is_numbered_and_moved(data: bytes, answer: Answer) -> bool:
     return request_ids.has_id(Command.FromString(data)) and has_moved(answer)
 
 
+class Router:
+    """What the writes of one node share."""
+
+    def __init__(self, host: RoutingHost, node: LocalNode) -> None:
+        self.host = host
+        self.node = node
+        self.senders = SenderRows(host, node)
+        self.forwarder = Forwarder(host)
+        self.arrivals = Arrivals(host)
+
+
 class Write:
     """An encoded `Command` on its way. `on_answer` is called once."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0917 - keywords would cost every write a dictionary
         self,
-        host: RoutingHost,
+        router: Router,
         data: bytes,
-        *,
         grows_state: bool,
         work: int,
         traces: tuple[str, ...],
         options: ListOptions,
         on_answer: OnAnswer,
     ) -> None:
-        self._host = host
+        self._router, self._host = router, router.host
         self._data = data
-        self._request = request = Command.FromString(data)
-        self._is_list, self._has_id = request.HasField("list"), request_ids.has_id(request)
+        self._parsed: Command | None = None
+        self._is_list = self._has_id = False
         self._grows_state, self._work, self._traces = grows_state, work, traces
         self._options, self._order = options, options.order or Order()
         self._on_answer: OnAnswer | None = on_answer
-        self._retries = Retries(host, since_s=host.now_s())
+        self._started_s = self._host.now_s()
+        self._is_starting = True
         self._parts: list[Part] = []
         self._open: list[Part] = []
         """Those without an outcome, as of the last `_advance`."""
@@ -98,7 +118,6 @@ class Write:
         self._is_stalled = options.is_unordered
         """Whether the commands have stopped waiting for each other."""
         self._timers: list[asyncio.TimerHandle] = []
-        self._attempted: Part | None = None
         self._has_proposed = False
         self._answered_s = 0.0
         """When a cell last applied one of its lists."""
@@ -107,20 +126,43 @@ class Write:
         self._turns: dict[Callable[[], None], None] = {}
         """The `_advance` of other writes whose commands may have been waiting for ours."""
 
-    def start(self) -> None:
-        self._guarded(self._start)
+    @property
+    def _request(self) -> Command:
+        if self._parsed is None:
+            self._parsed = Command.FromString(self._data)
+        return self._parsed
 
-    def resume(self, attempted: Part, since_s: float) -> None:
-        """Like `start`, for one command that takes the place of an attempt which began at `since_s`."""
-        self._retries, self._attempted = Retries(self._host, since_s=since_s), attempted
-        self.start()
+    @property
+    def _retries(self) -> Retries:
+        return Retries(self._host, since_s=self._started_s)
+
+    def start(self) -> None:
+        self._step(self._start)
+        self._is_starting = False
 
     def _start(self) -> None:
-        request, advance = self._request, partial(self._guarded, self._advance)
+        advance = partial(self._step, _nothing)
+        part = lone_part(self._data, advance)
+        if part is None:
+            self._start_parsed(advance)
+            return
+        self._add(part)
+        if part.sender_id:
+            self._prepare_send(part)
+
+    def _add(self, part: Part) -> None:
+        self._parts.append(part)
+        self._open.append(part)
+        if part.owner_id and not self._options.is_unordered:
+            self._order.append(part)
+
+    def _start_parsed(self, advance: Callable[[], None]) -> None:
+        request = self._request
+        self._is_list, self._has_id = request.HasField("list"), request_ids.has_id(request)
         commands = request.list.commands[:] if self._is_list else [request]
         has_subscriptions = bool(subscriptions.of(self._host.state))
         for position, scanned in enumerate(plain.of_command(self._data, len(commands))):
-            if self._is_list and isinstance(scanned, plain.Outgoing):  # needs no key
+            if self._is_list and isinstance(scanned, Outgoing):  # needs no key
                 part = Part(commands[position], shard_of(scanned.user_id), scanned.user_id, advance)
                 part.has_effects = scanned.keep_history or scanned.copy_to_sender
                 if not part.has_effects or self._is_within_cell(scanned) or self._skips_reads(part):
@@ -133,13 +175,9 @@ class Write:
                 and foreign_rows.follows_events(self._host, part)
             ):
                 part.stage = Stage.PREPARING
-            self._parts.append(part)
-            self._open.append(part)
-            if self._attempted is not None:
-                part.is_in_doubt = self._attempted.is_in_doubt
-                self._order.replace(self._attempted, part)
-            elif part.owner_id and not self._options.is_unordered:
-                self._order.append(part)
+            if part.owner_id and part.stage is Stage.READY and not (self._is_list or self._has_id):
+                part.encoded = self._data
+            self._add(part)
         if self._may_predate_sharding():
             self._at_home = [each for each in self._parts if not _is_send(each)]
             for part in self._at_home:
@@ -153,9 +191,8 @@ class Write:
             self._start_stall_timer()
         if self._options.partial_after_s is not None:
             self._give_up_after(self._options.partial_after_s, self._host.now_s())
-        self._advance()
 
-    def _is_within_cell(self, message: plain.Outgoing) -> bool:
+    def _is_within_cell(self, message: Outgoing) -> bool:
         """Returns whether this node leads the cell of both users, and no effect waits between them."""
         host, sender = self._host, shard_of(message.sender_id)
         return (
@@ -186,7 +223,7 @@ class Write:
                 command.shard_key = request_ids.shard_key(self._request, position)
         if reads_of(command.user_data) is None or self._skips_reads(part):
             part.stage = Stage.READY
-        if command.user_data.WhichOneof("command") in PREREQUISITES:
+        if command.user_data.WhichOneof("command") in _PREREQUISITES:
             part.ended = asyncio.Event()
         self._has_stored_results |= not _is_send(part)
         return part
@@ -267,7 +304,6 @@ class Write:
     def _stall(self) -> None:
         self._is_stalled = True
         self._prepare_unless_held()
-        self._advance()
 
     # --- prepare --------------------------------------------------------------------------------
 
@@ -283,7 +319,7 @@ class Write:
             self._hold(partial(self._prepare, due))
 
     async def _prepare(self, parts: list[Part]) -> None:
-        """Makes commands ready for `_propose`, or fails them."""
+        """Makes commands ready for `_dispatch`, or fails them."""
 
         def on_attached(attached: list[Part]) -> None:
             for part in attached:
@@ -296,82 +332,135 @@ class Write:
 
         await ForeignRows(self._host, self._retries, on_attached, on_failed).attach(parts)
 
+    def _prepare_send(self, part: Part) -> None:
+        """Prepares each attempt of a lone direct send."""
+        host, state, sender = self._host, self._router.node.state, shards.of_owner(part.sender_id)
+        part.stage, part.foreign = Stage.PREPARING, b""
+        if host.feature_level < features.BATCHED_PROPOSALS:
+            self._prepare_listed(part)
+        elif not (part.has_effects or recording.follows(state, part.sender_id, part.owner_id)):
+            part.stage = Stage.READY
+        elif part.prerequisites or not (host.is_leading and host.serves_shard(sender)):
+            self._prepare_listed(part)
+        elif not host.serves_shard(part.shard):
+            self._router.senders.when_fresh(partial(self._step, self._attach_sender, part))
+        elif outbox.is_empty(state, sender, part.shard):
+            part.stage = Stage.READY
+        else:
+            self._prepare_listed(part)
+
+    def _attach_sender(self, part: Part, error: RequestError | None) -> None:
+        if error is not None:
+            self._retry(self._host.cell_id, [part], error)
+        elif self._router.senders.attach(part):
+            part.stage = Stage.READY
+        else:
+            self._prepare_listed(part)
+
+    def _prepare_listed(self, part: Part) -> None:
+        part.drop_encoding()
+        if self._skips_reads(part):
+            part.stage = Stage.READY
+        else:
+            self._spawn(partial(self._prepare, [part]))
+
     # --- propose --------------------------------------------------------------------------------
 
     def _advance(self) -> None:
         """Proposes what is due, and responds when nothing is left. Runs after every change."""
         self._open = [part for part in self._open if part.outcome is None]
         if self._on_answer is not None and not self._open:
-            if self._options.is_unordered and any(
-                isinstance(each.outcome, RequestError) for each in self._parts
-            ):
+            if self._options.is_unordered and _has_error(self._parts):
                 self._report()  # a result cannot hold the whole error
             self._respond(self._result())
         elif self._on_answer is not None and (self._is_stalled or not self._holds):
-            for cell_id, parts in self._due().items():
+            due = self._due()
+            self._busy_cells.update(due)
+            for cell_id, parts in due.items():
                 self._has_proposed = True
-                self._busy_cells.add(cell_id)
-                self._spawn(partial(self._in_cell, cell_id, parts))
+                self._dispatch(cell_id, parts)
             self._report()
-        turns, self._turns = self._turns, {}
-        for turn in turns:
-            turn()
+        if self._turns:
+            turns, self._turns = self._turns, {}
+            for turn in turns:
+                turn()
 
     def _due(self) -> dict[int, list[Part]]:
         """Takes the next list for each cell that has none in flight."""
-        host, owners = self._host, self._host.shard_map().owners
-        due, sizes, taken = dict[int, list[Part]](), dict[int, int](), set[Part]()
+        host = self._host
+        due: dict[int, list[Part]] = {}
+        sizes: dict[int, int] = {}
+        taken: set[Part] = set()
+        owners: Sequence[int] = ()
         for part in self._open:
             if part.stage is not Stage.READY:
                 self._let_overtake(part)
-            elif part.shard == FEED:
+                continue
+            if part.shard == FEED:
                 part.stage, self._has_proposed = Stage.BUSY, True
                 self._spawn(partial(self._in_feeds, part))
-            elif (cell_id := owners[part.shard]) not in self._busy_cells:
-                blocker, is_local = part.blocker(), cell_id == host.cell_id
-                if not (blocker is None or blocker in taken or (is_local and blocker.stage is Stage.LOCAL)):
-                    continue
-                sizes[cell_id] = sizes.get(cell_id, 0) + part.command.ByteSize()
-                if cell_id not in due or sizes[cell_id] <= LIST_BYTES_MAX:
-                    part.stage = Stage.LOCAL if is_local and host.serves_shard(part.shard) else Stage.BUSY
-                    due.setdefault(cell_id, []).append(part)
-                    taken.add(part)
-                    if part.later is not None and part.stage is Stage.LOCAL:
-                        self._wake_followers(part)
+                continue
+            if not (is_local := host.serves_shard(part.shard)):
+                owners = owners or host.shard_map().owners
+            cell_id, blocker = host.cell_id if is_local else owners[part.shard], part.blocker()
+            is_next = blocker is None or blocker in taken or (is_local and blocker.stage is Stage.LOCAL)
+            if cell_id in self._busy_cells or not is_next:
+                continue
+            sizes[cell_id] = sizes.get(cell_id, 0) + (len(part.encoded) or part.command.ByteSize())
+            if cell_id not in due or sizes[cell_id] <= LIST_BYTES_MAX:
+                part.stage = Stage.LOCAL if is_local else Stage.BUSY
+                due.setdefault(cell_id, []).append(part)
+                taken.add(part)
+                if part.later is not None and is_local:
+                    self._wake_followers(part)
         return due
 
     def _let_overtake(self, part: Part) -> None:
-        if part.stage is Stage.PREPARING and not part.may_be_overtaken:
+        if part.stage is Stage.PREPARING and not (part.may_be_overtaken or part.sender_id):
             part.may_be_overtaken = part.command.user_data.WhichOneof("command") in _OVERTAKABLE
             if part.may_be_overtaken:
                 self._wake_followers(part)
 
-    async def _in_cell(self, cell_id: int, parts: list[Part]) -> None:
-        try:
-            answers = await self._propose(cell_id, parts)
-        except RequestError as error:
-            self._busy_cells.remove(cell_id)
-            self._retry(cell_id, parts, error)
-            return
-        self._busy_cells.remove(cell_id)
-        self._answered_s = self._host.now_s()
-        applied, moved = [], []
-        for part, answer in zip(parts, answers, strict=True):
-            if (reason := _reason(answer)) in _ELSEWHERE:
-                moved.append(part)
-            elif reason is Reason.TOO_MUCH_WORK:
-                part.stage = Stage.READY
-            else:
-                applied.append((part, answer))
-        self._retry(cell_id, moved, RequestError.of(Reason.SHARD_MOVED))
-        await self._finish(applied)
+    def _dispatch(self, cell_id: int, parts: list[Part]) -> None:
+        """Makes one attempt, whose outcome goes to `_finish`."""
+        node, first = self._router.node, parts[0]
+        if cell_id == self._host.cell_id:
+            node.replica.submit(
+                first.encoded + first.foreign if first.encoded else self._list_of(parts),
+                grows_state=self._grows_state,
+                now_ms=node.now_ms(),
+                on_answer=partial(self._step, self._on_proposed, cell_id, parts),
+                work=self._work * len(parts) // len(self._parts),
+                traces=self._traces,
+            )
+            if not self._is_starting:
+                node.gather()
+        elif first.sender_id:
+            on_result = partial(self._step, self._on_forwarded, cell_id, first)
+            self._router.forwarder.add(cell_id, first, self._traces, on_result)
+        else:
+            first.drop_encoding()
+            self._spawn(partial(self._in_cell, cell_id, parts))
 
-    async def _propose(self, cell_id: int, parts: list[Part]) -> Sequence[Answer]:
-        """Makes one attempt. Raises RequestError."""
-        answer = await self._call(cell_id, self._list_of(parts), len(parts))
-        if isinstance(answer.result, Failed):
-            raise request_error(answer.result)
-        return _answers(answer)
+    async def _in_cell(self, cell_id: int, parts: list[Part]) -> None:
+        outcome: Outcome
+        try:
+            outcome = await self._call(cell_id, self._list_of(parts), len(parts))
+        except RequestError as error:
+            outcome = error
+        self._on_proposed(cell_id, parts, outcome)
+
+    def _on_proposed(self, cell_id: int, parts: list[Part], outcome: Outcome) -> None:
+        if awaiting := self._finish(cell_id, parts, outcome):
+            on_arrived = partial(self._step, self._on_arrived, awaiting)
+            self._router.arrivals.deliver(dict.fromkeys(awaiting, on_arrived))
+
+    def _on_forwarded(self, cell_id: int, part: Part, result: Proposed, due_s: float) -> None:
+        if result.last_entry is None:
+            self._on_proposed(cell_id, [part], result.outcome)
+        elif awaiting := self._finish(cell_id, [part], result.outcome):
+            on_arrived = partial(self._step, self._on_arrived, awaiting)
+            self._router.arrivals.expect(part, result.last_entry, due_s, on_arrived)
 
     def _list_of(self, parts: list[Part]) -> bytes:
         request = self._request
@@ -400,7 +489,10 @@ class Write:
                 self._fail(retried, final, cell_id)
             else:
                 for part in retried:
-                    part.stage = Stage.READY
+                    if part.sender_id:
+                        self._prepare_send(part)
+                    else:
+                        part.stage = Stage.READY
 
         retried = []
         for part in parts:
@@ -414,9 +506,14 @@ class Write:
             self._spawn(back_off)
 
     async def _in_feeds(self, part: Part) -> None:
+        async def attempt(cell_id: int) -> Answer:
+            answer = await self._call(cell_id, self._list_of([part]), 1)
+            if isinstance(answer.result, Failed):
+                raise request_error(answer.result)
+            return _answers(answer)[0]
+
         async def propose(cell_id: int) -> Answer:
-            attempt = partial(self._propose, cell_id, [part])
-            return (await self._retries.run(attempt, is_idempotent=part.is_idempotent))[0]
+            return await self._retries.run(partial(attempt, cell_id), is_idempotent=part.is_idempotent)
 
         try:
             self._settle(part, await feeds.apply(self._host, part.command, propose))
@@ -425,24 +522,46 @@ class Write:
 
     # --- finish ---------------------------------------------------------------------------------
 
-    async def _finish(self, applied: list[tuple[Part, Answer]]) -> None:
-        """Completes the commands that one cell has applied. Their callers wait until they are settled."""
-        awaiting = dict[Part, Answer]()
-        for part, answer in applied:
-            if part.has_effects and _reason(answer) is None and urgent.may_await(self._host, part.command):
+    def _finish(self, cell_id: int, parts: list[Part], outcome: Outcome) -> dict[Part, Answer]:
+        """Settles or retries the commands of an attempt. Returns those that must wait for their effects."""
+        self._busy_cells.remove(cell_id)
+        awaiting: dict[Part, Answer] = {}
+        if not isinstance(outcome, Answer):
+            self._retry(cell_id, parts, outcome)
+            return awaiting
+        result, moved = outcome.result, []
+        if isinstance(result, Failed) and (not parts[0].encoded or result.reason is Reason.CALLER_CHANGED):
+            self._retry(cell_id, parts, request_error(result))  # the request was refused as a whole
+            return awaiting
+        if self._options.partial_after_s is not None:
+            self._answered_s = self._host.now_s()
+        answers = _answers(outcome)
+        for position, part in enumerate(parts):
+            answer = answers[position]
+            reason = _reason(answer)
+            if reason is None and part.has_effects and self._may_await(part):
                 awaiting[part], part.may_be_overtaken = answer, True
                 self._wake_followers(part)
+            elif reason in _ELSEWHERE:
+                moved.append(part)
+            elif reason is Reason.TOO_MUCH_WORK and not part.encoded:
+                part.stage = Stage.READY
             else:
                 self._settle(part, answer)
+        if moved:
+            self._retry(cell_id, moved, RequestError.of(Reason.SHARD_MOVED))
+        return awaiting
 
-        def on_delivered(parts: list[Part]) -> None:
-            for part in parts:
-                self._settle(part, awaiting[part])
-            self._advance()
+    def _may_await(self, part: Part) -> bool:
+        if not part.sender_id:
+            return urgent.may_await(self._host, part.command)
+        is_local = part.stage is Stage.LOCAL and self._host.serves_shard(part.shard)
+        sender = shards.of_owner(part.sender_id)
+        return not (is_local and outbox.is_empty(self._router.node.state, part.shard, sender))
 
-        if awaiting:
-            self._advance()
-            await urgent.deliver_effects(self._host, list(awaiting), on_delivered)
+    def _on_arrived(self, answers: dict[Part, Answer], parts: list[Part]) -> None:
+        for part in parts:
+            self._settle(part, answers[part])
 
     def _fail(self, parts: list[Part], error: RequestError, cell_id: int) -> None:
         for part in parts:
@@ -460,7 +579,6 @@ class Write:
             for part in self._open:
                 part.is_in_doubt |= part.stage in (Stage.BUSY, Stage.LOCAL)
                 self._fail([part], RequestError.of(Reason.NO_LEADER), owners[part.shard])
-            self._advance()
 
     def _settle(self, part: Part, outcome: Outcome) -> None:
         if part.outcome is None:
@@ -468,6 +586,7 @@ class Write:
             if part.later is not None:
                 self._wake_followers(part)
             self._order.remove(part)
+            part.on_turn = _nothing  # breaks the reference cycle, because nodes rarely collect garbage
 
     def _wake_followers(self, part: Part) -> None:
         for follower in part.followers():
@@ -476,7 +595,9 @@ class Write:
 
     def _report(self) -> None:
         on_progress, open_count, own_cell = self._options.on_progress, len(self._open), self._host.cell_id
-        if on_progress is None or not self._is_stalled or open_count == self._reported_open:
+        if on_progress is None or self._on_answer is None:
+            return
+        if not self._is_stalled or open_count == self._reported_open:
             return
         if open_count == len(self._parts) and (
             own_cell in self._busy_cells or (self._at_home and not own_cell)
@@ -486,20 +607,11 @@ class Write:
         on_progress([part.outcome for part in self._parts])
 
     def _result(self) -> Outcome:
-        host, parts = self._host, self._parts
-        answers = [part.outcome for part in parts if isinstance(part.outcome, Answer)]
-        failures = [part.outcome for part in parts if isinstance(part.outcome, RequestError)]
-        if not self._is_list:
-            return answers[0] if answers else failures[0]
-        if failures:
-            worst = max(failures, key=lambda error: error.applied == "unknown")
-            is_elsewhere = all(part.unavailable_cell not in (None, host.cell_id) for part in parts)
-            if not answers and not (self._options.on_progress and is_elsewhere):
-                return worst
-            if self._has_id and host.node_refusal is not None:
-                return in_doubt(worst)  # so that the client retries at another node
-        revision = max((answer.revision for answer in answers), default=host.revision)
-        return Answer(revision, ListResult(tuple(_answer_of(part, revision) for part in parts)))
+        if self._is_list:
+            return list_outcome.of_list(self._host, self._parts, self._options, has_id=self._has_id)
+        outcome = self._parts[0].outcome
+        assert outcome is not None, "every command has ended"
+        return outcome
 
     def _respond(self, outcome: Outcome) -> None:
         on_answer, self._on_answer = self._on_answer, None
@@ -513,7 +625,7 @@ class Write:
     # --- tasks ----------------------------------------------------------------------------------
 
     def _call_later(self, delay_s: float, step: Callable[[], None]) -> None:
-        self._timers.append(asyncio.get_running_loop().call_later(delay_s, self._guarded, step))
+        self._timers.append(asyncio.get_running_loop().call_later(delay_s, self._step, step))
 
     def _hold(self, step: Callable[[], Awaitable[None]]) -> None:
         async def run() -> None:
@@ -529,25 +641,26 @@ class Write:
                 await step()
             except Exception as error:  # noqa: BLE001 - fails this write only
                 self._respond(self._host.report(error))
-            self._guarded(self._advance)
+            self._step(_nothing)
 
         self._host.spawn(run())
 
-    def _guarded(self, step: Callable[[], None]) -> None:
+    def _step(self, step: Callable[..., None], *arguments: object) -> None:
+        """Runs a callback, and then whatever has become due."""
         try:
-            step()
+            step(*arguments)
+            self._advance()
         except Exception as error:  # noqa: BLE001 - fails this write only
             self._respond(self._host.report(error))
             self._advance()
 
 
+def _nothing() -> None: ...
+
+
+def _has_error(parts: list[Part]) -> bool:
+    return any(isinstance(each.outcome, RequestError) for each in parts)
+
+
 def _is_send(part: Part) -> bool:
     return part.command.user_data.HasField("send_message")
-
-
-def _answer_of(part: Part, revision: int) -> Answer:
-    assert part.outcome is not None, "every command has ended"
-    if isinstance(part.outcome, Answer):
-        return part.outcome
-    metadata = () if part.unavailable_cell is None else (("cell_id", str(part.unavailable_cell)),)
-    return Answer(revision, Failed(part.outcome.reason, metadata=metadata))

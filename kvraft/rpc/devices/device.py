@@ -271,12 +271,12 @@ class Device:
     def _on_ready(self) -> None:
         self.carrier.mark(self)
 
-    def drain(self) -> None:
+    def drain(self, validity: tuple[int, int]) -> None:
         """Moves the events of the delivery stream to the output. Raises StorageError."""
         deliveries, output = self._deliveries, self.carrier.output
         if deliveries is None:
             return
-        if self.call.is_lapsed():
+        if self.call.is_lapsed_at(validity):
             self.end(self.call.lapse_error())
         while (event := deliveries.take()) is not None:
             if type(event) is Delivered:

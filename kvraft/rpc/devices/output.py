@@ -34,7 +34,7 @@ class Output:
     __slots__ = ("_events", "_is_discarding", "_sent", "_writer", "is_due", "size_bytes")
 
     def __init__(self) -> None:
-        self._events = deque[bytes]()
+        self._events: deque[bytes] = deque()
         self._writer = Writer()
         self._sent = asyncio.Event()
         self._is_discarding = False

@@ -129,11 +129,11 @@ class _Stream:
 
     async def _send(self, context: Context) -> None:
         """Sends one response, and makes the next one due if there is more."""
-        output, due = self.output, self._due
+        output, due, validity = self.output, self._due, self.host.authority.validity()
         for device in list(due)[:MULTIPLEX_COMMANDS_MAX]:
             if output.is_full:
                 break
-            device.drain()
+            device.drain(validity)
             due.pop(device, None)
         output.is_due.clear()
         if (response := output.take()) or self._needs_heartbeat:
@@ -152,9 +152,9 @@ class _Stream:
         while request is not None:
             self._silent_ticks = 0
             check_count("commands", request.commands, MULTIPLEX_COMMANDS_MAX, least=0)
-            stream_call = CALL.get()
+            stream_call, validity = CALL.get(), self.host.authority.validity()
             for command in request.commands:
-                self._execute(command)
+                self._execute(command, validity)
             CALL.set(stream_call)
             self._calls.submit()
             del request
@@ -162,7 +162,7 @@ class _Stream:
             await self.output.until_room()
             request = await anext(requests, None)
 
-    def _execute(self, command: MultiplexRequest.Command) -> None:
+    def _execute(self, command: MultiplexRequest.Command, validity: tuple[int, int]) -> None:
         kind, device = command.WhichOneof("command"), self._devices.get(command.handle)
         if kind == "open":
             self._open(command.handle, command.open)
@@ -173,7 +173,7 @@ class _Stream:
         elif device.is_open:
             CALL.set(device.call)
             try:
-                if device.call.is_lapsed():
+                if device.call.is_lapsed_at(validity):
                     raise device.call.lapse_error()
                 if kind == "call":
                     self._calls.execute(device, command.call)

@@ -17,6 +17,7 @@ from kvraft.api.operations import carried, operations
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Result, UserDataResult
 from kvraft.machine.send_result import SendResult
+from kvraft.machine.users.commands import fixed_work
 from kvraft.machine.work import RECIPIENT_WORK
 from kvraft.rpc import gate
 from kvraft.rpc.calls import CALL
@@ -54,7 +55,7 @@ def user_data_command(kind: str, request: Any) -> Write:
     _fill(command.user_data, kind, request)
     if request_id is not None:
         number(command, request_id)
-    return Write(command.SerializeToString(), _OPERATIONS[type(request)].grows)
+    return Write(command.SerializeToString(), _OPERATIONS[type(request)].grows, fixed_work(kind))
 
 
 def fill_pipelined(command: user_data_pb2.UserDataCommand, request: user_data_pb2.UserDataCommand) -> bool:

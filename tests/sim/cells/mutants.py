@@ -264,7 +264,7 @@ MUTANTS = (
     ),
     _mutant(
         "a request from before sharding is applied again",
-        _edit(router.Write._start, "self._may_predate_sharding()", "False"),
+        _edit(router.Write._start_parsed, "self._may_predate_sharding()", "False"),
     ),
     _mutant(
         "a shared body stays behind",

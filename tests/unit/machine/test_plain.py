@@ -16,6 +16,7 @@ from kvraft.machine import plain
 from kvraft.machine.protowire import Writer, field_size
 from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.queue_rows import QueueRow
+from kvraft.node.estimate import estimate, of_command
 from kvraft.v1 import message_pb2
 from tests.unit.machine import varied_log
 from tests.unit.machine.users.message_store import MessageStore
@@ -117,6 +118,7 @@ def test_the_frequent_commands_are_plain() -> None:
     ]
     for command in commands:
         assert plain.of_command(command.SerializeToString(), 1) == [expected_of(command)]
+        assert estimate(None, command.SerializeToString()) == of_command(None, command)
 
 
 def test_a_corrupted_command_is_either_not_plain_or_decoded_correctly() -> None:

@@ -29,8 +29,9 @@ from kvraft.node.ports import Peers
 from kvraft.node.proposals import OnAnswer
 from kvraft.node.refusals import request_error
 from kvraft.node.settings import NodeSettings
-from kvraft.node.sharing import CALLER, Share
+from kvraft.node.sharing import CALLER
 from kvraft.node.status import member_of
+from kvraft.node.submissions import Submissions
 from kvraft.node.views import Views
 from kvraft.node.watches.watching import WatchHub
 from kvraft.raft.configuration import Build, Configuration, Member
@@ -147,7 +148,7 @@ class FakeNode:
         self.queue_waiters = QueueWaiters()
         self.command_seconds = Histogram(REQUEST_SECONDS)
         self.views = Views(lambda: self.state.view())  # noqa: PLW0108 - the state is exchanged
-        self.pending_bytes = Share(NodeSettings().waiting_bytes_max)
+        self.submissions = Submissions(self, NodeSettings().waiting_bytes_max)
         self.gather_s = 0.0
         """How long batched calls are collected."""
         self._collectors: dict[Callable[[], None], None] = {}

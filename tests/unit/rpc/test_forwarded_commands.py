@@ -11,6 +11,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import BOUND_BYTES_MAX, GRANTS_MAX, NAME_BYTES_MAX, PRINCIPALS_MAX, ROLES_MAX
 from kvraft.api.operations import operations
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine import plain
 from kvraft.machine.results import Answer, RenewLeasesResult
 from kvraft.peers.channels import MESSAGE_BYTES_MAX
 from kvraft.raft.types import Term
@@ -19,6 +20,7 @@ from kvraft.rpc.forwarded_commands import check_commands
 from kvraft.rpc.lease_requests import RENEWALS_MAX
 from kvraft.rpc.renewals import LEASES_MAX, Renewals
 from kvraft.v1 import auth_pb2, cluster_pb2
+from tests.unit.machine.test_plain import MESSAGE, effect_of
 
 TERM = Term(7)
 NESTED: dict[str, Any] = {"success": [{"get": {"key": b"k"}}]}
@@ -157,3 +159,27 @@ def test_the_auth_rows_at_their_limits_can_be_copied_to_another_cell() -> None:
     copy = command(list={"commands": [{"cell": {"copy_auth": {"rows": rows}}}]})
     check_commands([copy], TERM)
     assert len(copy) < MESSAGE_BYTES_MAX
+
+
+@pytest.mark.parametrize("is_scanned", [False, True])
+def test_the_commands_of_other_cells_are_checked_with_either_decoder(
+    is_scanned: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def send(**fields: Any) -> dict:
+        return {"user_data": {"send_message": {"message": MESSAGE | fields}}}
+
+    def deliver(**fields: Any) -> dict:
+        return {"cell": {"deliver": {"effect": effect_of(MESSAGE, keep_for_sender=True), **fields}}}
+
+    monkeypatch.setattr(plain, "IS_ENABLED", is_scanned)
+    check_commands([command(**send()), command(**deliver(source=1_023, destination=1_024))], TERM)
+    for invalid in (
+        [],
+        [send(), send(user_id="x" * 65)],
+        [send(content_type="CONTENT_TYPE_EVENT")],
+        [deliver(source=1_024)],
+        [deliver(destination=1_025)],
+        [deliver()] * 1_001,
+    ):
+        with pytest.raises(RequestError):
+            check_commands([command(list={"commands": invalid})], TERM)

@@ -385,3 +385,26 @@ def test_a_batch_cannot_carry_an_upload() -> None:
             assert "UNIMPLEMENTED" in str(await stream.read())
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize("event", EVENTS)
+def test_the_check_that_devices_share_notices_invalid_credentials_at_once(event: str) -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            token, command, reason = EVENTS[event]
+            if not token:
+                port.node.do(disable_auth={})
+            stream = await attached(port, token)
+            (call,) = port.calls.streams
+            authority = call.recheck.__self__
+            port.node.do(send_message=SEND)
+            assert not call.is_lapsed_at(authority.validity())
+            if command:
+                port.node.do(**command)
+            else:
+                port.node.wall_ms = (NOW_S + 3_600) * 1_000
+            assert call.is_lapsed_at(authority.validity())
+            assert call.lapse.reason.name == reason
+            stream.cancel()
+
+    asyncio.run(story())

@@ -63,7 +63,7 @@ async def batch(monkeypatch):
         made = Batch(port, channels)
         yield made
         await until(lambda: not made.calls.under_way.taken)
-        assert (made.node.pending_bytes.taken, made.calls.answer_bytes.taken) == (0, 0)
+        assert (made.node.submissions.pending_bytes.taken, made.calls.answer_bytes.taken) == (0, 0)
         assert not any(meter.under_way for meter in made.calls.meters.calls.values())
 
 
@@ -262,7 +262,7 @@ def test_no_list_is_heavy_enough_to_wait_behind_other_connections(run):
 
 def test_a_connection_has_only_its_share_of_the_pending_bytes(run):
     async def story(batch):
-        batch.node.pending_bytes = Share(10_000)
+        batch.node.submissions.pending_bytes = Share(10_000)
         greedy = [put(batch.kv[0], b"%d" % number) for number in range(6)]
         await until(lambda: batch.calls.meters.calls["Put"].ended["OVERLOADED"] == 2)
         *outcomes, other = await batch.outcomes([*greedy, put(batch.kv[1], b"other")], waiting=5)

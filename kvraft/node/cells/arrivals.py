@@ -1,0 +1,84 @@
+"""Waits for the effects that the caller of an applied command must see.
+
+If this node will apply the one entry that a send awaits, it waits for the `courier`, which costs no further
+commit. Every other effect, and a late one, is delivered by `urgent`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from kvraft.machine import shards
+from kvraft.machine.cells import inbox
+from kvraft.node.cells import urgent
+from kvraft.node.cells.host import RoutingHost
+from kvraft.node.cells.parts import Part
+
+OnArrived = Callable[[list[Part]], None]
+_Channel = tuple[int, int]
+
+
+class Arrivals:
+    """The waiting commands of one node."""
+
+    def __init__(self, host: RoutingHost) -> None:
+        self._host = host
+        self._waiting: dict[_Channel, dict[Part, tuple[int, OnArrived]]] = {}
+        """With the sequence number that each awaits."""
+        self._due: dict[float, list[tuple[_Channel, Part]]] = {}
+
+    def expect(self, part: Part, seq: int, due_s: float, on_arrived: OnArrived) -> None:
+        """Waits for an entry in the channel from a send's recipient to its sender."""
+        host, channel = self._host, (part.shard, shards.of_owner(part.sender_id))
+        if not host.serves_shard(channel[1]):
+            self.deliver({part: on_arrived})
+        elif seq <= inbox.position(host.state, *channel).received:
+            on_arrived([part])
+        else:
+            self._waiting.setdefault(channel, {})[part] = seq, on_arrived
+            if due_s not in self._due:
+                self._due[due_s] = []
+                asyncio.get_running_loop().call_later(due_s - host.now_s(), self._deliver_late, due_s)
+            self._due[due_s].append((channel, part))
+
+    def on_received(self, received: dict[_Channel, int]) -> None:
+        """Takes the last entries that this node has just applied."""
+        for channel, last in received.items():
+            if channel in self._waiting:
+                for part, (seq, _) in list(self._waiting[channel].items()):
+                    if seq <= last:
+                        self._take(channel, part)([part])
+
+    def _take(self, channel: _Channel, part: Part) -> OnArrived:
+        waiting = self._waiting[channel]
+        _, on_arrived = waiting.pop(part)
+        if not waiting:
+            del self._waiting[channel]
+        return on_arrived
+
+    def _deliver_late(self, due_s: float) -> None:
+        due = self._due.pop(due_s)
+        if late := {
+            part: self._take(ends, part) for ends, part in due if part in self._waiting.get(ends, ())
+        }:
+            self.deliver(late)
+
+    def deliver(self, waiting: dict[Part, OnArrived]) -> None:
+        """Delivers the effects of commands now. Calls back even if that fails: they have succeeded."""
+
+        def on_delivered(parts: list[Part]) -> None:
+            by_callback: dict[OnArrived, list[Part]] = {}
+            for part in parts:
+                by_callback.setdefault(waiting.pop(part), []).append(part)
+            for on_arrived, arrived in by_callback.items():
+                on_arrived(arrived)
+
+        async def run() -> None:
+            try:
+                await urgent.deliver_effects(self._host, list(waiting), on_delivered)
+            except Exception as error:  # noqa: BLE001 - the courier delivers them
+                self._host.report(error)
+                on_delivered(list(waiting))
+
+        self._host.spawn(run())

@@ -1,0 +1,67 @@
+"""Proposes the direct sends of different callers in another cell together.
+
+Each has its own principal, so they cannot share a list. A cell has one call in flight: the busier it is, the
+larger the calls are.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+
+from kvraft.internal.v1.cell_peer_pb2 import ProposeAllRequest
+from kvraft.machine import shards
+from kvraft.node.cells.host import Proposed, RoutingHost
+from kvraft.node.cells.parts import Part
+
+COMMANDS_MAX, BYTES_MAX = 1_000, 1 << 20
+"""Of one call."""
+COURIER_S_MIN, COURIER_CALLS = 0.05, 4
+"""The effects of a send are expected within this time, or within this many times that of its call."""
+
+OnResult = Callable[[Proposed, float], None]
+"""Receives the result of a send, and the time by which the courier should have brought its effects."""
+
+
+class Forwarder:
+    """The calls of one node."""
+
+    def __init__(self, host: RoutingHost) -> None:
+        self._host = host
+        self._queues: dict[int, deque[tuple[Part, tuple[str, ...], OnResult]]] = {}
+        """By each cell that has a call in flight."""
+
+    def add(self, cell_id: int, part: Part, traces: tuple[str, ...], on_result: OnResult) -> None:
+        """Makes one attempt."""
+        if cell_id not in self._queues:
+            self._queues[cell_id] = deque()
+            self._host.spawn(self._forward(cell_id))
+        self._queues[cell_id].append((part, traces, on_result))
+
+    async def _forward(self, cell_id: int) -> None:
+        host, queue = self._host, self._queues[cell_id]
+        while queue:
+            request, callbacks, size_bytes = ProposeAllRequest(), list[OnResult](), 0
+            add = request.proposals.add
+            while queue and len(callbacks) < COMMANDS_MAX and size_bytes < BYTES_MAX:
+                part, traces, on_result = queue.popleft()
+                callbacks.append(on_result)
+                size_bytes += len(part.encoded)
+                add(
+                    command=part.encoded + part.foreign,
+                    grows_state=True,
+                    trace_parents=traces or None,
+                    source=part.shard,
+                    destination=shards.of_owner(part.sender_id),
+                )
+            host.proxied["write"] += len(callbacks)
+            started_s = host.now_s()
+            try:
+                results = await host.propose_all(cell_id, request)
+            except Exception as error:  # noqa: BLE001 - fails these writes only
+                results = [Proposed(host.report(error), None)] * len(callbacks)
+            now_s = host.now_s()
+            due_s = now_s + max(COURIER_S_MIN, COURIER_CALLS * (now_s - started_s))
+            for on_result, result in zip(callbacks, results, strict=True):
+                on_result(result, due_s)
+        del self._queues[cell_id]

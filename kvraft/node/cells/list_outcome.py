@@ -1,0 +1,32 @@
+"""Combines the outcomes of a routed list's commands."""
+
+from __future__ import annotations
+
+from kvraft.api.errors import RequestError
+from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.node.cells.host import RoutingHost
+from kvraft.node.cells.parts import ListOptions, Outcome, Part
+from kvraft.node.cells.retry import in_doubt
+
+
+def of_list(host: RoutingHost, parts: list[Part], options: ListOptions, *, has_id: bool) -> Outcome:
+    """Returns the results of commands that have all ended, or the error that fails the whole list."""
+    answers = [part.outcome for part in parts if isinstance(part.outcome, Answer)]
+    failures = [part.outcome for part in parts if isinstance(part.outcome, RequestError)]
+    if failures:
+        worst = max(failures, key=lambda error: error.applied == "unknown")
+        is_elsewhere = all(part.unavailable_cell not in (None, host.cell_id) for part in parts)
+        if not answers and not (options.on_progress and is_elsewhere):
+            return worst
+        if has_id and host.node_refusal is not None:
+            return in_doubt(worst)  # so that the client retries at another node
+    revision = max((answer.revision for answer in answers), default=host.revision)
+    return Answer(revision, ListResult(tuple(_answer_of(part, revision) for part in parts)))
+
+
+def _answer_of(part: Part, revision: int) -> Answer:
+    assert part.outcome is not None, "every command has ended"
+    if isinstance(part.outcome, Answer):
+        return part.outcome
+    metadata = () if part.unavailable_cell is None else (("cell_id", str(part.unavailable_cell)),)
+    return Answer(revision, Failed(part.outcome.reason, metadata=metadata))

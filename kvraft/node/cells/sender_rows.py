@@ -1,0 +1,55 @@
+"""Prepares the direct sends that the leader of their sender's cell has accepted.
+
+Such a send needs only its sender's incarnation and this cell's revision, as `foreign_rows` would attach them.
+The sends of all users share one linearizable read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from kvraft.api.errors import RequestError
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import shards
+from kvraft.machine.protowire import Writer
+from kvraft.machine.users.core import incarnations, outbox
+from kvraft.node.cells.host import RoutingHost
+from kvraft.node.cells.local_node import LocalNode
+from kvraft.node.cells.parts import Part
+
+
+class SenderRows:
+    """The reads of one node."""
+
+    def __init__(self, host: RoutingHost, node: LocalNode) -> None:
+        self._host = host
+        self._node = node
+        self._waiting: list[Callable[[RequestError | None], None]] = []
+
+    def when_fresh(self, on_fresh: Callable[[RequestError | None], None]) -> None:
+        """Calls back when `attach` may read the state, or with the error of the read."""
+        self._waiting.append(on_fresh)
+        if len(self._waiting) == 1:
+            self._host.spawn(self._read())
+
+    async def _read(self) -> None:
+        waiting, self._waiting = self._waiting, []
+        try:
+            await self._node.fresh()
+            failure = self._node.refusal
+        except RequestError as error:
+            failure = error
+        for on_fresh in waiting:
+            on_fresh(failure)
+
+    def attach(self, part: Part) -> bool:
+        """Sets `Part.foreign`. Returns False if the sender has moved, or has effects that must go first."""
+        state, sender = self._node.state, shards.of_owner(part.sender_id)
+        if not (self._host.serves_shard(sender) and outbox.is_empty(state, sender, part.shard)):
+            return False
+        writer, key = Writer(), incarnations.key(part.sender_id)
+        writer.integer(Command.FOREIGN_REVISION_FIELD_NUMBER, self._node.revision)
+        if (row := state.get(key)) is not None:
+            writer.fields(Command(foreign_rows=[{"key": key, "value": row}]).SerializeToString())
+        part.foreign = writer.take()
+        return True

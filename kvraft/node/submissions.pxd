@@ -1,0 +1,34 @@
+cimport cython
+
+from kvraft.machine.protowire cimport Writer
+from kvraft.machine.results cimport Answer
+from kvraft.node.sharing cimport Share
+
+cdef class Submission:
+    cdef public object caller, connection, on_ended, options
+    cdef public bytes command
+    cdef public tuple traces
+    cdef public bint grows_state
+    cdef public Py_ssize_t work
+
+    cpdef bint is_cancelled(self) except -1
+
+@cython.final
+cdef class Submissions:
+    cdef public Share pending_bytes
+    cdef object _node
+    cdef dict _merged
+    cdef list _single
+    cdef Py_ssize_t _arrived
+
+    cpdef submit(self, Submission write, mode)
+    cpdef schedule(self, callers)
+    @cython.locals(write=Submission, taken=list, work=Py_ssize_t, size_bytes=Py_ssize_t)
+    cdef _propose_lists(self, list writes)
+    @cython.locals(first=Submission, write=Submission)
+    cdef _propose(self, list writes, Py_ssize_t work)
+    cpdef _on_progress(self, list waiting, stages, outcomes)
+    @cython.locals(write=Submission)
+    cdef _end(self, list writes, outcomes, stages)
+
+cdef bint _is_skipped(Answer answer) except -1

@@ -1,0 +1,199 @@
+"""The entry of every client's write, on every route.
+
+`Submissions.submit` charges a write to its connection and proposes it. The charge ends with its outcome.
+
+Light writes of one caller may be merged into one command list, whose commands succeed or fail independently.
+In a sharded cluster each of them ends as soon as its own cell has applied it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Protocol
+
+from kvraft.api import errors
+from kvraft.api.limits import BATCH_COMMANDS_MAX
+from kvraft.api.reasons import Reason
+from kvraft.machine.caller import Caller
+from kvraft.machine.protowire import Writer
+from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions, Outcome
+from kvraft.node.proposals import HEAVY_WORK_MIN
+from kvraft.node.sharing import Share
+
+COMMAND_OVERHEAD_BYTES = 1_024
+"""The approximate memory of a pending command, apart from its bytes."""
+LIST_BYTES_MAX = 256 << 10
+LIGHT_WORK_MAX = 200
+"""A write with more work is never merged. A list stays below `HEAVY_WORK_MIN`, so none waits for a heavy
+write of another connection."""
+
+AT_ONCE, NEXT_TURN, MERGED = range(3)
+"""How a write is proposed. `Submissions.schedule` must follow the last two."""
+
+Stages = Mapping[str, int]
+"""The latency of a write by stage (`kvraft.node.stages`)."""
+OnEnded = Callable[[list[Any], Sequence[Outcome | None], Stages], None]
+"""Receives submissions that have ended together, and their outcomes: None for one that was cancelled before
+it was proposed. It must not raise. Merged submissions must have the same one."""
+
+
+class Proposer(Protocol):
+    """What `Submissions` needs from its node."""
+
+    def propose(
+        self,
+        command: bytes,
+        *,
+        caller: Caller,
+        grows_state: bool,
+        work: int,
+        traces: tuple[str, ...],
+        options: ListOptions,
+        on_outcome: Callable[[Outcome, Stages], None],
+    ) -> None:
+        """Routes a command to its cell. The callback runs once, possibly at once."""
+        ...
+
+    def collect(self, submit: Callable[[], None], *, arrived: int, callers: int) -> None: ...
+
+
+class Submission:
+    """A client's write. A route adds what it needs for the response."""
+
+    __slots__ = ("caller", "command", "connection", "grows_state", "on_ended", "options", "traces", "work")
+
+    def __init__(self, connection: str, caller: Caller, traces: tuple[str, ...], on_ended: OnEnded) -> None:
+        self.connection = connection
+        self.caller = caller
+        self.traces = traces
+        self.on_ended = on_ended
+        self.command, self.grows_state, self.work = b"", False, 0
+        self.options = DEFAULT_OPTIONS
+
+    def is_cancelled(self) -> bool:
+        """Returns whether its caller has stopped waiting."""
+        return False
+
+
+class Submissions:
+    """The pending writes of one node's clients."""
+
+    __slots__ = ("_arrived", "_merged", "_node", "_single", "pending_bytes")
+
+    def __init__(self, node: Proposer, bytes_max: int) -> None:
+        self._node = node
+        self.pending_bytes = Share(bytes_max)
+        self._single: list[Submission] = []
+        self._merged: dict[tuple[Caller, bool], list[Submission]] = {}
+        """By caller, and by whether a full disk forbids them."""
+        self._arrived = 0
+
+    def submit(self, write: Submission, mode: int) -> None:
+        """Takes a write. Raises RequestError if its connection has too many pending bytes."""
+        if not self.pending_bytes.take(write.connection, len(write.command) + COMMAND_OVERHEAD_BYTES):
+            raise errors.overloaded(self.pending_bytes.refusal(write.connection, "bytes of pending commands"))
+        if mode == AT_ONCE:
+            self._propose([write], write.work)
+            return
+        self._arrived += 1
+        if mode == MERGED and write.work <= LIGHT_WORK_MAX:
+            self._merged.setdefault((write.caller, write.grows_state), []).append(write)
+        else:
+            self._single.append(write)
+
+    def schedule(self, callers: int) -> None:
+        """Has the new writes proposed in the next turn. The node waits longer for more `callers`."""
+        arrived, self._arrived = self._arrived, 0
+        if arrived:
+            self._node.collect(self._propose_collected, arrived=arrived, callers=callers)
+
+    def _propose_collected(self) -> None:
+        merged, single, self._merged, self._single = self._merged, self._single, {}, []
+        for write in single:
+            self._propose_lists([write])
+        for writes in merged.values():
+            self._propose_lists(writes)
+
+    def _propose_lists(self, writes: list[Submission]) -> None:
+        taken: list[Submission] = []
+        work = size_bytes = 0
+        for write in writes:
+            if write.is_cancelled():
+                self._end([write], [None], {})
+                continue
+            is_full = len(taken) == BATCH_COMMANDS_MAX or size_bytes >= LIST_BYTES_MAX
+            if taken and (is_full or work + write.work >= HEAVY_WORK_MIN):
+                self._propose(taken, work)
+                taken, work, size_bytes = [], 0, 0
+            taken.append(write)
+            work += write.work
+            size_bytes += len(write.command)
+        if taken:
+            self._propose(taken, work)
+
+    def _propose(self, writes: list[Submission], work: int) -> None:
+        first = writes[0]
+        if len(writes) == 1:
+            command, traces, options = first.command, first.traces, first.options
+            on_outcome = partial(self._on_outcome, writes)
+        else:
+            writer, traces = Writer(), ()
+            for write in writes:
+                writer.data(1, write.command)  # CommandList.commands
+                traces += write.traces
+            commands = writer.take()
+            writer.data(7, commands)  # Command.list
+            command = writer.take()
+            waiting: list[Submission | None] = list(writes)
+            options = ListOptions(is_unordered=True, on_progress=partial(self._on_progress, waiting, {}))
+            on_outcome = partial(self._on_list_outcome, waiting)
+        self._node.propose(
+            command,
+            caller=first.caller,
+            grows_state=first.grows_state,
+            work=work,
+            traces=traces,
+            options=options,
+            on_outcome=on_outcome,
+        )
+
+    def _on_outcome(self, writes: list[Submission], outcome: Outcome, stages: Stages) -> None:
+        self._end(writes, [outcome], stages)
+
+    def _on_list_outcome(self, waiting: list[Submission | None], outcome: Outcome, stages: Stages) -> None:
+        if isinstance(outcome, Answer) and isinstance(outcome.result, ListResult):
+            self._on_progress(waiting, stages, outcome.result.answers)
+        else:
+            self._on_progress(waiting, stages, [outcome] * len(waiting))
+
+    def _on_progress(
+        self, waiting: list[Submission | None], stages: Stages, outcomes: Sequence[Outcome | None]
+    ) -> None:
+        """Ends the writes of a list that have an outcome. Those that exceeded the list's budget were not
+        applied, and are proposed again alone."""
+        ended, their_outcomes = [], []
+        for position, outcome in enumerate(outcomes):
+            write = waiting[position]
+            if write is None or outcome is None:
+                continue
+            waiting[position] = None
+            if isinstance(outcome, Answer) and _is_skipped(outcome):
+                self._single.append(write)
+                self._arrived += 1
+            else:
+                ended.append(write)
+                their_outcomes.append(outcome)
+        self.schedule(0)
+        if ended:
+            self._end(ended, their_outcomes, stages)
+
+    def _end(self, writes: list[Submission], outcomes: Sequence[Outcome | None], stages: Stages) -> None:
+        for write in writes:
+            self.pending_bytes.give_back(write.connection, len(write.command) + COMMAND_OVERHEAD_BYTES)
+        writes[0].on_ended(writes, outcomes, stages)
+
+
+def _is_skipped(answer: Answer) -> bool:
+    return type(answer.result) is Failed and answer.result.reason is Reason.TOO_MUCH_WORK

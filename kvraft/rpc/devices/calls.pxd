@@ -1,0 +1,28 @@
+cimport cython
+
+from kvraft.rpc.direct_writes cimport DirectWrite
+
+@cython.final
+cdef class _Writes:
+    cdef Py_ssize_t count
+    cdef bint is_heavy
+    cdef object options
+
+@cython.final
+cdef class _Write(DirectWrite):
+    cdef object _meter, _running, _variables, call_id, device
+
+    cdef begin(self, device, call_id, meter)
+    cdef end(self, outcome, stages)
+
+@cython.final
+cdef class DeviceCalls:
+    cdef object _host, _node
+    cdef dict _methods, _writes
+
+    @cython.locals(write=_Write, writes=_Writes)
+    cdef _accept(self, device, call_id, method, request)
+    @cython.locals(write=_Write, writes=_Writes)
+    cpdef _on_ended(self, list ended, outcomes, stages)
+
+cdef _name_sender(message, device)

@@ -1,0 +1,13 @@
+from kvraft.machine.protowire cimport Writer
+from kvraft.machine.results cimport Answer, UserDataResult
+from kvraft.machine.send_result cimport SendResult
+from kvraft.node.submissions cimport Submission
+
+cdef class DirectWrite(Submission):
+    cdef object request
+
+    cpdef submit(self, node, operation, request, call, mode)
+    cpdef response(self, outcome, bytes header)
+
+cdef bytes _encoded(request, Answer answer, bytes header)
+cdef bytes _header_field(bytes header, revision)
