@@ -227,7 +227,13 @@ def prepare() -> None:
 
 def measure(work: str, node: Node, batches: list[range]) -> None:
     """Runs one workload. `send` fills offline mailboxes; `online` delivers each message at once. `history`
-    is `send` with history and push tokens."""
+    is `send` with history and push tokens. `first` sends to empty mailboxes, and then to each again."""
+    if work == "first":
+        for name in ("first send", "later send"):
+            for numbers in batches:
+                node.send(name, numbers)
+            node.flush(name)
+        return
     if work == "online":
         node.attach()
     elif work == "history":
@@ -248,7 +254,7 @@ def main() -> None:
     """Prints the CPU time per operation of each stage."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument(
-        "workloads", nargs="*", default=["put", "send", "history", "online"], help="default: all four"
+        "workloads", nargs="*", default=["put", "send", "history", "online", "first"], help="default: all"
     )
     parser.add_argument("--operations", type=int, default=20_000, help="operations per round")
     parser.add_argument("--batch", type=int, default=64, help="operations per log entry")
@@ -263,7 +269,7 @@ def main() -> None:
         rounds, digest = [], 0
         for _ in range(options.rounds):
             with tempfile.TemporaryDirectory() as directory:
-                node = Node(Path(directory), options.mailboxes)
+                node = Node(Path(directory), options.operations if work == "first" else options.mailboxes)
                 measure(work, node, batches)
                 rounds.append(node.spent_ns)
                 digest = node.state.applied.digest

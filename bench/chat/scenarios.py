@@ -20,7 +20,8 @@ from bench.processes import family, kill
 
 FLUSH_S = 2.5
 """Covers kvraft's flush interval, so that deferred work is charged to its cause."""
-BROADCASTS = 3
+FAN_OUT_DELIVERIES = 3_000
+"""Of all measured messages to one group. With fewer, the idle CPU use would blur the result."""
 POLL_S = 0.2
 
 Figures = dict[str, float]
@@ -166,11 +167,11 @@ def fan_out(run: Round) -> Cases:
             idle = run.idle_cores(servers)
             run.announce(servers, load)
             meter, reports = CpuMeter(servers.pids), []
-            for _ in range(BROADCASTS):
+            for _ in range(FAN_OUT_DELIVERIES // members):
                 load.do("reset")
                 reports.append(load.do("broadcast"))
             time.sleep(FLUSH_S)
-            each_ms = meter.elapsed_s / BROADCASTS * 1e3
+            each_ms = meter.elapsed_s / len(reports) * 1e3
             figures = _cpu(
                 servers, {pid: (now - idle[pid]) * each_ms for pid, now in meter.cores().items()}, "ms"
             )
