@@ -99,6 +99,9 @@ def test_the_policy_covers_every_cell(tmp_path: Path) -> None:
                 assert "healthy" in await first_messages(service, workers[2], fail_on_disconnect=True)
                 assert await survivor(service, workers[4], fail_on_disconnect=True) == "healthy"
                 original, forwarded = await forward(service, ann, bob, cy)
+                await service.media.delete(forwarded)
+                await cells.settled()
+                await kvctl(cells, "check")
                 await kvctl(cells, "media", "delete", forwarded.uri, "--whole-file")
                 await assert_deleted(original)
             await cells.settled()

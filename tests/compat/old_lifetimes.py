@@ -70,6 +70,16 @@ async def delete_forwarded_file(client: Client, ann: str, bob: str, cy: str) -> 
     return await is_readable(client, media)
 
 
+async def delete_forward_and_file(client: Client, ann: str, bob: str, cy: str) -> bool:
+    media = await client.media.upload(ann, b"picture", mime_type="image/png")
+    await client.messages.send(ann, to=bob, media=media)
+    await client.messages.send(bob, to=cy, media=media, message_id="reported")
+    forward = (await client.messages.pull(cy, "phone")).deliveries[-1]
+    await client.messages.delete(bob, "reported", to=cy)
+    await client.media.delete(forward.message.media)
+    return await is_readable(client, media)
+
+
 async def wait_for_expiry(client: Client, user: str) -> None:
     """Returns when the node has processed the deadlines of everything that was sent with `TTL_S`."""
     await client.messages.send("ann", to=user, text="last", ttl_s=TTL_S + 1)
@@ -92,6 +102,7 @@ async def main(endpoints: str, tag: str) -> None:
         results = {
             "send with history to a full queue": await send_to_full_queue(client),
             "forwarded file is readable after deletion": await delete_forwarded_file(client, ann, bob, cy),
+            "the same after deleting the forward": await delete_forward_and_file(client, ann, bob, cy),
         }
         await expiry
         results["file is readable after its message"] = await is_readable(client, media)

@@ -23,6 +23,7 @@ LEGACY = {
     "message after 24 crashes": "healthy",
     "redriven after the ttl": 1,
     "forwarded file is readable after deletion": False,
+    "the same after deleting the forward": False,
 }
 STANDARD = {
     "file is readable after its message": False,
@@ -31,6 +32,7 @@ STANDARD = {
     "message after 24 crashes": "poison",
     "redriven after the ttl": 0,
     "forwarded file is readable after deletion": True,
+    "the same after deleting the forward": True,
 }
 
 

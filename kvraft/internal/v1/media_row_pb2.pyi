@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class MediaRow(_message.Message):
-    __slots__ = ("object_name", "mime_type", "size_bytes", "sha256", "create_ms", "expire_ms", "due_ms", "references", "withdrawn_create_ms", "file_name")
+    __slots__ = ("object_name", "mime_type", "size_bytes", "sha256", "create_ms", "expire_ms", "due_ms", "references", "withdrawn_create_ms", "file_name", "ended_forwards")
     OBJECT_NAME_FIELD_NUMBER: _ClassVar[int]
     MIME_TYPE_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -18,6 +18,7 @@ class MediaRow(_message.Message):
     REFERENCES_FIELD_NUMBER: _ClassVar[int]
     WITHDRAWN_CREATE_MS_FIELD_NUMBER: _ClassVar[int]
     FILE_NAME_FIELD_NUMBER: _ClassVar[int]
+    ENDED_FORWARDS_FIELD_NUMBER: _ClassVar[int]
     object_name: bytes
     mime_type: str
     size_bytes: int
@@ -28,7 +29,8 @@ class MediaRow(_message.Message):
     references: int
     withdrawn_create_ms: int
     file_name: str
-    def __init__(self, object_name: _Optional[bytes] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., create_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., references: _Optional[int] = ..., withdrawn_create_ms: _Optional[int] = ..., file_name: _Optional[str] = ...) -> None: ...
+    ended_forwards: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, object_name: _Optional[bytes] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., create_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., references: _Optional[int] = ..., withdrawn_create_ms: _Optional[int] = ..., file_name: _Optional[str] = ..., ended_forwards: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class MediaShareRow(_message.Message):
     __slots__ = ("revision", "readers", "group_id", "excluded", "is_unchecked")

@@ -118,10 +118,16 @@ def delete(space: UserSpace, request: media_pb2.DeleteMediaRequest) -> media_pb2
     if row is not None:
         remove(space, file, row)
         return media_pb2.DeleteMediaResponse(deleted=not row.withdrawn_create_ms)
-    if (forward := media_links.of_forward(space.foreign, request.user_id, request.media_id)) is None:
+    caller = space.space.caller
+    is_whole = request.whole_file or (policy.is_legacy(space) and not caller.name.startswith(END_USER))
+    may_have_ended = is_whole and space.level >= features.FORWARDED_FILE_DELETION
+    forward = media_links.of_forward(
+        space.foreign, request.user_id, request.media_id, may_have_ended=may_have_ended
+    )
+    if forward is None:
         return media_pb2.DeleteMediaResponse()
-    (link_key, link), caller = forward, space.space.caller
-    if request.whole_file or (policy.is_legacy(space) and not caller.name.startswith(END_USER)):
+    link_key, link = forward
+    if is_whole:
         owner_id = keys.owner_of_row(link.file)
         if not rbac.may_write_user(space.state, caller, owner_id):
             return Failed(Reason.FORBIDDEN)
@@ -184,6 +190,8 @@ def remove(space: UserSpace, file: bytes, row: MediaRow) -> None:
         space.delete(row_key, stored)
         if message := row_key[len(file) :]:
             unlink(space, file, message, row.object_name)
+    for message in row.ended_forwards:
+        unlink(space, file, message, row.object_name)
     if row.due_ms:
         timers.delete(space, row.due_ms, media_rows.TAG, file)
     space.delete(media_rows.OBJECTS + row.object_name, keys.NO_ROW)

@@ -60,7 +60,9 @@ class MediaCheck:
             return
         if self._report.is_sharded or media_rows.is_sweep(row_key):
             return
-        if self._get(media_rows.decode_link(row).file + media_rows.message_of_link(row_key)) is None:
+        link, message = media_rows.decode_link(row), media_rows.message_of_link(row_key)
+        file = read_row(MediaRow.FromString, self._get(link.file) or b"") if link.is_withdrawn else None
+        if self._get(link.file + message) is None and (file is None or message not in file.ended_forwards):
             self._report.found(MISPLACED_INDEX, _SUBJECT, f"link {row_key.hex()} has no share")
 
     def finish_user(self) -> None:

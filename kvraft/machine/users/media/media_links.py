@@ -46,12 +46,14 @@ def _find(state: StateReader, message: bytes, revision: int) -> tuple[bytes, Med
     return None if link is None or link.is_withdrawn else (row_key, link)
 
 
-def of_forward(state: StateReader, user_id: str, media_id: str) -> tuple[bytes, MediaLinkRow] | None:
-    """Returns the link that the IDs in the URI of a forward name, unless its share has ended."""
+def of_forward(
+    state: StateReader, user_id: str, media_id: str, *, may_have_ended: bool = False
+) -> tuple[bytes, MediaLinkRow] | None:
+    """Returns the link that the IDs in the URI of a forward name."""
     message = media_rows.forwarding_message(media_id)
     for row_key, link in () if message is None else links_of(state, message):
         sender = media_rows.pseudonym(media_rows.object_of_link(row_key), user_id)
-        if link.share.readers[:1] == [sender] and not link.is_withdrawn:
+        if link.share.readers[:1] == [sender] and (may_have_ended or not link.is_withdrawn):
             return row_key, link
     return None
 
@@ -92,7 +94,7 @@ def _unlink(space: UserSpace, _: object, effect: Effect) -> None:
 
 
 def withdraw(space: UserSpace, row_key: bytes, link: MediaLinkRow, revision: int) -> None:
-    """Ends the share of the message with this revision. The file's `media_unlink` then deletes the link."""
+    """Ends the share of the message with this revision. The file decides when the link is deleted."""
     if link.share.revision == revision:
         link.is_withdrawn = True
         _put(space, row_key, link, 0)

@@ -32,14 +32,15 @@ def of_link(row_key: bytes, row: bytes) -> Share | None:
 
 
 def find(state: StateReader, share: Share) -> tuple[MediaLinkRow | None, MediaShareRow | None]:
-    """Returns the link, and the file's copy of its share."""
-    link = state.get(media_rows.link_key(share.message, share.object_name))
+    """Returns the link, and the file's copy of its share. One of `ended_forwards` has neither."""
+    row = state.get(media_rows.link_key(share.message, share.object_name))
+    link = None if row is None else media_rows.decode_link(row)
     file, copy = media_rows.find(state, share.file), state.get(share.file + share.message)
-    is_stored = copy is not None and file is not None and file.object_name == share.object_name
-    return (
-        None if link is None else media_rows.decode_link(link),
-        MediaShareRow.FromString(copy or b"") if is_stored else None,
-    )
+    if file is None or file.object_name != share.object_name:
+        return link, None
+    if link is not None and link.is_withdrawn and share.message in file.ended_forwards:
+        link = None
+    return link, None if copy is None else MediaShareRow.FromString(copy)
 
 
 def agree(share: Share, link: MediaLinkRow | None, copy: MediaShareRow | None) -> bool:

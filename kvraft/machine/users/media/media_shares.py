@@ -253,6 +253,8 @@ def _add_share(space: UserSpace, _: object, effect: Effect) -> None:
     previous = space.get(share.file + share.message)
     space.put(share.file + share.message, share.row.SerializeToString(deterministic=True), previous)
     if previous is None:
+        if share.message in row.ended_forwards:  # a restore has brought back its message
+            row.ended_forwards.remove(share.message)
         if row.withdrawn_create_ms:
             media.set_withdrawn(space, share.file, row, is_withdrawn=False)
         row.references += 1
@@ -280,17 +282,31 @@ def _remove_share(space: UserSpace, _: object, effect: Effect) -> None:
     row, share = media_rows.find(space.state, file), space.get(file + digest)
     if row is None or share is None:
         return
-    if MediaShareRow.FromString(share).revision != effect.body.row.revision:
+    stored = MediaShareRow.FromString(share)
+    if stored.revision != effect.body.row.revision:
         return  # of another message with the same ID
     if row.references == 1 and (space.shards is None or space.level < features.CROSS_CELL_MEDIA):
         media.remove(space, file, row)
         return
-    media.unlink(space, file, digest, row.object_name)
+    _release_link(space, file, row, digest, stored)
     space.delete(file + digest, share)
     row.references -= 1
     if not row.references:
         media.set_withdrawn(space, file, row, is_withdrawn=True)
     media.put(space, file, row, row.due_ms if row.references else space.clock_ms + WITHDRAWN_MS)
+
+
+def _release_link(space: UserSpace, file: bytes, row: MediaRow, message: bytes, share: MediaShareRow) -> None:
+    """Deletes the link of a share that has ended, or lists it in `row.ended_forwards`."""
+    is_forward = media_rows.accept_ms_of(message) and share.readers[:1] != [
+        _digest(row, keys.owner_of_row(file))
+    ]
+    if is_forward and space.level >= features.FORWARDED_FILE_DELETION:
+        row.ended_forwards.append(message)
+        if len(row.ended_forwards) <= MEDIA_REFERENCES_MAX:
+            return
+        message = row.ended_forwards.pop(0)
+    media.unlink(space, file, message, row.object_name)
 
 
 def _digest(row: MediaRow, user_id: str) -> bytes:

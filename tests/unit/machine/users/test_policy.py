@@ -15,6 +15,7 @@ from kvraft.machine.cells import copies
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users.core import keys, policy
 from kvraft.machine.users.core.space import Touched, UserSpace
+from kvraft.machine.users.media import media_shares
 from kvraft.v1 import auth_pb2, contact_pb2, media_pb2, message_pb2, operation_pb2
 from kvraft.v1.admin_pb2 import LIFETIME_POLICY_LEGACY as LEGACY
 from kvraft.v1.admin_pb2 import LIFETIME_POLICY_STANDARD as STANDARD
@@ -164,6 +165,32 @@ def test_deleting_a_forwarded_file_needs_permission_on_its_owner(
     user_id, media_id = media_uris.parse(store.receive("cy"))
     result = store.do("delete_media", media_pb2.DeleteMediaRequest(user_id=user_id, media_id=media_id), "p")
     assert (result != Reason.FORBIDDEN, store.is_gone()) == (is_allowed, is_allowed)
+
+
+@pytest.mark.parametrize("chosen", [LEGACY, STANDARD])
+def test_the_uris_of_the_latest_deleted_forwards_still_delete_the_file(
+    store: Store, chosen: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def delete(uri: str) -> bool:
+        user_id, media_id = media_uris.parse(uri)
+        request = media_pb2.DeleteMediaRequest(
+            user_id=user_id, media_id=media_id, whole_file=chosen == STANDARD
+        )
+        return store.do("delete_media", request).deleted
+
+    monkeypatch.setattr(media_shares, "MEDIA_REFERENCES_MAX", 2)
+    choose(store, chosen)
+    store.send(media=REF)
+    uris = []
+    for name in "abc":
+        store.send(name, sender_id="bob", user_id="cy", media=REF)
+        uris.append(store.receive("cy"))
+        store.do(
+            "delete_message", message_pb2.DeleteMessageRequest(message_id=name, sender_id="bob", user_id="cy")
+        )
+        assert (store.readers_of(uris[-1]), store.findings()) == (set(), [])
+    assert [delete(each) for each in uris] == [False, True, False]
+    assert store.is_gone()
 
 
 @pytest.mark.parametrize(("chosen", "expected"), [(LEGACY, "m"), (STANDARD, "")])
