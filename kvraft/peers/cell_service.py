@@ -18,7 +18,7 @@ from kvraft.api.reasons import Reason
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1 import cell_peer_pb2, cell_peer_pb2_grpc
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import shards
+from kvraft.machine import features, shards
 from kvraft.machine.cells import restores
 from kvraft.node import ephemeral
 from kvraft.node.serving import Serving
@@ -91,7 +91,9 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
             if not cells.is_sharded:
                 raise _refused(f"the nodes of cell {cells.cell_id} are empty; restore the cell first")
             self._check_ready(needs_leader=True)
+            supported = [each.build.level_max for each in node.members.records if each.build.version]
             response = cell_peer_pb2.RejoinResponse(
+                feature_level_max=min(supported, default=features.LATEST),
                 is_waiting=cells.identity.is_waiting,
                 incarnation=restores.incarnation_of(node.state, cells.cell_id),
                 is_approved=cells.identity.is_rejoin_approved,

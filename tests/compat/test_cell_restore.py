@@ -25,6 +25,23 @@ async def at_level(cells: Cells, level: int) -> None:
     await eventually(is_reached, f"both cells are at feature level {level}")
 
 
+async def assert_old_nodes_cannot_rejoin(cells: Cells, old: Tree) -> None:
+    """They would drop the sender's copy of every message from another cell."""
+
+    async def restart(programs: dict, level: int) -> None:
+        async def is_recorded() -> bool:
+            return [each.members[0].feature_level_max for each in await cells[1].statuses()] == [level]
+
+        await cells[1].kill(1)
+        cells[1].programs = programs
+        cells[1].start(1)
+        await eventually(is_recorded, "the cell has recorded its node's version")
+
+    await restart({1: ["released_node.py", str(old.path)]}, old.level)
+    assert "do not all support feature level" in await kvctl(cells, "cell", "rejoin", "1", exit_code=1)
+    await restart({}, features.LATEST)
+
+
 @pytest.mark.parametrize("lost", [0, 1])
 @pytest.mark.parametrize("old", since("0.3.0"))
 def test_a_cell_rejoins_from_a_backup_of_an_earlier_release(
@@ -51,6 +68,8 @@ def test_a_cell_rejoins_from_a_backup_of_an_earlier_release(
             await cells[lost].kill(1)
             async with cells.stack:
                 await restore(cells, saved, lost, same_addresses=True)
+                if (old, lost) == ("0.4.0", 1):
+                    await assert_old_nodes_cannot_rejoin(cells, releases[old])
                 await rejoin(cells, lost, at=1 - lost)
                 await at_level(cells, features.LATEST)
                 async with cells.client() as later:

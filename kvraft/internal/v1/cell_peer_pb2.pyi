@@ -286,18 +286,20 @@ class RejoinRequest(_message.Message):
     def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., approve: _Optional[bool] = ..., cells: _Optional[_Iterable[_Union[_cell_pb2_1.Cell, _Mapping]]] = ...) -> None: ...
 
 class RejoinResponse(_message.Message):
-    __slots__ = ("reply", "is_waiting", "incarnation", "is_approved", "shards")
+    __slots__ = ("reply", "is_waiting", "incarnation", "is_approved", "shards", "feature_level_max")
     REPLY_FIELD_NUMBER: _ClassVar[int]
     IS_WAITING_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
     IS_APPROVED_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
+    FEATURE_LEVEL_MAX_FIELD_NUMBER: _ClassVar[int]
     reply: CellReply
     is_waiting: bool
     incarnation: int
     is_approved: bool
     shards: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., is_waiting: _Optional[bool] = ..., incarnation: _Optional[int] = ..., is_approved: _Optional[bool] = ..., shards: _Optional[_Iterable[int]] = ...) -> None: ...
+    feature_level_max: int
+    def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., is_waiting: _Optional[bool] = ..., incarnation: _Optional[int] = ..., is_approved: _Optional[bool] = ..., shards: _Optional[_Iterable[int]] = ..., feature_level_max: _Optional[int] = ...) -> None: ...
 
 class BackUpRequest(_message.Message):
     __slots__ = ("envelope", "partial_id")
