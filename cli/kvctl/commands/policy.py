@@ -69,7 +69,7 @@ def set_(settings: Settings, *, name: str, no_quotas: bool, dry_run: bool, yes: 
         preview = _preview(settings, client) if (current, name) == ("legacy", "standard") else None
         counts = {} if preview is None else asdict(preview)
         summary = "Nothing is deleted." if preview is None else _summary(preview)
-        quotas = "\nAll quotas are disabled." * no_quotas
+        quotas = "\nAll quotas would be disabled." * no_quotas
         if dry_run:
             show(settings, {"policy": current, **counts}, summary + quotas)
             return
@@ -112,7 +112,7 @@ def _summary(preview: LifetimePolicyPreview) -> str:
         "The standard policy deletes:\n"
         f"  dead letters whose message has expired: {preview.expired_dead_letters:,}\n"
         f"  other dead letters, when their message expires: {preview.other_dead_letters:,}\n"
-        "  files, when their last message leaves the history: "
+        "  files, when their last message leaves the history or loses its group: "
         f"up to {preview.attached_files:,} ({size_text(preview.attached_file_bytes)})\n"
         "Later messages also expire with their history's max_age, and their files with them."
     )
