@@ -78,11 +78,12 @@ def test_both_halves_of_the_suite_run_if_one_fails(half: str) -> None:
 def test_ci_runs_and_reports_every_step(tmp_path: Path, failing: str) -> None:
     stubs = {
         ".ci/tools": "",
+        "bin/git": "",
         "bin/make": 'test "$KVRAFT_TEST_STRICT" = 1 && test "$1" != "$FAIL"',
         ".venv/bin/python": 'shift 2; exec "$@"',
     }
     for name, script in stubs.items():
-        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / name).chmod(0o755)
     shutil.copy(ROOT / ".ci" / "run", ".ci")

@@ -122,7 +122,7 @@ def test_a_reader_yields_to_other_sessions(site: Site) -> None:
             lease = site.open_session("dan")
 
 
-@pytest.mark.nightly
+@pytest.mark.acceptance
 @pytest.mark.parametrize(
     ("user", "end"),
     [

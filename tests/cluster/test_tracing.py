@@ -11,6 +11,7 @@ import pytest
 
 from kvraft.v1 import kv_pb2, kv_pb2_grpc
 from tests.cluster.collector import Collector, Span
+from tests.cluster.devices import Device, text
 from tests.cluster.fronts import front
 from tests.cluster.harness import Cluster, run
 
@@ -87,3 +88,29 @@ def test_a_trace_goes_through_a_gateway_whichever_way_its_call_takes(tmp_path: P
     calls = [span for span in collector.spans if span.name[0].isupper()]
     assert sorted(span.name for span in calls) == ["Pipeline.reads", "Pipeline.writes", *["Range"] * 20]
     assert len({span.trace_id for span in calls}) == len(calls)
+
+
+def test_the_write_of_a_device_has_a_trace_and_the_stages_of_a_slow_call(tmp_path: Path) -> None:
+    async def story(collector: Collector) -> str:
+        flags = [f"--tracing-endpoint={collector.url}", "--tracing-ratio=1", "--slow-call-ms=1"]
+        async with Cluster(tmp_path, nodes=1, flags=flags) as cluster:
+            await cluster.leader()
+            with (
+                front(cluster.members[1].client_address) as gateway,
+                Device(gateway.address, "", user_id="ann", device_id="phone") as phone,
+            ):
+                phone.ready()
+                calls = [phone.start(text("ann", str(each), payload=bytes(60_000))) for each in range(10)]
+                assert all(phone.result(each).header.revision for each in calls)
+            cluster.signal(1, signal.SIGTERM)
+            assert await cluster.ended(1) == 0
+            return cluster.log(1)
+
+    with Collector() as collector:
+        log = asyncio.run(story(collector))
+    sends = {span.span_id for span in collector.spans if span.name == "SendMessage"}
+    assert len(sends) == 10
+    assert sends & {span.parent_id for span in collector.spans if span.name == "write log"}
+    slow = next(line for line in log.splitlines() if "slow call" in line and "SendMessage" in line)
+    assert "committed_ms=" in slow
+    assert "client=ipv4:" in slow
