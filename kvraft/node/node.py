@@ -204,6 +204,7 @@ class Node:
             on_answer=partial(self._on_unrouted, command, route, on_answer),
             work=work,
             traces=traces,
+            stream=options.order,
         )
 
     def _on_unrouted(

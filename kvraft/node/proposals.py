@@ -15,6 +15,9 @@ A later group proves a loss because order is preserved: a term has one leader, w
 arrive and ignores a follower's stream once that follower has opened the next. If no later group is due, an
 empty one is sent as a probe.
 
+A command that would reach a new leader ahead of an earlier one of its `Waiter.stream` fails as not applied,
+so that its caller can retry both in order.
+
 Expensive commands (`kvraft.node.estimate`) have their own queue, and their total work in flight is limited. A
 put therefore does not wait behind 1,000 sends to a large group. Concurrent writes may be reordered by this.
 """
@@ -77,6 +80,8 @@ class Waiter:
     """Its estimated cost (`kvraft.node.estimate`)."""
     traces: tuple[str, ...] = ()
     """The trace parents of its calls (`kvraft.node.trail`)."""
+    stream: object = None
+    """Identifies the device or Pipeline stream whose order it keeps, if any."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,6 +196,8 @@ class Proposals:
         waiting."""
         waiters: list[Waiter] = []
         size_bytes = 0
+        if term != self._applied_term:
+            self._fail_followers(self._before(term))
         while self._waiting or self._may_take_heavy:
             queue = self._waiting or self._heavy
             size_bytes += len(queue[0].command)
@@ -252,8 +259,24 @@ class Proposals:
         if term == self._applied_term:
             return
         self._applied_term = term
-        for group in [group for group in self._pending.values() if group.term < term]:
+        lost = self._before(term)
+        for group in lost:
             self._finish(group, errors.not_applied())
+        self._fail_followers(lost)
+
+    def _before(self, term: Term) -> list[PendingGroup]:
+        return [group for group in self._pending.values() if group.term < term]
+
+    def _fail_followers(self, groups: Sequence[PendingGroup]) -> None:
+        """Fails the waiting commands of the streams that have one in these groups."""
+        streams = {waiter.stream for group in groups for waiter in group.waiters} - {None}
+        while streams and (
+            followers := [each for each in (*self._waiting, *self._heavy) if each.stream in streams]
+        ):
+            self._waiting = deque(each for each in self._waiting if each.stream not in streams)
+            self._heavy = deque(each for each in self._heavy if each.stream not in streams)
+            for waiter in followers:  # a callback may submit the next
+                self._answer(waiter, errors.not_applied())
 
     def skipped(self) -> None:
         """Handles the installation of a snapshot, which may contain pending groups."""

@@ -137,9 +137,10 @@ class Replica:
         on_answer: OnAnswer,
         work: int = 0,
         traces: tuple[str, ...] = (),
+        stream: object = None,
     ) -> None:
         """Takes a client's write. `on_answer` is called once, now or in a later turn. `work`: about how much
-        it is, if whoever calls knows (0: it is estimated). `traces`: those that follow it."""
+        it is, if whoever calls knows (0: it is estimated). `traces`, `stream`: see `Waiter`."""
         if self.stopping:
             on_answer(errors.shutting_down())
         elif self.fence.refusal is not None:
@@ -149,7 +150,7 @@ class Replica:
         else:
             self._expect_requests(now_ms)
             work = work or estimate(self.state, command)
-            self.proposals.accept(Waiter(command, grows_state, now_ms, on_answer, work, traces))
+            self.proposals.accept(Waiter(command, grows_state, now_ms, on_answer, work, traces, stream))
 
     def read(self, *, now_ms: int, on_fresh: OnFresh) -> None:
         """Takes a client's linearizable read: `on_fresh(None)` is called when the state may be read."""

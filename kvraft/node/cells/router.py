@@ -432,6 +432,7 @@ class Write:
                 on_answer=partial(self._step, self._on_proposed, cell_id, parts),
                 work=self._work * len(parts) // len(self._parts),
                 traces=self._traces,
+                stream=self._options.order,
             )
             if not self._is_starting:
                 node.gather()

@@ -5,13 +5,15 @@ from kvraft.rpc.direct_writes cimport DirectWrite
 @cython.final
 cdef class _Writes:
     cdef Py_ssize_t count
-    cdef bint is_heavy
+    cdef bint is_heavy, is_interrupted
     cdef object options
 
-@cython.final
 cdef class _Write(DirectWrite):
     cdef object _meter, _running, _variables, call_id, device
+    cdef _Writes siblings
 
+    cdef join(self, _Writes siblings)
+    cpdef bint is_cancelled(self) except -1
     cdef begin(self, device, call_id, meter)
     cdef end(self, outcome, stages)
 

@@ -27,7 +27,7 @@ from kvraft.rpc.devices.device import Device
 from kvraft.rpc.devices.host import DeviceHost
 from kvraft.rpc.devices.output import Event
 from kvraft.rpc.direct_writes import DirectWrite
-from kvraft.rpc.meters import SUCCEEDED, CallMeter
+from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED, CallMeter
 from kvraft.rpc.registry import client_services
 from kvraft.rpc.rules import invalid
 from kvraft.rpc.writes import needs_no_task
@@ -48,17 +48,19 @@ class _Method(NamedTuple):
 class _Writes:
     """The writes that one device has in flight."""
 
-    __slots__ = ("count", "is_heavy", "options")
+    __slots__ = ("count", "is_heavy", "is_interrupted", "options")
 
     def __init__(self) -> None:
         self.count = 0
         self.is_heavy = False
         """Expensive commands have a queue of their own, which later ones must join to stay behind them."""
+        self.is_interrupted = False
+        """Whether the gateway may retry one of them, which those not yet proposed must not overtake."""
         self.options = ListOptions(Order())
 
 
 class _Write(DirectWrite):
-    __slots__ = ("_meter", "_running", "_variables", "call_id", "device")
+    __slots__ = ("_meter", "_running", "_variables", "call_id", "device", "siblings")
 
     def begin(self, device: Device, call_id: int, meter: CallMeter) -> None:
         """Counts the call. Only one that may be traced or is slow needs the context variables of a task."""
@@ -69,6 +71,17 @@ class _Write(DirectWrite):
         else:
             self._running = self._variables.run(meter.begin, tuple)
             self.traces = self._variables.get(TRACES, ())
+
+    def join(self, siblings: _Writes) -> None:
+        """Orders it behind its device's other writes."""
+        self.siblings, self.options = siblings, siblings.options
+        siblings.count += 1
+        siblings.is_heavy = siblings.is_heavy or self.work >= HEAVY_WORK_MIN
+        if siblings.is_heavy:
+            self.work = max(self.work, HEAVY_WORK_MIN)
+
+    def is_cancelled(self) -> bool:
+        return self.siblings.is_interrupted
 
     def end(self, outcome: str, stages: Stages) -> None:
         took_s = time.perf_counter() - (self._running.began_s or 0)
@@ -153,26 +166,24 @@ class DeviceCalls:
         writes = self._writes.get(device)
         if writes is None:
             writes = self._writes[device] = _Writes()
-        writes.count += 1
-        writes.is_heavy = writes.is_heavy or write.work >= HEAVY_WORK_MIN
-        write.options = writes.options
-        if writes.is_heavy:
-            write.work = max(write.work, HEAVY_WORK_MIN)
+        write.join(writes)
         device.unfinished += 1
 
     def _on_ended(self, ended: list[_Write], outcomes: Sequence[Outcome | None], stages: Stages) -> None:
         (write,), (outcome,) = ended, outcomes
-        assert outcome is not None, "a device cannot cancel a write"
-        device = write.device
-        writes = self._writes[device]
+        device, writes = write.device, write.siblings
         writes.count -= 1
         if not writes.count:
             del self._writes[device]
-        if isinstance(response := write.response(outcome, self._host.headers.encoded()), bytes):
+        if outcome is None:  # without a result, the gateway knows that it was not executed
+            write.end(GIVEN_UP, stages)
+        elif isinstance(response := write.response(outcome, self._host.headers.encoded()), bytes):
             device.carrier.output.response(device.handle, write.call_id, response)
             write.end(SUCCEEDED, stages)
         else:
             write.end(self._fail(device, write.call_id, response), stages)
+            if isinstance(outcome, RequestError) and not device.is_open:
+                writes.is_interrupted = True
         device.finish()
 
     def _fail(self, device: Device, call_id: int, error: Exception) -> str:

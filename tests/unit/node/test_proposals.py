@@ -267,3 +267,27 @@ def test_a_question_alone_is_not_asked_again(client: Client) -> None:
     client.proposals.take_group(T1, LOSS_SUSPECTED_MS)
     client.proposals.applied(group.group_id, [answer(1)])
     assert not client.proposals.suspects_loss(T1, 10 * LOSS_SUSPECTED_MS)
+
+
+@pytest.mark.parametrize("is_loss_known", [False, True])
+def test_a_command_does_not_overtake_an_earlier_one_of_its_stream_at_a_new_leader(
+    is_loss_known: bool,
+) -> None:
+    proposals, failed = Proposals(NodeSettings(), first_group_id=1), {}
+
+    def accept(name: bytes, stream: str | None) -> None:
+        proposals.accept(
+            Waiter(name, True, 0, lambda error: failed.update({name: error.applied}), stream=stream)
+        )
+
+    accept(b"first", "phone")
+    accept(b"unary", None)
+    proposals.take_group(Term(1), 0)
+    for name, stream in ((b"second", "phone"), (b"other", "tablet"), (b"later unary", None)):
+        accept(name, stream)
+    if is_loss_known:
+        proposals.term_applied(Term(2))
+    assert proposals.take_group(Term(2), 0).commands == (b"other", b"later unary")
+    proposals.term_applied(Term(2))
+    assert failed == {b"first": "no", b"unary": "no", b"second": "no"}
+    assert proposals.in_flight == 2
