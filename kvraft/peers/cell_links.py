@@ -216,8 +216,11 @@ class CellLinks:
     async def connect(self, cell_id: int) -> tuple[str, Callee]:
         """Returns a node of a cell that accepts connections. Raises RequestError."""
         cell, started_s, had_patience = self._cell(cell_id), time.monotonic(), self._patience_s(cell_id) > 0
-        for _ in cell.addresses:
-            address = cell.preferred = cell.preferred or cell.addresses[0]
+        tried: set[str] = set()
+        while untried := [each for each in self._cell(cell_id).addresses if each not in tried]:
+            cell.preferred = cell.preferred or untried[0]
+            address = cell.preferred if cell.preferred in untried else untried[0]  # other calls change it
+            tried.add(address)
             try:
                 callee = await self._callee(address)
             except (TimeoutError, grpc.aio.BaseError):
@@ -279,8 +282,10 @@ class CellLinks:
     def note_failure(self, cell_id: int, address: str, started_s: float | None = None) -> None:
         """Makes the next call to a cell try another node. `started_s`: when a call without a reply began."""
         cell = self._cell(cell_id)
+        if address not in cell.addresses:
+            return
         cell.failing_since_s = cell.failing_since_s or max(cell.replied_s, started_s or time.monotonic())
-        if cell.preferred == address and address in cell.addresses:
+        if cell.preferred == address:
             cell.preferred = cell.addresses[(cell.addresses.index(address) + 1) % len(cell.addresses)]
 
     def _cell(self, cell_id: int) -> _Cell:
@@ -291,6 +296,8 @@ class CellLinks:
         cell.shard_map, found = shard_map, directory.find_cell(shard_map, cell_id)
         listed = [] if found is None else [member.peer_address for member in found.members]
         if listed != cell.listed:
+            if not set(listed) <= set(cell.addresses):
+                cell.failing_since_s = None  # the new nodes have not been tried
             cell.listed = cell.addresses = listed
             cell.preferred = cell.preferred if cell.preferred in listed else ""
         return cell

@@ -151,6 +151,7 @@ class Messenger:
         for each in await listed("History.ListConversations", "conversations"):
             talk = {field: each[field] for field in ("peer_id", "group_id") if field in each}
             name = " ".join(talk.values())
+            assert not each.get("unavailable"), f"the cell of {name} counts as unavailable"
             entries = await listed("History.ListHistory", "entries", **talk, page_size=1_000)
             seen[f"history: {name}"] = [[_described(entry["message"]), entry["deleted"]] for entry in entries]
             markers = await listed("History.GetConversation", "read_markers", **talk)

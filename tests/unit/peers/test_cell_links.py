@@ -1,4 +1,4 @@
-"""Waiting for another cell to accept a tunnel, in simulated time."""
+"""Connecting to another cell and waiting for it to accept a tunnel, in simulated time."""
 
 from __future__ import annotations
 
@@ -52,3 +52,30 @@ def test_a_tunnel_fails_when_the_node_accepts_none() -> None:
 def test_a_restored_cell_without_addresses_names_the_remedy() -> None:
     with pytest.raises(RequestError, match="kvctl cell add"):
         asyncio.run(links_to({"cell_id": 1}).connect(1))
+
+
+def cell_at(*addresses: str) -> dict:
+    return {"cell_id": 1, "members": [{"peer_address": each} for each in addresses]}
+
+
+def test_failures_at_former_addresses_do_not_count_against_a_cell() -> None:
+    links = links_to(cell := cell_at("old:1"))
+    links.note_failure(1, "old:1")
+    assert links.failing_since_s(1) is not None
+    cell.update(cell_at("new:1"))
+    assert links.failing_since_s(1) is None
+    links.note_failure(1, "old:1")  # a call that was in progress
+    assert links.failing_since_s(1) is None
+
+
+def test_a_call_tries_every_node_although_other_calls_change_the_preferred_one() -> None:
+    links = links_to(cell_at("dead:1", "dead:2", "refusing:3"))
+
+    async def callee(address: str) -> None:
+        if address.startswith("dead"):
+            for each in ("dead:1", "dead:2", "refusing:3"):
+                links.note_failure(1, each)
+            raise TimeoutError
+
+    links._callee = callee
+    assert asyncio.run(links.connect(1))[0] == "refusing:3"
