@@ -146,7 +146,7 @@ class Leading:
         """Gives the requests of this node's clients to the node that leads."""
         replica = self._replica
         term = replica.raft.term
-        while replica.proposals.has_waiting or replica.proposals.suspects_loss(term, now_ms):
+        while replica.proposals.must_forward(term, now_ms):
             group = replica.proposals.take_group(term, now_ms)
             request = ForwardedGroup(
                 group_id=group.group_id,

@@ -16,7 +16,8 @@ arrive and ignores a follower's stream once that follower has opened the next. I
 empty one is sent as a probe.
 
 A command that would reach a new leader ahead of an earlier one of its `Waiter.stream` fails as not applied,
-so that its caller can retry both in order.
+so that its caller can retry both in order. A follower forwards one group of a stream at a time, because that
+group may be lost or refused while the next arrives.
 
 Expensive commands (`kvraft.node.estimate`) have their own queue, and their total work in flight is limited. A
 put therefore does not wait behind 1,000 sends to a large group. Concurrent writes may be reordered by this.
@@ -29,6 +30,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import takewhile
+from operator import attrgetter
 
 from google.protobuf.message import DecodeError
 
@@ -82,6 +84,8 @@ class Waiter:
     """The trace parents of its calls (`kvraft.node.trail`)."""
     stream: object = None
     """Identifies the device or Pipeline stream whose order it keeps, if any."""
+    number: int = 0
+    """Its position among the commands that `Proposals` has accepted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,8 +119,10 @@ class Proposals:
     """The waiting and pending commands of one node."""
 
     __slots__ = (
+        "_accepted",
         "_applied_term",
         "_heavy",
+        "_held",
         "_next_group_id",
         "_pending",
         "_pending_work",
@@ -135,7 +141,9 @@ class Proposals:
         self._waiting: deque[Waiter] = deque()
         self._heavy: deque[Waiter] = deque()
         """The expensive waiting commands. `_waiting` has the others."""
-        self._waiting_bytes = 0
+        self._held: list[Waiter] = []
+        """Those that wait for a pending group of their stream, and are in neither queue."""
+        self._accepted = self._waiting_bytes = 0
         self._pending: dict[int, PendingGroup] = {}
         self._pending_work = 0
         """The total work of the expensive pending commands."""
@@ -159,6 +167,11 @@ class Proposals:
         return bool(self._pending)
 
     @property
+    def has_held(self) -> bool:
+        """Whether a command waits for a pending group of its stream."""
+        return bool(self._held)
+
+    @property
     def _may_take_heavy(self) -> bool:
         if not self._heavy:
             return False
@@ -176,11 +189,18 @@ class Proposals:
             waiter.on_answer(errors.overloaded(f"{self.in_flight} commands are already pending on this node"))
             return
         self.in_flight += 1
+        self._accepted = waiter.number = self._accepted + 1
         self._waiting_bytes += len(waiter.command)
         self._queue_of(waiter).append(waiter)
 
     def _queue_of(self, waiter: Waiter) -> deque[Waiter]:
         return self._heavy if waiter.work >= HEAVY_WORK_MIN else self._waiting
+
+    def must_forward(self, term: Term, now_ms: int) -> bool:
+        """Returns whether a follower has a group to send. Holds back the streams that have a pending one."""
+        if self._pending and self.has_waiting:
+            self._held += self._take_followers(list(self._pending.values()))
+        return self.has_waiting or self.suspects_loss(term, now_ms)
 
     def suspects_loss(self, term: Term, now_ms: int) -> bool:
         """Returns whether a probe is due, because a group for the leader of `term` may have been lost."""
@@ -215,7 +235,7 @@ class Proposals:
         return group
 
     def put_back(self, group_id: int) -> None:
-        """Requeues, at the front, the commands of a group that will never be applied."""
+        """Requeues the commands of a group that will never be applied."""
         group = self._pending.get(group_id)
         if group is not None:
             self._requeue(group, group.waiters)
@@ -251,7 +271,7 @@ class Proposals:
         for waiter, answer in zip(group.waiters, answers, strict=True):
             self._answer(waiter, answer)
         self.given_ms = -1
-        for earlier in reversed(lost):
+        for earlier in lost:
             self.put_back(earlier.group_id)
 
     def term_applied(self, term: Term) -> None:
@@ -269,14 +289,17 @@ class Proposals:
 
     def _fail_followers(self, groups: Sequence[PendingGroup]) -> None:
         """Fails the waiting commands of the streams that have one in these groups."""
-        streams = {waiter.stream for group in groups for waiter in group.waiters} - {None}
-        while streams and (
-            followers := [each for each in (*self._waiting, *self._heavy) if each.stream in streams]
-        ):
-            self._waiting = deque(each for each in self._waiting if each.stream not in streams)
-            self._heavy = deque(each for each in self._heavy if each.stream not in streams)
+        while followers := self._take_followers(groups):
             for waiter in followers:  # a callback may submit the next
                 self._answer(waiter, errors.not_applied())
+
+    def _take_followers(self, groups: Sequence[PendingGroup]) -> list[Waiter]:
+        streams = {waiter.stream for group in groups for waiter in group.waiters} - {None}
+        followers = [each for each in (*self._waiting, *self._heavy) if each.stream in streams]
+        if followers:
+            self._waiting = deque(each for each in self._waiting if each.stream not in streams)
+            self._heavy = deque(each for each in self._heavy if each.stream not in streams)
+        return followers
 
     def skipped(self) -> None:
         """Handles the installation of a snapshot, which may contain pending groups."""
@@ -308,19 +331,29 @@ class Proposals:
 
     def fail_waiting(self, error: RequestError) -> None:
         """Fails every command that has not been sent to a leader."""
+        self._release()
         for queue in (self._waiting, self._heavy):
             while queue:
                 self._answer(queue.popleft(), error)
 
     def _requeue(self, group: PendingGroup, waiters: Sequence[Waiter]) -> None:
-        """Forgets a group, and requeues these of its commands at the front."""
+        """Forgets a group, and requeues these of its commands."""
+        self._held += waiters
         self._forget(group)
-        for waiter in reversed(waiters):
-            self._queue_of(waiter).appendleft(waiter)
 
     def _forget(self, group: PendingGroup) -> None:
         del self._pending[group.group_id]
         self._pending_work -= group.heavy_work
+        if self._held:
+            self._release()
+
+    def _release(self) -> None:
+        """Returns the held commands to the queues, in the order in which they were accepted."""
+        waiters = sorted((*self._held, *self._waiting, *self._heavy), key=attrgetter("number"))
+        for each in (self._held, self._waiting, self._heavy):
+            each.clear()
+        for waiter in waiters:
+            self._queue_of(waiter).append(waiter)
 
     def _finish(self, group: PendingGroup, error: RequestError) -> None:
         self._forget(group)

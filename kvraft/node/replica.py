@@ -355,7 +355,10 @@ class Replica:
         self.deliveries.look(now_ms, has_company=take_requests and self.proposals.has_waiting)
         if take_requests and self._leading.has_requests(now_ms):
             self._pass_on_requests(now_ms, wall_ms)
+        had_held = self.proposals.has_held
         self._carry_out(raft.take_ready(may_apply=not self.applying and self.has_memory), now_ms)
+        if had_held and take_requests and not self.leads:
+            self._pass_on_requests(now_ms, wall_ms)
         self._clock.follow(self.machine.clock_ms, now_ms)
         self.fence.answer_digest()
         self.upkeep.flush_if_due(now_ms)

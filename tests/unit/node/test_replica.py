@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from contextlib import closing
+from functools import partial
 
 import pytest
 
@@ -357,6 +358,51 @@ def test_a_write_that_was_lost_on_its_way_to_the_leader_is_given_anew(node: Surr
     node.finish_write()
     (answer,) = node.told
     assert answer.revision == 1  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_writes_of_a_stream_keep_their_order_when_groups_are_lost_or_refused(
+    node: Surroundings, seed: int
+) -> None:
+    chance, index, applied = random.Random(seed), 1, []
+    node.turn(append(1, entry(1, 1), after=0, after_term=0, commit=1))
+    node.finish_write()
+
+    def on_answer(number: int, answer: object) -> None:
+        applied.append((answer.revision, number))
+
+    for number in range(40):
+        if number < 12:
+            callback = partial(on_answer, number)
+            node.replica.submit(PUT, grows_state=True, now_ms=node.now_ms, on_answer=callback, stream="phone")
+        node.turn(heartbeat(1), after_ms=1 if number < 12 else LOSS_SUSPECTED_MS // 5)
+        for _ in range(chance.randint(0, len(node.forwarded))):
+            group = node.forwarded.pop(0)
+            fate = chance.choice(("lost", "refused", "applied")) if number < 12 else "applied"
+            if fate == "refused":
+                node.replica.proposals.refused(group.group_id, Reason.NO_LEADER)
+            elif fate == "applied":
+                index += 1
+                node.turn(
+                    append(1, entry(index, 1, batch(group)), after=index - 1, after_term=1, commit=index)
+                )
+                node.finish_write()
+    assert [number for _, number in sorted(applied)] == list(range(12))
+
+
+def test_the_next_write_of_a_stream_leaves_in_the_turn_that_applies_the_last(node: Surroundings) -> None:
+    node.turn(append(1, entry(1, 1), after=0, after_term=0, commit=1))
+    node.finish_write()
+    for stream in ("phone", "phone", "tablet"):
+        node.replica.submit(
+            PUT, grows_state=True, now_ms=node.now_ms, on_answer=node.told.append, stream=stream
+        )
+        node.turn()
+    first, _ = node.forwarded
+    node.turn(append(1, entry(2, 1, batch(first)), after=1, after_term=1, commit=1))
+    node.finish_write()
+    node.turn(append(1, after=2, after_term=1, commit=2))
+    assert (len(node.told), len(node.forwarded)) == (1, 3)
 
 
 def test_a_write_that_is_only_slow_is_not_given_anew(node: Surroundings) -> None:
