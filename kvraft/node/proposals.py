@@ -15,18 +15,18 @@ A later group proves a loss because order is preserved: a term has one leader, w
 arrive and ignores a follower's stream once that follower has opened the next. If no later group is due, an
 empty one is sent as a probe.
 
-A command that would reach a new leader ahead of an earlier one of its `Waiter.stream` fails as not applied,
+A command that would overtake a lost or failed one of its `Waiter.stream` fails as not applied,
 so that its caller can retry both in order. A follower forwards one group of a stream at a time, because that
 group may be lost or refused while the next arrives.
 
 Expensive commands (`kvraft.node.estimate`) have their own queue, and their total work in flight is limited. A
-put therefore does not wait behind 1,000 sends to a large group. Concurrent writes may be reordered by this.
+put therefore does not wait behind 1,000 sends to a large group. That reorders only different streams.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import takewhile
@@ -123,6 +123,7 @@ class Proposals:
         "_applied_term",
         "_heavy",
         "_held",
+        "_last_heavy",
         "_next_group_id",
         "_pending",
         "_pending_work",
@@ -140,7 +141,9 @@ class Proposals:
         self._settings = settings
         self._waiting: deque[Waiter] = deque()
         self._heavy: deque[Waiter] = deque()
-        """The expensive waiting commands. `_waiting` has the others."""
+        """The expensive waiting commands, and later ones of their streams. `_waiting` has the others."""
+        self._last_heavy: dict[object, int] = {}
+        """By stream, the number of the last command that joined `_heavy`."""
         self._held: list[Waiter] = []
         """Those that wait for a pending group of their stream, and are in neither queue."""
         self._accepted = self._waiting_bytes = 0
@@ -194,12 +197,17 @@ class Proposals:
         self._queue_of(waiter).append(waiter)
 
     def _queue_of(self, waiter: Waiter) -> deque[Waiter]:
-        return self._heavy if waiter.work >= HEAVY_WORK_MIN else self._waiting
+        is_behind = self._heavy and self._last_heavy.get(waiter.stream, 0) >= self._heavy[0].number
+        if not is_behind and waiter.work < HEAVY_WORK_MIN:
+            return self._waiting
+        if waiter.stream is not None:
+            self._last_heavy[waiter.stream] = waiter.number
+        return self._heavy
 
     def must_forward(self, term: Term, now_ms: int) -> bool:
         """Returns whether a follower has a group to send. Holds back the streams that have a pending one."""
         if self._pending and self.has_waiting:
-            self._held += self._take_followers(list(self._pending.values()))
+            self._held += self._take_followers(_commands_of(self._pending.values()))
         return self.has_waiting or self.suspects_loss(term, now_ms)
 
     def suspects_loss(self, term: Term, now_ms: int) -> bool:
@@ -217,7 +225,7 @@ class Proposals:
         waiters: list[Waiter] = []
         size_bytes = 0
         if term != self._applied_term:
-            self._fail_followers(self._before(term))
+            self._fail_followers(_commands_of(self._before(term)), errors.not_applied())
         while self._waiting or self._may_take_heavy:
             queue = self._waiting or self._heavy
             size_bytes += len(queue[0].command)
@@ -225,7 +233,7 @@ class Proposals:
                 break
             waiter = queue.popleft()
             waiters.append(waiter)
-            if queue is self._heavy:
+            if waiter.work >= HEAVY_WORK_MIN:
                 self._pending_work += waiter.work
         if not waiters:
             self._probed_ms = now_ms
@@ -279,22 +287,21 @@ class Proposals:
         if term == self._applied_term:
             return
         self._applied_term = term
-        lost = self._before(term)
-        for group in lost:
+        for group in self._before(term):
             self._finish(group, errors.not_applied())
-        self._fail_followers(lost)
 
     def _before(self, term: Term) -> list[PendingGroup]:
         return [group for group in self._pending.values() if group.term < term]
 
-    def _fail_followers(self, groups: Sequence[PendingGroup]) -> None:
-        """Fails the waiting commands of the streams that have one in these groups."""
-        while followers := self._take_followers(groups):
+    def _fail_followers(self, earlier: Sequence[Waiter], error: RequestError) -> None:
+        """Fails the waiting commands of the streams of these commands."""
+        while followers := self._take_followers(earlier):
             for waiter in followers:  # a callback may submit the next
-                self._answer(waiter, errors.not_applied())
+                self._answer(waiter, error)
 
-    def _take_followers(self, groups: Sequence[PendingGroup]) -> list[Waiter]:
-        streams = {waiter.stream for group in groups for waiter in group.waiters} - {None}
+    def _take_followers(self, earlier: Sequence[Waiter]) -> list[Waiter]:
+        if not (streams := {each.stream for each in earlier} - {None}):
+            return []
         followers = [each for each in (*self._waiting, *self._heavy) if each.stream in streams]
         if followers:
             self._waiting = deque(each for each in self._waiting if each.stream not in streams)
@@ -313,16 +320,21 @@ class Proposals:
     def expire(self, now_ms: int, leaderless_ms: int) -> None:
         """Fails the commands that have timed out. `leaderless_ms`: for how long no leader has been known."""
         limit_ms = self._settings.admission_timeout_ms
+        expired: list[Waiter] = []
         leaderless = leaderless_ms >= self._settings.leaderless_timeout_ms
         while self._waiting and (leaderless or now_ms - self._waiting[0].accepted_ms >= limit_ms):
             waiter = self._waiting.popleft()
+            expired.append(waiter)
             self._answer(waiter, errors.no_leader(now_ms - waiter.accepted_ms))
         while self._heavy and (leaderless or now_ms - self._heavy[0].accepted_ms >= limit_ms):
             waiter = self._heavy.popleft()
+            expired.append(waiter)
             waited_ms = now_ms - waiter.accepted_ms
             self._answer(
                 waiter, errors.no_leader(waited_ms) if not self._pending_work else _too_busy(waited_ms)
             )
+        if expired:
+            self._fail_followers(expired, errors.not_applied())
         if leaderless:
             self.give_up("no leader was found in time")
         limit_ms = self._settings.outcome_timeout_ms
@@ -350,7 +362,7 @@ class Proposals:
     def _release(self) -> None:
         """Returns the held commands to the queues, in the order in which they were accepted."""
         waiters = sorted((*self._held, *self._waiting, *self._heavy), key=attrgetter("number"))
-        for each in (self._held, self._waiting, self._heavy):
+        for each in (self._held, self._waiting, self._heavy, self._last_heavy):
             each.clear()
         for waiter in waiters:
             self._queue_of(waiter).append(waiter)
@@ -359,11 +371,18 @@ class Proposals:
         self._forget(group)
         for waiter in group.waiters:
             self._answer(waiter, error)
+        self._fail_followers(group.waiters, error if error.applied == "no" else errors.not_applied())
 
     def _answer(self, waiter: Waiter, answer: Answer | RequestError) -> None:
+        if self._last_heavy and self._last_heavy.get(waiter.stream) == waiter.number:
+            del self._last_heavy[waiter.stream]
         self.in_flight -= 1
         self._waiting_bytes -= len(waiter.command)
         waiter.on_answer(answer)
+
+
+def _commands_of(groups: Iterable[PendingGroup]) -> list[Waiter]:
+    return [waiter for group in groups for waiter in group.waiters]
 
 
 def _too_busy(waited_ms: int) -> RequestError:

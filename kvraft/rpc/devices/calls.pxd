@@ -5,7 +5,7 @@ from kvraft.rpc.direct_writes cimport DirectWrite
 @cython.final
 cdef class _Writes:
     cdef Py_ssize_t count
-    cdef bint is_heavy, is_interrupted
+    cdef bint is_interrupted
     cdef object options
 
 cdef class _Write(DirectWrite):

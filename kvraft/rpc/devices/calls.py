@@ -18,7 +18,6 @@ from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, operations
 from kvraft.api.reasons import Reason
 from kvraft.node.cells.parts import ListOptions, Order, Outcome
-from kvraft.node.proposals import HEAVY_WORK_MIN
 from kvraft.node.sharing import CONNECTION
 from kvraft.node.stages import STAGES, TRACES
 from kvraft.node.submissions import NEXT_TURN, Stages
@@ -48,12 +47,10 @@ class _Method(NamedTuple):
 class _Writes:
     """The writes that one device has in flight."""
 
-    __slots__ = ("count", "is_heavy", "is_interrupted", "options")
+    __slots__ = ("count", "is_interrupted", "options")
 
     def __init__(self) -> None:
         self.count = 0
-        self.is_heavy = False
-        """Expensive commands have a queue of their own, which later ones must join to stay behind them."""
         self.is_interrupted = False
         """Whether the gateway may retry one of them, which those not yet proposed must not overtake."""
         self.options = ListOptions(Order())
@@ -76,9 +73,6 @@ class _Write(DirectWrite):
         """Orders it behind its device's other writes."""
         self.siblings, self.options = siblings, siblings.options
         siblings.count += 1
-        siblings.is_heavy = siblings.is_heavy or self.work >= HEAVY_WORK_MIN
-        if siblings.is_heavy:
-            self.work = max(self.work, HEAVY_WORK_MIN)
 
     def is_cancelled(self) -> bool:
         return self.siblings.is_interrupted

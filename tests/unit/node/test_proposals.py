@@ -291,3 +291,40 @@ def test_a_command_does_not_overtake_an_earlier_one_of_its_stream_at_a_new_leade
     proposals.term_applied(Term(2))
     assert failed == {b"first": "no", b"unary": "no", b"second": "no"}
     assert proposals.in_flight == 2
+
+
+class Stream:
+    """On a follower, the command "a" is pending, and "b" and "c" wait for it."""
+
+    def __init__(self, work_of_b: int = 1) -> None:
+        self.proposals, self.outcomes = Proposals(NodeSettings(), first_group_id=1), {}
+        self.accept(b"a", 0, 1)
+        self.group_id = self.proposals.take_group(T1, 0).group_id
+        self.accept(b"b", 1, work_of_b)
+        self.accept(b"c", 400, 1)
+        assert not self.proposals.must_forward(T1, 400)
+
+    def accept(self, name: bytes, now_ms: int, work: int) -> None:
+        def on_answer(outcome) -> None:
+            self.outcomes[name] = getattr(outcome, "applied", "yes")
+
+        self.proposals.accept(Waiter(name, True, now_ms, on_answer, work, stream=self))
+
+
+def test_a_light_command_stays_behind_an_expensive_one_of_its_stream() -> None:
+    stream = Stream(work_of_b=5_000)
+    stream.proposals.applied(stream.group_id, [answer(1)])
+    assert stream.proposals.take_group(T1, 500).commands == (b"b", b"c")
+
+
+def test_commands_fail_with_the_earlier_one_of_their_stream() -> None:
+    stream = Stream()
+    stream.proposals.skipped()
+    assert stream.outcomes == {b"a": "unknown", b"b": "no", b"c": "no"}
+
+
+def test_a_timeout_leaves_no_gap_in_a_stream() -> None:
+    stream = Stream()
+    stream.proposals.applied(stream.group_id, [answer(1)])
+    stream.proposals.expire(NodeSettings().admission_timeout_ms + 1, 0)
+    assert stream.outcomes == {b"a": "yes", b"b": "no", b"c": "no"}
