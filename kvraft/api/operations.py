@@ -55,6 +55,8 @@ class Operation:
     """Whether the operation is idempotent."""
     is_limited: bool = False
     """Whether it counts against the rate limit. Keep-alives and operations that free space do not."""
+    stores: bool = False
+    """Whether it can add data, even if it may do so from the disk reserve."""
     is_audited: bool = False
     """Whether an audit entry is written before it runs. Auth changes and erasures write their own entry
     atomically with the change."""
@@ -155,6 +157,7 @@ def _operation(
         changes_state=changes_state,
         is_repeatable=is_repeatable,
         is_limited=row.space != operation_pb2.SPACE_FREES and row.resource not in _OF_NODES,
+        stores=row.space in (operation_pb2.SPACE_GROWS, operation_pb2.SPACE_PROTECTS),
         is_audited=_is_audited(row, changes_state=changes_state),
         actors=tuple(row.actor),
         since=row.since,

@@ -87,7 +87,7 @@ def admit(operation: Operation, request: Message, call: Call, count: int = 1) ->
     _authorize(operation, request, call)
     if call.judgement is not None and call.judgement.pace is not None and operation.is_limited:
         call.judgement.pace.take(count)
-    if call.is_end_user and operation.grows:
+    if call.is_end_user and operation.stores:
         cast(Member, call.judgement).charge(operation, request)
     if operation.access == operation_pb2.ACCESS_NODE:
         raise RequestError(

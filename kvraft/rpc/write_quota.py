@@ -19,6 +19,7 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.users.core import quotas
 from kvraft.node.serving import Serving
 from kvraft.v1.group_pb2 import AddGroupMembersRequest, CreateGroupRequest
+from kvraft.v1.history_pb2 import ClearConversationRequest, UpdateConversationSettingsRequest
 from kvraft.v1.message_pb2 import SendMessageRequest
 
 REQUEST_OVERHEAD_BYTES = 512
@@ -27,6 +28,9 @@ _UNCHARGED = frozenset(
     {"UploadMedia", "OpenSession", "RegisterDevice", "SetPushToken", "BlockUser", "DeleteMessage"}
 )
 """Have limits of their own. A user who is over the quota can still receive, block and delete."""
+_PROTECTIVE = (ClearConversationRequest, UpdateConversationSettingsRequest)
+"""They protect a user, but can store rows. They count, and may exceed the quota by `_OVERDRAFT`."""
+_OVERDRAFT = 0.25
 _DAY_S = 86_400
 _USERS_MIN = 1_000
 _ADMITTED = ContextVar[set[bytes] | None]("admitted", default=None)
@@ -81,8 +85,9 @@ class WriteQuota:
         full_s = max(now_s, self._full_s.get(user, now_s))
         admitted = _ADMITTED.get()
         if full_s - now_s >= _DAY_S and user not in (admitted or ()):
-            raise RequestError(Reason.RATE_LIMITED, "the user has used up their daily write quota")
-        if admitted is not None:
+            if not isinstance(request, _PROTECTIVE) or full_s - now_s >= _DAY_S * (1 + _OVERDRAFT):
+                raise RequestError(Reason.RATE_LIMITED, "the user has used up their daily write quota")
+        elif admitted is not None:
             admitted.add(user)
         size_bytes = request.ByteSize() + REQUEST_OVERHEAD_BYTES * (1 + _new_members(request))
         self._full_s[user] = full_s + size_bytes * _DAY_S / daily_bytes

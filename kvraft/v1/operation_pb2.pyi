@@ -32,6 +32,7 @@ class Space(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     SPACE_UNSPECIFIED: _ClassVar[Space]
     SPACE_GROWS: _ClassVar[Space]
     SPACE_FREES: _ClassVar[Space]
+    SPACE_PROTECTS: _ClassVar[Space]
 RESOURCE_UNSPECIFIED: Resource
 RESOURCE_CLUSTER: Resource
 RESOURCE_NODE: Resource
@@ -48,6 +49,7 @@ ACCESS_NODE: Access
 SPACE_UNSPECIFIED: Space
 SPACE_GROWS: Space
 SPACE_FREES: Space
+SPACE_PROTECTS: Space
 OPERATION_FIELD_NUMBER: _ClassVar[int]
 operation: _descriptor.FieldDescriptor
 PART_FIELD_NUMBER: _ClassVar[int]

@@ -4,20 +4,40 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import time
 from itertools import product
 from pathlib import Path
 
 import pytest
 
 from kvraft.client import AlarmKind, ResourceExhausted
+from kvraft.v1 import contact_pb2, history_pb2, message_pb2
 from tests.cluster.cell_admin import kvctl
 from tests.cluster.cells import Cells
-from tests.cluster.harness import eventually
+from tests.cluster.devices import Device, text
+from tests.cluster.fronts import secured_front
+from tests.cluster.harness import Cluster, eventually
 
 pytestmark = pytest.mark.slow
 
 MEMBERS = [f"member{number}" for number in range(20)]
 PAYLOADS = [bytes([number]) * 16_000 for number in range(40)]
+
+
+def assert_users_can_protect_themselves(cell: Cluster) -> None:
+    ann, bob = MEMBERS[:2]
+    talk = {"user_id": ann, "peer_id": bob}
+    with (
+        secured_front(cell) as gateway,
+        Device(gateway.address, cell.user_token(ann, device_id="phone")) as phone,
+    ):
+        phone.ready()
+        assert phone.result(phone.start(text(bob, "new"))).reason == "NO_SPACE"
+        assert phone.call(message_pb2.DeleteMessageRequest(message_id="regret", user_id=bob)).deleted
+        phone.call(contact_pb2.BlockUserRequest(user_id=ann, blocked_id=bob))
+        phone.call(history_pb2.ClearConversationRequest(**talk))
+        muted = {"mute_until": {"seconds": int(time.time()) + 3_600}}
+        phone.call(history_pb2.UpdateConversationSettingsRequest(**talk, settings=muted))
 
 
 @pytest.mark.acceptance
@@ -46,6 +66,7 @@ def test_a_full_cell_0_is_drained_and_accepts_writes_again(tmp_path: Path) -> No
             await client.groups.create("club", MEMBERS[0], member_ids=MEMBERS[1:])
             for payload in PAYLOADS:
                 await client.messages.send(MEMBERS[0], group="club", payload=payload)
+            await client.messages.send(MEMBERS[0], to=MEMBERS[1], text="regret", message_id="regret")
             await eventually(is_stored, "the messages are flushed")
             quota_bytes = await state_bytes(0)
             config.write_text(f"state_quota_bytes = {quota_bytes}")
@@ -53,6 +74,7 @@ def test_a_full_cell_0_is_drained_and_accepts_writes_again(tmp_path: Path) -> No
             await eventually(is_full, "cell 0 is full")
             with pytest.raises(ResourceExhausted):
                 await client.kv.put(b"key", b"value")
+            assert_users_can_protect_themselves(cells[0])
 
             assert await kvctl(cells, "cell", "drain", "0", "--shards-per-move=64") == "moved 1,024 shards\n"
             await cells.settled()

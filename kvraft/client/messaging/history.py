@@ -127,6 +127,8 @@ class HistoryPage:
     """The entries: oldest first if `after` was given, otherwise newest first."""
     next_page_token: str
     """Token of the next page; empty on the last one."""
+    incomplete: bool = False
+    """Whether the peer's cell was unavailable, so that messages of the user may be missing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -351,7 +353,7 @@ class History:
         )
         response = await self._failover.call(_HISTORY, request)
         entries = tuple(map(HistoryEntry.of, response.entries))
-        return HistoryPage(Header.of(response.header), entries, response.next_page_token)
+        return HistoryPage(Header.of(response.header), entries, response.next_page_token, response.incomplete)
 
     def all_messages(
         self,

@@ -155,7 +155,7 @@ class ResumeCommand(_message.Message):
     def __init__(self, shard_map: _Optional[_Union[_cell_pb2.ShardMap, _Mapping]] = ..., losses: _Optional[_Iterable[_Union[RestoreRow.Loss, _Mapping]]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class Reference(_message.Message):
-    __slots__ = ("member", "token", "channel", "direct", "share", "setting", "former_member")
+    __slots__ = ("member", "token", "channel", "direct", "share", "setting", "former_member", "timeline")
     class Member(_message.Message):
         __slots__ = ("group_id", "user_id", "listed_revision")
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]
@@ -175,14 +175,16 @@ class Reference(_message.Message):
         read_revision: int
         def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., read_revision: _Optional[int] = ...) -> None: ...
     class Token(_message.Message):
-        __slots__ = ("user_id", "device_id", "kind")
+        __slots__ = ("user_id", "device_id", "kind", "deleted_version")
         USER_ID_FIELD_NUMBER: _ClassVar[int]
         DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
         KIND_FIELD_NUMBER: _ClassVar[int]
+        DELETED_VERSION_FIELD_NUMBER: _ClassVar[int]
         user_id: str
         device_id: str
         kind: int
-        def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., kind: _Optional[int] = ...) -> None: ...
+        deleted_version: int
+        def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., kind: _Optional[int] = ..., deleted_version: _Optional[int] = ...) -> None: ...
     class Channel(_message.Message):
         __slots__ = ("source", "destination")
         SOURCE_FIELD_NUMBER: _ClassVar[int]
@@ -197,6 +199,7 @@ class Reference(_message.Message):
     SHARE_FIELD_NUMBER: _ClassVar[int]
     SETTING_FIELD_NUMBER: _ClassVar[int]
     FORMER_MEMBER_FIELD_NUMBER: _ClassVar[int]
+    TIMELINE_FIELD_NUMBER: _ClassVar[int]
     member: Reference.Member
     token: Reference.Token
     channel: Reference.Channel
@@ -204,7 +207,8 @@ class Reference(_message.Message):
     share: Effect.MediaShare
     setting: Reference.Direct
     former_member: Reference.Member
-    def __init__(self, member: _Optional[_Union[Reference.Member, _Mapping]] = ..., token: _Optional[_Union[Reference.Token, _Mapping]] = ..., channel: _Optional[_Union[Reference.Channel, _Mapping]] = ..., direct: _Optional[_Union[Reference.Direct, _Mapping]] = ..., share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., setting: _Optional[_Union[Reference.Direct, _Mapping]] = ..., former_member: _Optional[_Union[Reference.Member, _Mapping]] = ...) -> None: ...
+    timeline: Reference.Member
+    def __init__(self, member: _Optional[_Union[Reference.Member, _Mapping]] = ..., token: _Optional[_Union[Reference.Token, _Mapping]] = ..., channel: _Optional[_Union[Reference.Channel, _Mapping]] = ..., direct: _Optional[_Union[Reference.Direct, _Mapping]] = ..., share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., setting: _Optional[_Union[Reference.Direct, _Mapping]] = ..., former_member: _Optional[_Union[Reference.Member, _Mapping]] = ..., timeline: _Optional[_Union[Reference.Member, _Mapping]] = ...) -> None: ...
 
 class RepairCount(_message.Message):
     __slots__ = ("kind", "count")
@@ -538,20 +542,22 @@ class Effect(_message.Message):
         join_revision: int
         def __init__(self, user_id: _Optional[str] = ..., join_revision: _Optional[int] = ...) -> None: ...
     class Change(_message.Message):
-        __slots__ = ("payloads", "accept_ms", "due_ms", "expire_ms", "is_kept", "max_age_ms")
+        __slots__ = ("payloads", "accept_ms", "due_ms", "expire_ms", "is_kept", "max_age_ms", "is_repeated")
         PAYLOADS_FIELD_NUMBER: _ClassVar[int]
         ACCEPT_MS_FIELD_NUMBER: _ClassVar[int]
         DUE_MS_FIELD_NUMBER: _ClassVar[int]
         EXPIRE_MS_FIELD_NUMBER: _ClassVar[int]
         IS_KEPT_FIELD_NUMBER: _ClassVar[int]
         MAX_AGE_MS_FIELD_NUMBER: _ClassVar[int]
+        IS_REPEATED_FIELD_NUMBER: _ClassVar[int]
         payloads: _containers.RepeatedCompositeFieldContainer[StateRow]
         accept_ms: int
         due_ms: int
         expire_ms: int
         is_kept: bool
         max_age_ms: int
-        def __init__(self, payloads: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., accept_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., is_kept: _Optional[bool] = ..., max_age_ms: _Optional[int] = ...) -> None: ...
+        is_repeated: bool
+        def __init__(self, payloads: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., accept_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., is_kept: _Optional[bool] = ..., max_age_ms: _Optional[int] = ..., is_repeated: _Optional[bool] = ...) -> None: ...
     class SessionChanges(_message.Message):
         __slots__ = ("rows", "previous")
         ROWS_FIELD_NUMBER: _ClassVar[int]

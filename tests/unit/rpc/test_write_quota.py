@@ -7,12 +7,14 @@ from types import SimpleNamespace
 import pytest
 
 from kvraft.api.errors import RequestError
+from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.core import keys
 from kvraft.rpc import write_quota
 from kvraft.rpc.write_quota import WriteQuota
 from kvraft.v1.admin_pb2 import Quotas
 from kvraft.v1.group_pb2 import CreateGroupRequest
+from kvraft.v1.history_pb2 import ClearConversationRequest, UpdateConversationSettingsRequest
 from kvraft.v1.message_pb2 import SendMessageRequest
 
 MIB, DAY_S = 1 << 20, 86_400
@@ -86,3 +88,22 @@ def test_each_new_group_member_counts() -> None:
         quota.charge(b"ann", request)
     with pytest.raises(RequestError):
         quota.charge(b"ann", request)
+
+
+def test_a_user_over_the_quota_can_mute_and_clear_but_not_without_end() -> None:
+    def protect() -> None:
+        for _ in range(200):
+            site.quota.charge(b"ann", ClearConversationRequest())
+            site.quota.charge(b"ann", UpdateConversationSettingsRequest())
+
+    site = Site(MIB)
+    site.accepted(b"ann")
+    protect()
+    with pytest.raises(RequestError, match="daily write quota"):
+        protect()
+
+
+@pytest.mark.parametrize("name", ["BlockUser", "DeleteMessage", "ClearConversation", "SetGroupMemberRole"])
+def test_what_a_full_cell_accepts_from_users_is_still_rate_limited(name: str) -> None:
+    (operation,) = (each for each in operations().values() if each.name == name)
+    assert (operation.grows, operation.is_limited, operation.stores) == (False, True, True)

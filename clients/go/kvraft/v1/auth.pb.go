@@ -1886,17 +1886,17 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"EnableAuth\x12\x1c.kvraft.v1.EnableAuthRequest\x1a\x1d.kvraft.v1.EnableAuthResponse\"\r\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x90\x02\x02\x12[\n" +
 	"\vDisableAuth\x12\x1d.kvraft.v1.DisableAuthRequest\x1a\x1e.kvraft.v1.DisableAuthResponse\"\r\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x90\x02\x02\x12X\n" +
 	"\n" +
-	"UpdateRole\x12\x1c.kvraft.v1.UpdateRoleRequest\x1a\x1d.kvraft.v1.UpdateRoleResponse\"\r\xaa\xbb\x18\x06\x10\x04\x18\x03 \x01\x90\x02\x02\x12U\n" +
+	"UpdateRole\x12\x1c.kvraft.v1.UpdateRoleRequest\x1a\x1d.kvraft.v1.UpdateRoleResponse\"\r\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x90\x02\x02\x12U\n" +
 	"\n" +
 	"DeleteRole\x12\x1c.kvraft.v1.DeleteRoleRequest\x1a\x1d.kvraft.v1.DeleteRoleResponse\"\n" +
 	"\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12g\n" +
-	"\x0fUpdatePrincipal\x12!.kvraft.v1.UpdatePrincipalRequest\x1a\".kvraft.v1.UpdatePrincipalResponse\"\r\xaa\xbb\x18\x06\x10\x04\x18\x03 \x01\x90\x02\x02\x12d\n" +
+	"\x0fUpdatePrincipal\x12!.kvraft.v1.UpdatePrincipalRequest\x1a\".kvraft.v1.UpdatePrincipalResponse\"\r\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x90\x02\x02\x12d\n" +
 	"\x0fDeletePrincipal\x12!.kvraft.v1.DeletePrincipalRequest\x1a\".kvraft.v1.DeletePrincipalResponse\"\n" +
 	"\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12[\n" +
-	"\vCreateToken\x12\x1d.kvraft.v1.CreateTokenRequest\x1a\x1e.kvraft.v1.CreateTokenResponse\"\r\xaa\xbb\x18\x06\x10\x04\x18\x03 \x01\x90\x02\x02\x12X\n" +
+	"\vCreateToken\x12\x1d.kvraft.v1.CreateTokenRequest\x1a\x1e.kvraft.v1.CreateTokenResponse\"\r\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x90\x02\x02\x12X\n" +
 	"\vDeleteToken\x12\x1d.kvraft.v1.DeleteTokenRequest\x1a\x1e.kvraft.v1.DeleteTokenResponse\"\n" +
 	"\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12^\n" +
-	"\fUpdateIssuer\x12\x1e.kvraft.v1.UpdateIssuerRequest\x1a\x1f.kvraft.v1.UpdateIssuerResponse\"\r\xaa\xbb\x18\x06\x10\x04\x18\x03 \x01\x90\x02\x02\x12[\n" +
+	"\fUpdateIssuer\x12\x1e.kvraft.v1.UpdateIssuerRequest\x1a\x1f.kvraft.v1.UpdateIssuerResponse\"\r\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x90\x02\x02\x12[\n" +
 	"\fDeleteIssuer\x12\x1e.kvraft.v1.DeleteIssuerRequest\x1a\x1f.kvraft.v1.DeleteIssuerResponse\"\n" +
 	"\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"

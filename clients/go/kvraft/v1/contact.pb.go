@@ -1487,7 +1487,7 @@ const file_kvraft_v1_contact_proto_rawDesc = "" +
 	"\fListContacts\x12\x1e.kvraft.v1.ListContactsRequest\x1a\x1f.kvraft.v1.ListContactsResponse\"\x12\xaa\xbb\x18\v\n" +
 	"\auser_id\x18\x01\x90\x02\x01\x12Y\n" +
 	"\tBlockUser\x12\x1b.kvraft.v1.BlockUserRequest\x1a\x1c.kvraft.v1.BlockUserResponse\"\x11\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x02 \x01\x12_\n" +
+	"\auser_id\x18\x02 \x03\x12_\n" +
 	"\vUnblockUser\x12\x1d.kvraft.v1.UnblockUserRequest\x1a\x1e.kvraft.v1.UnblockUserResponse\"\x11\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x02 \x02\x12o\n" +
 	"\x10ListBlockedUsers\x12\".kvraft.v1.ListBlockedUsersRequest\x1a#.kvraft.v1.ListBlockedUsersResponse\"\x12\xaa\xbb\x18\v\n" +

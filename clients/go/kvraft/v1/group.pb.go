@@ -1701,7 +1701,7 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\x12RemoveGroupMembers\x12$.kvraft.v1.RemoveGroupMembersRequest\x1a%.kvraft.v1.RemoveGroupMembersResponse\"\x1c\xaa\xbb\x18\x18\n" +
 	"\bgroup_id\x18\x02 \x022\bactor_id\x12\x7f\n" +
 	"\x12SetGroupMemberRole\x12$.kvraft.v1.SetGroupMemberRoleRequest\x1a%.kvraft.v1.SetGroupMemberRoleResponse\"\x1c\xaa\xbb\x18\x18\n" +
-	"\bgroup_id\x18\x02 \x012\bactor_id\x12p\n" +
+	"\bgroup_id\x18\x02 \x032\bactor_id\x12p\n" +
 	"\x10ListGroupMembers\x12\".kvraft.v1.ListGroupMembersRequest\x1a#.kvraft.v1.ListGroupMembersResponse\"\x13\xaa\xbb\x18\f\n" +
 	"\bgroup_id\x18\x01\x90\x02\x01\x12i\n" +
 	"\x0eListUserGroups\x12 .kvraft.v1.ListUserGroupsRequest\x1a!.kvraft.v1.ListUserGroupsResponse\"\x12\xaa\xbb\x18\v\n" +

@@ -1005,6 +1005,9 @@ type ListHistoryResponse struct {
 	Entries []*HistoryEntry `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"`
 	// Token for the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// Whether the peer's cell was unavailable, so that messages of the user may still be inserted
+	// among these entries. Read the same range again later.
+	Incomplete    bool `protobuf:"varint,4,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1058,6 +1061,13 @@ func (x *ListHistoryResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *ListHistoryResponse) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
 }
 
 // Request for ListConversationSettings.
@@ -1811,11 +1821,14 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"page_token\x18\a \x01(\tR\tpageToken\x128\n" +
 	"\vconsistency\x18\b \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
 	"\fmin_revision\x18\t \x01(\x04R\vminRevisionB\x0e\n" +
-	"\fconversation\"\xa3\x01\n" +
+	"\fconversation\"\xc3\x01\n" +
 	"\x13ListHistoryResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x121\n" +
 	"\aentries\x18\x02 \x03(\v2\x17.kvraft.v1.HistoryEntryR\aentries\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xd3\x01\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x04 \x01(\bR\n" +
+	"incomplete\"\xd3\x01\n" +
 	"\x1fListConversationSettingsRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -1883,9 +1896,9 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\bMarkRead\x12\x1a.kvraft.v1.MarkReadRequest\x1a\x1b.kvraft.v1.MarkReadResponse\"\x16\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x02 \x01(\x02\x90\x02\x02\x12s\n" +
 	"\x11ClearConversation\x12#.kvraft.v1.ClearConversationRequest\x1a$.kvraft.v1.ClearConversationResponse\"\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x01(\x03\x12\x8e\x01\n" +
+	"\auser_id\x18\x02 \x03(\x03\x12\x8e\x01\n" +
 	"\x1aUpdateConversationSettings\x12,.kvraft.v1.UpdateConversationSettingsRequest\x1a-.kvraft.v1.UpdateConversationSettingsResponse\"\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x01(\x03\x12\x89\x01\n" +
+	"\auser_id\x18\x02 \x03(\x03\x12\x89\x01\n" +
 	"\x18ListConversationSettings\x12*.kvraft.v1.ListConversationSettingsRequest\x1a+.kvraft.v1.ListConversationSettingsResponse\"\x14\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x01(\x03\x90\x02\x01\x12b\n" +
 	"\vSynchronize\x12\x1d.kvraft.v1.SynchronizeRequest\x1a\x1e.kvraft.v1.SynchronizeResponse\"\x14\xaa\xbb\x18\r\n" +

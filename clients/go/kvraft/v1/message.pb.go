@@ -8868,7 +8868,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\bgroup_id\x18\x02 \x01(\x022\tsender_id\x12\x89\x01\n" +
 	"\rDeleteMessage\x12\x1f.kvraft.v1.DeleteMessageRequest\x1a .kvraft.v1.DeleteMessageResponse\"5\xaa\xbb\x18.\n" +
 	"\auser_id\n" +
-	"\bgroup_id\x18\x02 \x01(\x022\tsender_id2\bactor_id\x90\x02\x02\x12b\n" +
+	"\bgroup_id\x18\x02 \x03(\x022\tsender_id2\bactor_id\x90\x02\x02\x12b\n" +
 	"\x0fReceiveMessages\x12!.kvraft.v1.ReceiveMessagesRequest\x1a\".kvraft.v1.ReceiveMessagesResponse\"\x04\xaa\xbb\x18\x00(\x010\x01\x12c\n" +
 	"\fPullMessages\x12\x1e.kvraft.v1.PullMessagesRequest\x1a\x1f.kvraft.v1.PullMessagesResponse\"\x12\xaa\xbb\x18\v\n" +
 	"\auser_id\x18\x01\x90\x02\x01\x12w\n" +

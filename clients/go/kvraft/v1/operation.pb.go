@@ -174,6 +174,9 @@ const (
 	Space_SPACE_GROWS Space = 1
 	// The operation frees space or uses the reserve, so a NO_SPACE alarm does not block it.
 	Space_SPACE_FREES Space = 2
+	// The operation may store data, but protects a user or the cluster. A NO_SPACE alarm does not
+	// block it; rate limits apply as with SPACE_GROWS.
+	Space_SPACE_PROTECTS Space = 3
 )
 
 // Enum value maps for Space.
@@ -182,11 +185,13 @@ var (
 		0: "SPACE_UNSPECIFIED",
 		1: "SPACE_GROWS",
 		2: "SPACE_FREES",
+		3: "SPACE_PROTECTS",
 	}
 	Space_value = map[string]int32{
 		"SPACE_UNSPECIFIED": 0,
 		"SPACE_GROWS":       1,
 		"SPACE_FREES":       2,
+		"SPACE_PROTECTS":    3,
 	}
 )
 
@@ -421,11 +426,12 @@ const file_kvraft_v1_operation_proto_rawDesc = "" +
 	"\vACCESS_READ\x10\x01\x12\x10\n" +
 	"\fACCESS_WRITE\x10\x02\x12\x10\n" +
 	"\fACCESS_ADMIN\x10\x03\x12\x0f\n" +
-	"\vACCESS_NODE\x10\x04*@\n" +
+	"\vACCESS_NODE\x10\x04*T\n" +
 	"\x05Space\x12\x15\n" +
 	"\x11SPACE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vSPACE_GROWS\x10\x01\x12\x0f\n" +
-	"\vSPACE_FREES\x10\x02:T\n" +
+	"\vSPACE_FREES\x10\x02\x12\x12\n" +
+	"\x0eSPACE_PROTECTS\x10\x03:T\n" +
 	"\toperation\x12\x1e.google.protobuf.MethodOptions\x18\xb5\x87\x03 \x01(\v2\x14.kvraft.v1.OperationR\toperation:I\n" +
 	"\x04part\x12\x1d.google.protobuf.FieldOptions\x18\xb5\x87\x03 \x01(\v2\x14.kvraft.v1.OperationR\x04part:<\n" +
 	"\tmax_bytes\x12\x1d.google.protobuf.FieldOptions\x18\xb6\x87\x03 \x01(\rR\bmaxBytes:A\n" +

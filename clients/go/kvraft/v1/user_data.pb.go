@@ -2857,7 +2857,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x0eupload_prekeys\x18\x06 \x01(\v2\x1f.kvraft.v1.UploadPrekeysRequestH\x00R\ruploadPrekeys\x12B\n" +
 	"\ftake_prekeys\x18\a \x01(\v2\x1d.kvraft.v1.TakePrekeysRequestH\x00R\vtakePrekeys\x12]\n" +
 	"\x0econnect_device\x18\b \x01(\v2\x1f.kvraft.v1.ConnectDeviceCommandB\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x04 \x01(\x03H\x00R\rconnectDevice\x12c\n" +
+	"\auser_id\x18\x04 \x03(\x03H\x00R\rconnectDevice\x12c\n" +
 	"\x13renew_gateway_lease\x18\t \x01(\v2#.kvraft.v1.RenewGatewayLeaseCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x03H\x00R\x11renewGatewayLease\x12H\n" +
 	"\x0eupdate_contact\x18\n" +
 	" \x01(\v2\x1f.kvraft.v1.UpdateContactRequestH\x00R\rupdateContact\x12[\n" +
