@@ -27,6 +27,7 @@ Modules:
     trail            progress of individual entries, for tracing
     refusals         errors for rejected commands
     reads            local read requests
+    read_turns       limits the time that reads take from each iteration of the event loop
     forwarding       requests from followers to the leader
     recovery         restores the Raft state at start-up
     pending_write    merges the log writes of several turns

@@ -47,6 +47,7 @@ from kvraft.node.cells.tunnel import Handler
 from kvraft.node.cells.usage import Usage
 from kvraft.node.initial_members import AddressBook
 from kvraft.node.proposals import OnAnswer, size_refusal
+from kvraft.node.read_turns import ReadTurns
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import StateReader, StateView
@@ -74,6 +75,7 @@ class Cells:
         self.breaker = Breaker(self)
         self.identity = CellIdentity(self, node)
         self.usage = Usage(node)
+        self.read_turns = ReadTurns(self.now_s)
         self.freeze_seconds = Histogram(REQUEST_SECONDS)
         self.proxied = Counter[str]()
         """Calls to other cells for clients, by kind."""
@@ -181,20 +183,28 @@ class Cells:
         times. Raises RequestError."""
         if not self.is_sharded:
             return read(self.state)
-        return await Retries(self).run(lambda: RemoteRows(self, is_fresh=True).run(read))
+        return await Retries(self).run(
+            lambda: RemoteRows(self, is_fresh=True, turns=self.read_turns).run(read)
+        )
 
     async def read_available(self, read: Callable[[StateReader, Set[int]], T]) -> T:
         """Like `read`, but does not wait for unavailable cells. `read` also receives the unavailable shards,
         whose rows appear absent."""
         if not self.is_sharded:
             return read(self.state, frozenset())
-        rows = RemoteRows(self, is_fresh=True)
+        rows = RemoteRows(self, is_fresh=True, turns=self.read_turns)
         return await rows.run(lambda state: read(state, rows.unavailable), is_optional=True)
 
-    async def exchange(self, user_id: str, peer_id: str) -> None:
-        """Runs `urgent.exchange`, unless the peer's cell is unavailable."""
-        if self.feature_level >= features.URGENT_DELIVERY:
-            await self.optional(self.owner_of(peer_id), lambda: urgent.exchange(self, user_id, peer_id))
+    async def exchange(self, user_id: str, peer_id: str) -> bool:
+        """Runs `urgent.exchange`. Returns False if the peer's cell is unavailable."""
+
+        async def attempt() -> bool:
+            await urgent.exchange(self, user_id, peer_id)
+            return True
+
+        if self.feature_level < features.URGENT_DELIVERY:
+            return True
+        return bool(await self.optional(self.owner_of(peer_id), attempt))
 
     async def probe(self, cell_id: int) -> int | None:
         """Returns a cell's current revision, or None if it is unavailable (`optional`)."""

@@ -21,6 +21,7 @@ from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
 from kvraft.machine import shards
 from kvraft.machine.cells.foreign import without_content
 from kvraft.node.cells.host import Host
+from kvraft.node.read_turns import ReadTurns
 from kvraft.storage.interfaces import StateReader
 
 RESPONSE_BYTES_MAX = 4 << 20
@@ -34,8 +35,10 @@ _Range = tuple[bytes, bytes, bool]
 class RemoteRows:
     """A `StateReader` over all cells. A scan must stay within one shard."""
 
-    def __init__(self, host: Host, *, is_fresh: bool) -> None:
-        """`is_fresh`: this node's state may be used for the shards that it serves."""
+    def __init__(self, host: Host, *, is_fresh: bool, turns: ReadTurns | None = None) -> None:
+        """`is_fresh`: this node's state may be used for the shards that it serves. With `turns`, each run
+        after a fetch waits for its turn."""
+        self._turns = turns
         self._host = host
         self._is_fresh = is_fresh
         self._rows: dict[bytes, bytes | None] = {}
@@ -66,6 +69,8 @@ class RemoteRows:
                 await asyncio.gather(*(self._try_fetch(*each) for each in self._by_cell(missing).items()))
             else:
                 await self._fetch(missing)
+            if self._turns is not None:
+                await self._turns.take()
         raise RequestError.of(Reason.OVERLOADED, "the request reads too much from other cells")
 
     def note_missing(

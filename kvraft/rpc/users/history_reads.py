@@ -12,7 +12,7 @@ from kvraft.v1.history_pb2 import ReadMarker
 
 WORK_MAX = 8_000
 """Of one page of conversations, or one step of an unread total: some 25 ms."""
-_SCAN_WORK = 5
+_SCAN_WORK, _ENTRY_WORK = 5, 8
 
 
 class Metered:
@@ -21,6 +21,10 @@ class Metered:
     def __init__(self, state: StateReader) -> None:
         self._state = state
         self._work = 0
+
+    def count_entries(self, count: int) -> None:
+        """Adds the work of decoding history entries, of which one packed row holds many."""
+        self._work += count * _ENTRY_WORK
 
     def is_exhausted(self) -> bool:
         """Returns whether the read should end."""

@@ -158,6 +158,7 @@ class HistoryServicer(UserService):
         )
         while total.next_name:
             await asyncio.sleep(0)
+            await self._node.cells.read_turns.take()
             total = await self._read_available(
                 partial(_add_unread, request.user_id, self._previewing(request.user_id), total)
             )
@@ -211,28 +212,32 @@ class HistoryServicer(UserService):
             raise unknown_token()
         await self._await_few_previews(request.user_id)
         await self._fresh(request.consistency, request.min_revision, page.revision)
-        newest = None
+        newest, is_complete = None, True
         if request.peer_id and (is_forward or not (page.after or request.from_revision)):
-            newest = await self._settle(request)
+            newest, is_complete = await self._settle(request)
         previewed = self._previewing(request.user_id)
-        return await self._read(partial(self._history, request, page, newest, previewed))
+        response = await self._read(partial(self._history, request, page, newest, previewed))
+        response.incomplete = not is_complete
+        return response
 
-    async def _settle(self, request: history_pb2.ListHistoryRequest) -> int | None:
+    async def _settle(self, request: history_pb2.ListHistoryRequest) -> tuple[int | None, bool]:
         """Makes sure that no entry will be inserted before the newest one, and returns its revision if it had
-        to. A message that the user sent at the same time may still be on its way from the peer's cell."""
+        to. A message that the user sent at the same time may still be on its way from the peer's cell.
+        Also returns whether that cell has responded, if it was needed."""
         cells, user_id, peer_id = self._node.cells, request.user_id, request.peer_id
         if cells.serves(peer_id) or request.consistency == common_pb2.CONSISTENCY_STALE:
-            return None
+            return None, True
         state = self._previewing(user_id)(self._node.state)
         conversation = conversations.find(state, history_rows.direct(user_id, peer_id))
         last = None if conversation is None else next(conversation.entries(reverse=True), None)
-        if last is None or last.accept_ms < cells.time_ms() - _SETTLED_MS:
-            return None
+        is_failing = not cells.breaker.optional_wait_s(cells.owner_of(peer_id))
+        if last is None or (last.accept_ms < cells.time_ms() - _SETTLED_MS and not is_failing):
+            return None, True
         if message_pb2.Message.FromString(last.message).sender_id == user_id:
-            return None  # the user's messages arrive in order
-        await cells.exchange(user_id, peer_id)
+            return None, True  # the user's messages arrive in order
+        is_complete = await cells.exchange(user_id, peer_id)
         await self._fresh(request.consistency, request.min_revision)
-        return last.revision
+        return last.revision, is_complete
 
     def _history(
         self,

@@ -27,6 +27,7 @@ async def pull(
     size = pull_size(request)
     ends_at_s = asyncio.get_running_loop().time() + seconds("wait", request.wait, PULL_WAIT_S_MAX)
     await node.fresh()
+    await node.cells.read_turns.take()
     response = _look(node, request, size)
     if not response.deliveries and request.HasField("wait"):
         device = request.user_id, request.device_id
@@ -40,6 +41,7 @@ async def pull(
                 async with asyncio.timeout_at(ends_at_s):
                     with idle():
                         await changed.wait()
+                await node.cells.read_turns.take()
                 if node.is_stopping:
                     raise errors.shutting_down()
                 response = _look(node, request, size)

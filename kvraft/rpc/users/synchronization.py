@@ -80,6 +80,7 @@ def read_page(query: Query, stored: StateReader, unavailable: Set[int]) -> Synch
         if revision > since.revision:
             recorded = [each for each in records.get(name, ()) if each.revision > since.revision]
             change = _change(state, Place(keys.user_key(user_id), name), since, recorded)
+            state.count_entries(len(change.entries) + len(change.updated_entries))
             is_complete = not group_id or _add_group(state, user_id, change, unavailable)
             if not is_complete:
                 cursor = cursor._replace(omitted=cursor.omitted | 1 << shard_of(group_id))

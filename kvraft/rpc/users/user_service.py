@@ -12,7 +12,7 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.core import previews
 from kvraft.machine.users.core.rows import find_user
 from kvraft.node.serving import Serving
-from kvraft.rpc.freshness import SHARD, until_fresh
+from kvraft.rpc.freshness import SHARD, check_served, until_fresh
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import common_pb2
@@ -32,6 +32,8 @@ class UserService:
         """Returns the state, as fresh as it is asked for; of a further page, not older than the page before.
         It must be looked at before anything is awaited again. Raises RequestError."""
         await until_fresh(self._node, consistency, min_revision, page_revision)
+        await self._node.cells.read_turns.take()
+        check_served(self._node)
         return self._node.state
 
     async def _await_few_previews(self, user_id: str) -> None:

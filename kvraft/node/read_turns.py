@@ -1,0 +1,61 @@
+"""Shares the event loop between reads of user data and the rest of the node.
+
+One linearizable read index releases all waiting reads at once. They run only until `TURN_S` of an iteration
+of the loop is used. The others wait for later iterations, in which their callers take turns.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from itertools import chain, islice, zip_longest
+
+from kvraft.node.sharing import CALLER, CONNECTION
+
+TURN_S = 0.01
+"""No read begins later than this after the first of its iteration."""
+_WOKEN_MAX = 128
+"""For one iteration. Those for which it has no time wait again, in their old positions."""
+
+
+class ReadTurns:
+    """The reads of one node."""
+
+    def __init__(self, now_s: Callable[[], float]) -> None:
+        self._now_s = now_s
+        self._began_s: float | None = None
+        self._waiting: dict[str, deque[asyncio.Event]] = {}
+        """By caller, least recently served first."""
+
+    async def take(self) -> None:
+        """Returns when the running task may read. It must not await anything before it does."""
+        if not self._waiting and self._has_time():
+            return
+        caller, woken = CALLER.get().name or CONNECTION.get(), asyncio.Event()
+        queue = self._waiting.setdefault(caller, deque())
+        queue.append(woken)
+        try:
+            await woken.wait()
+            while not self._has_time():
+                woken.clear()
+                await woken.wait()
+        finally:
+            queue.remove(woken)
+            del self._waiting[caller]
+            if queue:
+                self._waiting[caller] = queue
+            self._has_time()  # schedules the next turn, even if all woken reads were cancelled
+
+    def _has_time(self) -> bool:
+        now_s = self._now_s()
+        if self._began_s is None:
+            self._began_s = now_s
+            asyncio.get_running_loop().call_soon(self._end_turn)
+        return now_s - self._began_s < TURN_S
+
+    def _end_turn(self) -> None:
+        self._began_s = None
+        rounds = zip_longest(*islice(self._waiting.values(), _WOKEN_MAX))
+        for woken in islice(filter(None, chain.from_iterable(rounds)), _WOKEN_MAX):
+            woken.set()
