@@ -84,3 +84,7 @@ EPHEMERAL_RECEIPTS = 4
 """A device can choose that its read receipts are not queued."""
 MERGED_SENDER_EFFECTS = 4
 """A sender's copy and history entry travel to another cell as one outbox entry."""
+RESTORED_COPIES = 4
+"""After a cell is restored, deletions reach every copy, logouts stay in effect and timelines reload."""
+QUEUED_DELETION = 4
+"""The application can delete a direct message without history while its recipient has a queued copy."""

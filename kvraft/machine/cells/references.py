@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from kvraft.api.shards import SHARDS, shard_of
 from kvraft.internal.v1.cell_pb2 import Reference
-from kvraft.machine import shards
+from kvraft.machine import features, shards
 from kvraft.machine.cells import inbox, routing
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
@@ -22,13 +22,13 @@ from kvraft.machine.users.core.invariants import COUNTER_LAW, DANGLING_REFERENCE
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures, repairs
 from kvraft.machine.users.history import conversations, history_rows, unread
-from kvraft.machine.users.history.history_rows import DIRECT, THREAD, Place
+from kvraft.machine.users.history.history_rows import DIRECT, GROUP, THREAD, Place
 from kvraft.machine.users.media import media_repairs, media_rows
-from kvraft.machine.users.push import token_claims
+from kvraft.machine.users.push import old_tokens, push_tokens, token_claims
 from kvraft.machine.users.queues import push_feed
 from kvraft.storage.interfaces import StateReader
 
-MEMBERSHIPS, VIEWS, MARKERS = "memberships", "history views", "read markers"
+MEMBERSHIPS, VIEWS, MARKERS, TIMELINES = "memberships", "history views", "read markers", "timelines"
 TOKENS, PREVIEWS, SHARES, SETTINGS = "push tokens", "previews", "media shares", "conversation settings"
 """The kinds of repairs."""
 
@@ -42,7 +42,7 @@ class Difference(NamedTuple):
     repair: Reference
 
 
-def of_shard(state: StateReader, shard: int, *, is_repair: bool) -> Iterator[Reference | None]:
+def of_shard(state: StateReader, shard: int, level: int, *, is_repair: bool) -> Iterator[Reference | None]:
     """Yields the references of a shard, and None for each other step. The state may change meanwhile.
 
     Only a repair gets those whose ends may differ for other reasons, and only a check those without one."""
@@ -50,6 +50,7 @@ def of_shard(state: StateReader, shard: int, *, is_repair: bool) -> Iterator[Ref
         if not is_repair or len(row) > outbox.APPLIED_BYTES:
             yield Reference(channel={"source": int.from_bytes(row_key[-2:]), "destination": shard})
     is_unrepaired = placement.is_unrepaired(placement.restore_row(state, shard))
+    resets_timelines = is_repair and level >= features.RESTORED_COPIES
     for prefix in placement.owners(state, shard):
         yield None
         kind = keys.kind_of_row(prefix)
@@ -66,10 +67,12 @@ def of_shard(state: StateReader, shard: int, *, is_repair: bool) -> Iterator[Ref
         elif kind is keys.RowKind.USER:
             user_id = keys.owner_of_row(prefix)
             yield from _of_user(state, user_id)
-            for peer_id in _peers(state, prefix + THREAD) if is_unrepaired else ():
+            for peer_id in _names(state, prefix + THREAD + DIRECT) if is_unrepaired else ():
                 yield Reference(direct={"user_id": user_id, "peer_id": peer_id})
-            for peer_id in _peers(state, prefix + conversation_rows.TAG) if is_repair else ():
+            for peer_id in _names(state, prefix + conversation_rows.TAG + DIRECT) if is_repair else ():
                 yield Reference(setting={"user_id": user_id, "peer_id": peer_id})
+            groups = _names(state, prefix + THREAD + GROUP) if resets_timelines else ()
+            yield from (Reference(timeline={"group_id": each, "user_id": user_id}) for each in groups)
 
 
 def _rows(state: StateReader, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -79,8 +82,8 @@ def _rows(state: StateReader, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         start = found[0] + b"\0"
 
 
-def _peers(state: StateReader, prefix: bytes) -> Iterator[str]:
-    return (keys.last_part(row_key, prefix + DIRECT) for row_key, _ in _rows(state, prefix + DIRECT))
+def _names(state: StateReader, prefix: bytes) -> Iterator[str]:
+    return (keys.last_part(row_key, prefix) for row_key, _ in _rows(state, prefix))
 
 
 def _of_user(state: StateReader, user_id: str) -> Iterator[Reference]:
@@ -99,6 +102,8 @@ def ends(state: StateReader, reference: Reference) -> tuple[int, int]:
         case "member" | "former_member" as kind:
             member = getattr(reference, kind)
             return shard_of(member.group_id), shard_of(member.user_id)
+        case "timeline":
+            return shard_of(reference.timeline.user_id), shard_of(reference.timeline.group_id)
         case "direct" | "setting" as kind:
             direct = getattr(reference, kind)
             return shard_of(direct.user_id), shard_of(direct.peer_id)
@@ -120,6 +125,8 @@ def compare(state: StateReader, reference: Reference, shard: int) -> Difference 
             return _compare_member(state, reference.member, shard)
         case "former_member":
             return _compare_former_member(state, reference.former_member)
+        case "timeline":
+            return _compare_timeline(state, reference)
         case "direct":
             return _compare_marker(state, reference.direct)
         case "setting":
@@ -174,6 +181,17 @@ def _compare_former_member(state: StateReader, reference: Reference.Member) -> D
     finding = Finding(DANGLING_REFERENCE, f"group {group_id}", f"former member {user_id!r} does not exist")
     repair = Reference(former_member={"group_id": group_id, "user_id": user_id, "listed_revision": joined})
     return Difference(MEMBERSHIPS, finding, repair)
+
+
+def _compare_timeline(state: StateReader, reference: Reference) -> Difference | None:
+    """Any entry, edit or deletion that a user's devices show may be among those that the group has lost."""
+    user_id, group_id = reference.timeline.user_id, reference.timeline.group_id
+    own, theirs = (placement.restore_row(state, shard_of(each)).incarnation for each in (user_id, group_id))
+    name = conversation_rows.name_of("", group_id)
+    if theirs in (0, own) or journal.has_reset(state, user_id, name, theirs):
+        return None  # the devices of a restored user load everything again
+    detail = f"has not reloaded group {group_id!r} since its restore {theirs}"
+    return Difference(TIMELINES, Finding(COUNTER_LAW, f"user {user_id}", detail), reference)
 
 
 def _compare_marker(state: StateReader, direct: Reference.Direct) -> Difference | None:
@@ -236,7 +254,16 @@ def _compare_token(state: StateReader, reference: Reference) -> Difference | Non
         return None
     subject = queue_subject(reference.token.user_id, reference.token.device_id)
     detail = f"is not recorded as the holder of the push token of its registration {held.version}"
-    return Difference(TOKENS, Finding(DANGLING_REFERENCE, subject, detail), reference)
+    own, theirs = (placement.restore_row(state, each) for each in ends(state, reference))
+    is_from_backup = placement.is_unrepaired(own) and held.version < old_tokens.VERSIONS_END + own.restore_ms
+    repair = Reference(token=reference.token)
+    if (
+        is_from_backup
+        and theirs.incarnation <= own.lost_after < own.incarnation  # only the user's shard has lost data
+        and token_claims.find(state, held.token) is None
+    ):
+        repair.token.deleted_version = held.version
+    return Difference(TOKENS, Finding(DANGLING_REFERENCE, subject, detail), repair)
 
 
 def _compare_channel(state: StateReader, reference: Reference) -> Difference | None:
@@ -264,6 +291,8 @@ def repair(space: UserSpace, reference: Reference) -> Failed | None:
         case "former_member":
             former = reference.former_member
             departures.remove_from_group(space, former.group_id, former.user_id, former.listed_revision)
+        case "timeline":
+            repairs.reset_timeline(space, reference.timeline.user_id, reference.timeline.group_id)
         case "direct":
             _restore_marker(space, reference.direct)
         case "setting":
@@ -271,11 +300,19 @@ def repair(space: UserSpace, reference: Reference) -> Failed | None:
         case "share":
             media_repairs.repair(space, reference.share)
         case "token":
-            if (held := _claim(space.state, reference.token)) is not None:
-                token_claims.claim(space, reference.token.user_id, held)  # the later registration wins
+            _repair_token(space, reference.token)
         case _:
             effects.send(space, source, [destination], effects.Effect(space, "flush", True))
     return None
+
+
+def _repair_token(space: UserSpace, token: Reference.Token) -> None:
+    if (held := _claim(space.state, token)) is None:
+        return
+    if held.version == token.deleted_version and space.level >= features.RESTORED_COPIES:
+        push_tokens.remove(space, token.user_id, token.device_id, [token.kind])
+    else:
+        token_claims.claim(space, token.user_id, held)  # the later registration wins
 
 
 def _restore_marker(space: UserSpace, direct: Reference.Direct) -> None:

@@ -12,7 +12,7 @@ from itertools import groupby
 from kvraft.api.limits import DAY_MS
 from kvraft.internal.v1.cell_pb2 import EraseAgainCommand, MoveRow, RestoreRow, ResumeCommand
 from kvraft.internal.v1.row_pb2 import RevocationRow
-from kvraft.machine import shards, work
+from kvraft.machine import features, shards, work
 from kvraft.machine.cells import copies, directory, moves, numbering, restores
 from kvraft.machine.results import Failed
 from kvraft.machine.users import erasure
@@ -20,7 +20,8 @@ from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import sequences
+from kvraft.machine.users.push import push_tokens
+from kvraft.machine.users.queues import push_feed, sequences
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.admin_pb2 import EraseUserRequest
 from kvraft.v1.cell_pb2 import MOVE_PHASE_FROZEN, Cell, ShardMap, ShardMove
@@ -97,6 +98,15 @@ def is_erased(state: StateReader, user_id: str) -> bool:
     )
 
 
+def logged_out_devices(state: StateReader, user_id: str) -> list[str]:
+    """Returns a user's devices whose push tokens are from before a logout in the lost time."""
+    if not revocations.revision_of(state, user_id):
+        return []
+    state_ms = restores.own(state).state_ms
+    device_ids = [device_id for device_id, _ in push_feed.of_user(state, user_id)]
+    return [each for each in device_ids if revocations.cutoff(state, user_id, each)[0] > state_ms]
+
+
 def may_have_lost(record: RevocationRow, restore: RestoreRow) -> bool:
     """Returns whether the older state may lack the effects of the erasure in a record."""
     is_reused = record.erase_time_ms <= record.reuse_time_ms <= restore.state_ms
@@ -104,11 +114,14 @@ def may_have_lost(record: RevocationRow, restore: RestoreRow) -> bool:
 
 
 def erase_again(space: UserSpace, command: EraseAgainCommand) -> Iterator[int]:
-    """Erases users before anyone can reach them. Their effects wait in the outbox."""
+    """Repeats erasures and logouts before anyone can reach the users. Their effects wait in the outbox."""
     restore = restores.own(space.state)
     erased = [each for each in command.user_ids if restore.is_waiting and is_erased(space.state, each)]
     for user_id in erased:
         yield from erasure.erase_user(space, EraseUserRequest(user_id=user_id, note=_NOTE))
+    for user_id in command.user_ids if restore.is_waiting and space.level >= features.RESTORED_COPIES else ():
+        for device_id in logged_out_devices(space.state, user_id):
+            push_tokens.remove(space, user_id, device_id)
     held = [
         shard for shard, status in enumerate((space.shards or b"")[: shards.HOME]) if status == shards.FROZEN
     ]

@@ -18,7 +18,7 @@ from kvraft.machine.users.core import placement
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
-_INCARNATION, OWN, PROGRESS = b"\x1d\x00", b"\x1d\x01", b"\x1d\x02"
+_INCARNATION, OWN, PROGRESS = placement.INCARNATION, b"\x1d\x01", b"\x1d\x02"
 INCARNATIONS = (_INCARNATION, prefix_end(_INCARNATION))
 
 

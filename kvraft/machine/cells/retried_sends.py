@@ -130,7 +130,8 @@ def _receive_retry(
     space: UserSpace, effect: Effect, arrival_revision: int, earlier: dict[str, int]
 ) -> Iterator[int]:
     """Edits and deletions will name the new revision. The retry therefore replaces the first copy in a
-    history, and in a queue until it is due. A device may have read any other copy, so that one stays."""
+    history, and in a queue until it is due. A device may have read any other copy, so that one stays, under
+    the new revision."""
     message = Message.FromString(effect.message)
     for at, user_id in enumerate(effect.owner_ids):
         own = Effect()
@@ -140,9 +141,10 @@ def _receive_retry(
             if not _remove_entry(space, effect, message, earlier[user_id]):
                 continue
         elif user_id in earlier:
-            if effect.enqueue.due_ms > space.clock_ms:
-                yield from _unschedule(space, user_id, effect, message, earlier[user_id])
-            else:
+            is_due = effect.enqueue.due_ms <= space.clock_ms
+            if not is_due or space.level >= features.RESTORED_COPIES:
+                yield from _supersede(space, user_id, effect, message, earlier[user_id])
+            if is_due:
                 own.enqueue.device_id = _NO_DEVICE  # a member's view must still show the group's new entry
             view = history_rows.group_view(user_id, message.group_id)
             if effect.enqueue.log_number and space.get(view.thread()) is not None:
@@ -165,17 +167,24 @@ def _remove_entry(space: UserSpace, effect: Effect, message: Message, revision: 
     return False
 
 
-def _unschedule(
+def _supersede(
     space: UserSpace, user_id: str, effect: Effect, message: Message, revision: int
 ) -> Iterator[int]:
+    """Removes or renumbers a user's first copies, and removes their `edited` events."""
     event = fanout.new_event(space, message.sender_id, "", message.user_id, message.group_id)
     event.event.deleted.message_id, event.event.deleted.revision = message.message_id, revision
     search = Search(space, event, 0)
     for device in devices_of(space.state, user_id):
         if effect.enqueue.device_id in ("", device[1]):
             found = yield from search.find(*device)
-            if found.copy is not None:
-                found.copy.remove(space)
+            removed = list(found.edits.values()) if space.level >= features.RESTORED_COPIES else []
+            if found.copy is not None and effect.enqueue.due_ms > space.clock_ms:
+                removed.append(found.copy)
+            elif found.copy is not None and not found.copy.is_scheduled:
+                found.copy.renumber(space, effect.revision)
+            for each in removed:
+                each.remove(space)
+            if removed:
                 found.queue.close()
 
 

@@ -5,23 +5,36 @@ duplicates by their position in the channel.
 
 The index of channels is read only where entries may wait: in the runs of consecutive shards for which some
 were posted or left over, and in all runs at first and after a move or a change of the map.
+
+A full cell still gets the effects that remove data. Each takes the earlier entries of its channel along, up
+to `RESERVE_BYTES_MAX` of them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import chain, groupby
 from operator import attrgetter
 
-from kvraft.internal.v1.cell_pb2 import CellCommand
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_pb2 import CellCommand, Effect
 from kvraft.machine import shards
-from kvraft.machine.results import Failed
+from kvraft.machine.results import Answer, Failed
 from kvraft.machine.users.core import outbox
 from kvraft.node.cells.host import Host, apply_all
+from kvraft.v1.message_pb2 import Message
 
 ENTRIES_MAX, BYTES_MAX = 1_000, 1 << 20
 """Of one log entry of the destination."""
 CHANNEL_ENTRIES_MAX = 200
+RESERVE_BYTES_MAX = 1 << 20
+"""Of the other entries that one courier delivers while the cell stays full."""
+_REMOVALS = frozenset(
+    {"cancellation", "erased", "erased_user", "erasure", "feed_erasure", "left", "revocations"}
+    | {"media_deletion", "media_probe", "media_release", "media_removal", "media_revocation"}
+    | {"media_unlink", "media_withdrawal", "release_token", "unclaim_token"}
+)
 
 
 class Courier:
@@ -37,6 +50,7 @@ class Courier:
         """The runs that may have entries."""
         self._next_shard = 0
         """Where the batch after a full one begins, so that no channel starves."""
+        self._reserve_bytes = RESERVE_BYTES_MAX
 
     async def deliver(self) -> bool:
         """Delivers one batch. Returns whether any entry was applied. Raises RequestError."""
@@ -45,10 +59,10 @@ class Courier:
         if not commands:
             self._due.clear()
             return False
+        sent, answers = await self._send(commands)
+        is_all &= len(sent) == len(commands)
         applied: dict[tuple[int, int], int] = {}
-        for command, answer in zip(
-            commands, await apply_all(self._host, self._cell_id, commands), strict=True
-        ):
+        for command, answer in zip(sent, answers, strict=True):
             if not isinstance(answer.result, Failed):
                 entry = command.deliver
                 applied[entry.source, entry.destination] = entry.seq
@@ -65,6 +79,22 @@ class Courier:
         if is_all and all(confirmed):
             self._due.clear()
         return any(confirmed)
+
+    async def _send(self, commands: list[CellCommand]) -> tuple[list[CellCommand], Sequence[Answer]]:
+        """Returns the commands that the cell has accepted, and their results."""
+        try:
+            answers = await apply_all(self._host, self._cell_id, commands)
+            self._reserve_bytes = RESERVE_BYTES_MAX
+        except RequestError as error:
+            if error.reason is not Reason.NO_SPACE:
+                raise
+            commands, left_bytes = _through_removals(commands, self._reserve_bytes)
+            if not commands:
+                raise
+            answers = await apply_all(self._host, self._cell_id, commands, uses_reserve=True)
+            if not all(isinstance(answer.result, Failed) for answer in answers):
+                self._reserve_bytes = left_bytes
+        return commands, answers
 
     def _note_posted(self) -> None:
         posted, shard_map = self._host.take_posted(self._cell_id), self._host.shard_map()
@@ -99,3 +129,25 @@ class Courier:
         later = (range(max(run.start, first), run.stop) for run in runs)
         earlier = (range(run.start, min(run.stop, first)) for run in runs)
         return chain.from_iterable(outbox.waiting(state, run) for run in chain(later, earlier) if run)
+
+
+def _through_removals(commands: list[CellCommand], left_bytes: int) -> tuple[list[CellCommand], int]:
+    """Returns each channel's entries up to its last removal that fits a budget, and what is left of it."""
+    chosen: list[CellCommand] = []
+    for _, channel in groupby(commands, attrgetter("deliver.source", "deliver.destination")):
+        ahead, ahead_bytes = list[CellCommand](), 0
+        for command in channel:
+            ahead.append(command)
+            if not _is_removal(command.deliver.effect):
+                ahead_bytes += command.ByteSize()
+            elif ahead_bytes <= left_bytes:
+                chosen += ahead
+                ahead, ahead_bytes, left_bytes = [], 0, left_bytes - ahead_bytes
+    return chosen, left_bytes
+
+
+def _is_removal(effect: Effect) -> bool:
+    kind = effect.WhichOneof("effect")
+    return kind in _REMOVALS or (
+        kind == "change" and Message.FromString(effect.message).event.HasField("deleted")
+    )

@@ -138,12 +138,16 @@ class RoutingHost(Host, RetryHost, Protocol):
         ...
 
 
-async def apply_all(host: Host, cell_id: int, commands: Sequence[CellCommand]) -> Sequence[Answer]:
-    """Proposes commands as one list and returns their results. Raises RequestError."""
+async def apply_all(
+    host: Host, cell_id: int, commands: Sequence[CellCommand], *, uses_reserve: bool = False
+) -> Sequence[Answer]:
+    """Proposes commands as one list and returns their results. With `uses_reserve`, a full cell accepts them.
+    Raises RequestError."""
     listed = Command()
     for command in commands:
         listed.list.commands.add(cell=command)
-    answer = await host.propose(cell_id, listed.SerializeToString(), grows_state=any(map(_grows, commands)))
+    grows_state = not uses_reserve and any(map(_grows, commands))
+    answer = await host.propose(cell_id, listed.SerializeToString(), grows_state=grows_state)
     assert isinstance(answer.result, ListResult), answer
     return answer.result.answers
 

@@ -55,7 +55,9 @@ class _Comparison:
         def walk() -> Iterator[_Item | None]:
             for shard in wanted:
                 yield None
-                found = references.of_shard(_Served(self._host, shard), shard, is_repair=self._is_repair)
+                found = references.of_shard(
+                    _Served(self._host, shard), shard, self._host.feature_level, is_repair=self._is_repair
+                )
                 try:
                     yield from (None if each is None else (shard, each) for each in found)
                 except _NotServedError:

@@ -226,12 +226,16 @@ def _owner(shard: int, listed: int, peers: Mapping[int, Peer]) -> int:
 
 
 async def _erase_again(host: RoutingHost, shard_map: ShardMap) -> None:
+    def is_outdated(user_id: str) -> bool:
+        state = host.state
+        return rejoining.is_erased(state, user_id) or bool(rejoining.logged_out_devices(state, user_id))
+
     last = ""
     if next(host.state.scan(keys.REVOCATION, prefix_end(keys.REVOCATION)), None) is None:
         return
     while user_ids := list(islice(users_after(host.state, last), USERS_AT_ONCE)):
         last, table = user_ids[-1], host.state.get(shards.TABLE) or b""
-        for user_id in [each for each in user_ids if rejoining.is_erased(host.state, each)]:
+        for user_id in [each for each in user_ids if is_outdated(each)]:
             if (
                 shard_map.owners[shard_of(user_id)] == host.cell_id
                 and table[shard_of(user_id)] == shards.FROZEN

@@ -109,6 +109,16 @@ def after(state: StateReader, user_id: str, revision: int) -> Iterator[Record]:
             yield record
 
 
+def has_reset(state: StateReader, user_id: str, name: bytes, revision: int) -> bool:
+    """Returns whether a conversation has a `RESET` record after a revision."""
+    subject, (start, end) = b"\0" + RESET + name + b"\0", keys.of_user_range(user_id, TAG)
+    for _, row in state.scan(start, end):
+        _, found, rest = row.rpartition(subject)
+        if found and int(rest.partition(b"\0")[0], 16) > revision:
+            return True
+    return False
+
+
 def add(space: UserSpace, owner: bytes, name: bytes, kind: bytes) -> None:
     """Records a change. `owner` is the key of a user who exists."""
     if space.level < features.SYNCHRONIZATION:

@@ -28,6 +28,9 @@ from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import ShardMap
 
+INCARNATION = b"\x1d\x00"
+"""The prefix of the incarnations of cells (`cells.restores`)."""
+
 __all__ = [
     "SEQUENCE_FLOOR",
     "first_slot",
@@ -101,6 +104,11 @@ def restore_row(state: StateReader, shard: int) -> ShardRestoreRow:
 def put_restore_row(space: UserSpace, shard: int, row: ShardRestoreRow) -> None:
     """Writes that row."""
     space.put(_restore_key(shard), row.SerializeToString(deterministic=True), space.get(_restore_key(shard)))
+
+
+def is_restored_since(state: StateReader, revision: int) -> bool:
+    """Returns whether any cell is known to have been restored alone after a revision."""
+    return any(int.from_bytes(row) > revision for _, row in state.scan(INCARNATION, prefix_end(INCARNATION)))
 
 
 def is_unrepaired(row: ShardRestoreRow) -> bool:

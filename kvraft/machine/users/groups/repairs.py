@@ -183,11 +183,19 @@ def _restore_view(space: UserSpace, user_id: str, given: Membership) -> None:
         view.seen_number = max(view.seen_number, min(given.read.number, view.last_number))
     if view.encode() != before:
         space.put(place.thread(), view.encode(), previous)
-        journal.add(space, place.owner, place.name, journal.RESET)
-        for _, device_id in devices_of(space.state, user_id):
-            queue = OpenQueue(space, user_id, device_id)
-            queue.ask_to_synchronize(("", given.group_id), view.after_revision)
-            queue.close()
+        reset_timeline(space, user_id, given.group_id, view.after_revision)
+
+
+def reset_timeline(space: UserSpace, user_id: str, group_id: str, after_revision: int = 0) -> None:
+    """Makes a user's devices load a group's history again."""
+    place = history_rows.group_view(user_id, group_id)
+    if space.state.get(place.thread()) is None:
+        return
+    journal.add(space, place.owner, place.name, journal.RESET)
+    for _, device_id in devices_of(space.state, user_id):
+        queue = OpenQueue(space, user_id, device_id)
+        queue.ask_to_synchronize(("", group_id), after_revision)
+        queue.close()
 
 
 def _close_gaps(space: UserSpace, place: Place, view: Thread, given: Membership, lost_after: int) -> None:

@@ -62,6 +62,8 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
         yield 0
     yield from _change_versions(space, event, list(found.values()), payloads)
     unaware = {each for each in blockers if not _has_blocked_since(space, each, event, effect.body.accept_ms)}
+    if effect.body.is_repeated:
+        unaware.update(user_ids)
     if is_edit:
         unaware.update(each for each in user_ids if _has_cleared(space, each, event, effect))
     notified = [

@@ -1,7 +1,8 @@
 """The commands that edit a message or delete it for everyone. `copies` applies the change for each user.
 
 A message is identified by its deduplication record for 24 hours after it was sent or due, and afterwards by
-its entry in the history. The response does not show whether anyone blocks the sender.
+its entry in the history. The application can also delete a direct message that is still queued. The
+response does not show whether anyone blocks the sender.
 """
 
 from __future__ import annotations
@@ -17,10 +18,10 @@ from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import effects, group_rows, incarnations, keys, policy
+from kvraft.machine.users.core import effects, group_rows, incarnations, keys, placement, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command, reading
-from kvraft.machine.users.core.rows import Device
+from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import entries, history_rows, retention, revisions
@@ -29,6 +30,7 @@ from kvraft.machine.users.messages import copies, deduplication, device_payloads
 from kvraft.machine.users.messages.deduplication import Lifetime
 from kvraft.machine.users.messages.recipients import estimate, recipients
 from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS
+from kvraft.machine.users.queues.queued_copies import Search
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
@@ -103,22 +105,22 @@ def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
         event.disappear_time.FromMilliseconds(target.lifetime.disappear_ms)
     order = _order(given, expire_ms)
     if space.level >= features.MESSAGE_LIFETIME:
-        order.is_kept = target.lifetime.is_kept or _is_in_direct_history(space, request, target.revision)
+        order.is_kept = target.lifetime.is_kept or any(_direct_entries(space, request, target.revision))
         if order.is_kept and request.group_id:
             order.max_age_ms = retention.max_age_ms(space.state, "", request.group_id)
     yield from _change(space, target, route, event, order)
     return message_pb2.EditMessageResponse(edit_time=event.edit_time)
 
 
-def _is_in_direct_history(space: UserSpace, request: Request, revision: int) -> bool:
+def _direct_entries(space: UserSpace, request: Request, revision: int) -> Iterator[history_rows.Entry]:
+    """Yields the entries of a direct message in the histories of its sender and its recipient."""
     sender_id, user_id = request.sender_id, request.user_id
     if request.group_id:
-        return False
+        return
     own, peers = history_rows.direct(sender_id, user_id), history_rows.direct(user_id, sender_id)
-    name = revision, sender_id, request.message_id
-    return bool(
-        revisions.sent_entry(space.foreign, own, *name) or revisions.sent_entry(space.state, peers, *name)
-    )
+    for state, log in ((space.foreign, own), (space.state, peers)):
+        if (entry := revisions.sent_entry(state, log, revision, sender_id, request.message_id)) is not None:
+            yield entry
 
 
 def _is_cancelled(space: UserSpace, request: Request, target: _Target) -> bool:
@@ -145,20 +147,52 @@ def delete(space: UserSpace, request: message_pb2.DeleteMessageRequest) -> Steps
         target = yield from _in_deleted_group(space, request)
         if target is None and space.state.get(keys.group_key(request.group_id)) is None:
             return Failed(Reason.GROUP_NOT_FOUND, name=request.group_id)
+    if target is None and request.user_id and request.revision and space.level >= features.QUEUED_DELETION:
+        target = yield from _in_queues(space, request)
     if target is None:
         is_unknown = request.user_id and space.get(keys.user_key(request.user_id)) is None
         return Failed(Reason.USER_NOT_FOUND, name=request.user_id) if is_unknown else _NOT_FOUND
     route = yield from _route(space, request, target)
     if route.is_full():
         return Failed(Reason.OUTBOX_FULL)
-    if target.is_deleted:
+    if target.is_deleted and not _may_have_returned(space, target):
         return message_pb2.DeleteMessageResponse(deleted=False)
-    deleted = event.event.deleted
+    deleted, order = event.event.deleted, _order({}, 0)
     deleted.message_id, deleted.revision = request.message_id, target.revision
     deleted.moderator_id = moderator_id
-    yield from _change(space, target, route, event, _order({}, 0))
+    order.is_repeated = target.is_deleted and not _has_returned(space, request, target)
+    yield from _change(space, target, route, event, order)
     media_shares.withdraw(space, request, target.revision)
-    return message_pb2.DeleteMessageResponse(deleted=True)
+    return message_pb2.DeleteMessageResponse(deleted=not order.is_repeated)
+
+
+def _may_have_returned(space: UserSpace, target: _Target) -> bool:
+    """Returns whether the restore of some cell may have brought back a copy of a deleted message."""
+    return space.level >= features.RESTORED_COPIES and placement.is_restored_since(
+        space.state, target.revision
+    )
+
+
+def _has_returned(space: UserSpace, request: Request, target: _Target) -> bool:
+    """Returns whether one of the rows that the command can read does not know of the deletion."""
+    kinds = [each.kind for each in _direct_entries(space, request, target.revision)]
+    return history_rows.MESSAGE in kinds or not all(each.is_deleted for each in target.records)
+
+
+def _in_queues(
+    space: UserSpace, request: message_pb2.DeleteMessageRequest
+) -> Generator[int, None, _Target | None]:
+    """Finds a direct message by its recipient's copies. Not for the sender, who would learn of a block."""
+    if request.actor_id:
+        return None
+    event = _event(space, request, "")
+    event.event.deleted.message_id, event.event.deleted.revision = request.message_id, request.revision
+    search = Search(space, event, 0)
+    yield copies.work_ahead(space, [request.user_id])
+    for device in devices_of(space.state, request.user_id):
+        if (copy := (yield from search.find(*device)).copy) is not None:
+            return _Target(request.revision, copy.entry.accept_ms, Lifetime(), False, [])
+    return None
 
 
 def _deletion_refusal(state: StateReader, request: message_pb2.DeleteMessageRequest) -> Failed | None:
@@ -292,4 +326,5 @@ def _change(
     effect = Effect(space, "change", order, outgoing(event))
     effect.knows_owners = not event.group_id
     yield from route.send(effect)
-    recording.changed(space, event, order.expire_ms, target.accept_ms)
+    if not order.is_repeated:
+        recording.changed(space, event, order.expire_ms, target.accept_ms)

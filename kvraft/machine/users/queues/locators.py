@@ -7,6 +7,8 @@ A queued entry's `locator` is the revision at which it joined the queue, so loca
 queue and allow a binary search. That is usually the revision of its message. The others are *late*: scheduled
 and redriven messages, and those from other cells. A scheduled entry's `locator` is its *origin*, a digest of
 its sender and group. Entries from below feature level 3 have the locator 0, and no index row.
+
+A message that is accepted again after a restore gets a revision above its locator, and is indexed as late.
 """
 
 from __future__ import annotations

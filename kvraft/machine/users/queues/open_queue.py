@@ -242,7 +242,7 @@ class OpenQueue:
             space.delete(keys.expiry_key(self.key, entry.expire_ms, seq), keys.NO_ROW)
         if entry.collapse_key:
             space.delete(keys.collapse_row_key(self.key, entry.collapse_key), _seq_row(seq))
-        if entry.locator > entry.revision:
+        if entry.locator and entry.locator != entry.revision:
             space.delete(locators.late_key(self.key, entry.revision, seq), keys.NO_ROW)
         if entry.sources:
             shares.add(space, self.key, entry.sources, -1, -entry.size_bytes)

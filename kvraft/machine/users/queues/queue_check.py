@@ -125,7 +125,7 @@ class QueueCheck:
         if entry.locator < self._locator:
             self._misplaced(f"message {seq} has a lower locator than the one before it")
         self._locator = entry.locator
-        if entry.locator > entry.revision:
+        if entry.locator and entry.locator != entry.revision:
             self._located(locators.late_key(self._key, entry.revision, seq))
 
     def _located(self, index_key: bytes) -> None:

@@ -68,6 +68,15 @@ class Copy:
         )
         space.put(self.row_key, changed.encode(), self.row)
 
+    def renumber(self, space: UserSpace, revision: int) -> None:
+        """Gives a queued or dead-lettered copy a later revision, keeping its position."""
+        entry, seq = self.entry, keys.seq_of_row(self.row_key)
+        if entry.locator not in (0, entry.revision):
+            space.delete(locators.late_key(self.queue.key, entry.revision, seq), keys.NO_ROW)
+        if entry.locator not in (0, revision):
+            space.put(locators.late_key(self.queue.key, revision, seq), keys.NO_ROW, None)
+        space.put(self.row_key, replace(entry, revision=revision).encode(), self.row)
+
     def remove(self, space: UserSpace, *, is_superseded: bool = False) -> None:
         """Deletes the entry. A queued one counts as collapsed if it `is_superseded`, or else as purged."""
         if self._tag == _QUEUED:

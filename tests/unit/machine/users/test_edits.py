@@ -256,3 +256,14 @@ def test_expired_history_leaves_no_rows(store) -> None:
     store.pass_time(30 * DAY_MS)  # the journals record the removal for up to two such periods
     store.pass_time(30 * DAY_MS)
     assert history_keys() == []
+
+
+def test_after_a_day_the_application_can_delete_a_queued_message_without_history() -> None:
+    store = MessageStore()
+    store.send("m")
+    (queued,) = store.live()
+    store.pass_time(3 * 86_400_000)
+    for wrong in ({"message_id": "other"}, {"sender_id": "mallory"}, {"actor_id": "ada"}):
+        assert delete(store, revision=queued.entry.revision, **wrong) is Reason.MESSAGE_NOT_FOUND
+    assert delete(store, revision=queued.entry.revision).deleted
+    assert [each.message.event.deleted.message_id for each in store.live()] == ["m"]
