@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import time
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 
 import structlog
@@ -42,6 +42,8 @@ class Gateway:
     def __init__(self, backend: Backend, settings: GatewaySettings) -> None:
         self.metrics_socket: socket.socket | None = None
         """Listens for Prometheus. Set it before the application starts."""
+        self.on_started: Callable[[], None] = lambda: None
+        """Runs on the event loop when the application starts."""
         self._backend = backend
         self._settings = settings
         backend.awaits_auth = settings.require_auth
@@ -78,6 +80,12 @@ class Gateway:
     def let_go(self) -> None:
         """Ends the streams that are open, whose callers come again."""
         self._streams.end_present()
+
+    async def close_sockets(self) -> None:
+        """Closes the open WebSockets with a retry delay."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(STOP_GRACE_S):
+                await self._streams.end_kinds("devices", "sockets")
 
     def reload(self) -> None:
         """Reads the policy again. If anything is wrong with it, all stays as it is."""
@@ -128,6 +136,7 @@ class Gateway:
 
     async def _live(self, receive: Receive, send: Send) -> None:
         ended = asyncio.Event()
+        self.on_started()
         await receive()
         async with asyncio.TaskGroup() as tasks:
             if self.metrics_socket is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -81,8 +82,9 @@ def gateway(*, workers: int, stop_at_eof: bool, **flags: Any) -> None:
     """
     try:
         from kvraft.gateway.app import application
+        from kvraft.gateway.capacity import ConnectionLimit, with_spare
         from kvraft.gateway.settings import GatewaySettings
-        from kvraft.gateway.workers import Sockets, become_worker, supervise
+        from kvraft.gateway.workers import Sockets, become_worker, send_heartbeats, supervise
         from kvraft.proxy.web_server import serve
     except ModuleNotFoundError as error:
         refuse(
@@ -106,4 +108,12 @@ def gateway(*, workers: int, stop_at_eof: bool, **flags: Any) -> None:
     if workers > 1 and inherited is None:
         sys.exit(supervise(workers, sockets))
     app.metrics_socket = sockets.metrics
-    serve(app, settings, app, sockets.clients)
+    if inherited is not None:
+        app.on_started = send_heartbeats
+    limit = settings.connections_max
+    serve(
+        ConnectionLimit(app, limit, settings.origins),
+        replace(settings, connections_max=with_spare(limit)),
+        app,
+        sockets.clients,
+    )

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 
 COLLECT_AFTER_STREAMS = 1_000
 COLLECT_DELAY_S = 10.0
+_POLL_S = 0.02
 
 
 class OpenStreams:
@@ -19,7 +20,8 @@ class OpenStreams:
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
         """How many there are of each kind."""
-        self._ends: set[asyncio.Future[None]] = set()
+        self._ends: dict[asyncio.Future[None], str] = {}
+        """With the kind of each stream."""
         self._none_left = asyncio.Event()
         self.is_stopping = False
         self._closed = 0
@@ -32,12 +34,12 @@ class OpenStreams:
         end: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         if self.is_stopping:
             end.set_result(None)
-        self._ends.add(end)
+        self._ends[end] = kind
         self.counts[kind] += 1
         try:
             yield end
         finally:
-            self._ends.discard(end)
+            del self._ends[end]
             self.counts[kind] -= 1
             if not self._ends:
                 self._none_left.set()
@@ -56,6 +58,15 @@ class OpenStreams:
         for end in self._ends:
             if not end.done():
                 end.set_result(None)
+
+    async def end_kinds(self, *kinds: str) -> None:
+        """Ends the open streams of some kinds, and waits until their callers have been notified."""
+        ending = [end for end, kind in self._ends.items() if kind in kinds]
+        for end in ending:
+            if not end.done():
+                end.set_result(None)
+        while any(end in self._ends for end in ending):  # noqa: ASYNC110 - no stream pays for an event
+            await asyncio.sleep(_POLL_S)
 
     async def end_all(self) -> None:
         """Ends them, and those that are opened from now on, and waits until their callers were told."""

@@ -1,8 +1,8 @@
 """`kvraft gateway --workers N`: a parent process that runs N gateways on one port.
 
 A worker is a new interpreter with the parent's command line, because gRPC does not survive a fork. It
-inherits its listening sockets, which the environment names, and exits when its standard input, a pipe from
-the parent, is closed.
+inherits its listening sockets, which the environment names, and exits when its standard input, a socket to
+the parent, is closed. Its event loop sends heartbeats on that socket, and the parent kills it if they stop.
 
 On Linux each worker has its own socket with SO_REUSEPORT, among which the kernel spreads connections evenly.
 The parent opens all of them first, so the worker that starts first does not get every returning client.
@@ -14,7 +14,6 @@ import asyncio
 import os
 import signal
 import socket
-import subprocess
 import sys
 import threading
 from contextlib import ExitStack, suppress
@@ -30,6 +29,9 @@ from kvraft.proxy.web import STOP_GRACE_S
 RESTART_S = 1.0
 """The minimum time between two starts of a worker."""
 MISCONFIGURED_RESTART_S = 5.0
+HEARTBEAT_S = 1.0
+MISSED_MAX, MISSED_AT_START_MAX = 15, 120
+"""Heartbeats are counted instead of timed, so a pause of the whole machine kills no worker."""
 _STOP_S = 2 * STOP_GRACE_S + 2
 """Streams and then requests each get the grace period."""
 _BACKLOG = 1_024
@@ -57,8 +59,33 @@ def become_worker() -> Sockets | None:
 
 
 def _exit_with_parent() -> None:
-    os.read(0, 1)
+    with suppress(ConnectionError):  # the parent has left heartbeats unread
+        os.read(0, 1)
     os._exit(exit_codes.UNEXPECTED)
+
+
+def send_heartbeats() -> None:
+    """Shows the parent, from now on, that this worker's event loop runs."""
+    loop, parent = asyncio.get_running_loop(), socket.socket(fileno=os.dup(0))
+
+    def send() -> None:
+        with suppress(OSError):
+            parent.send(b".", socket.MSG_DONTWAIT)
+        loop.call_later(HEARTBEAT_S, send)
+
+    send()
+
+
+async def _kill_if_hung(index: int, process: asyncio.subprocess.Process, heartbeats: socket.socket) -> None:
+    left = MISSED_AT_START_MAX
+    while left:
+        await asyncio.sleep(HEARTBEAT_S)
+        left -= 1
+        with suppress(OSError):
+            left = MISSED_MAX if heartbeats.recv(4_096, socket.MSG_DONTWAIT) else left
+    _log.error("worker does not respond; killing it", worker=index)
+    with suppress(ProcessLookupError):
+        process.kill()
 
 
 def supervise(count: int, sockets: Sockets) -> int:
@@ -123,7 +150,8 @@ class _Parent:
         clock, is_first = asyncio.get_running_loop().time, True
         while not self._stopped.is_set():
             due_s = clock() + RESTART_S
-            code = await self._run_worker(index)
+            with ExitStack() as stack:
+                code = await self._run_worker(index, stack)
             if code == exit_codes.USAGE and is_first:  # it has printed the reason
                 self._exit_code = code
                 self._stopped.set()
@@ -139,14 +167,16 @@ class _Parent:
                 async with asyncio.timeout_at(due_s):
                     await self._stopped.wait()
 
-    async def _run_worker(self, index: int) -> int | None:
+    async def _run_worker(self, index: int, stack: ExitStack) -> int | None:
         """Returns its exit code, or None if it could not be started."""
         try:
-            process = await self._start(index)
+            ours, theirs = map(stack.enter_context, socket.socketpair())
+            process = await self._start(index, theirs)
         except OSError as error:
             _log.error("cannot start a worker", worker=index, error=str(error))
             return None
         self._processes[index] = process
+        stack.callback(asyncio.create_task(_kill_if_hung(index, process, ours)).cancel)
         _log.info("worker started", worker=index, pid=process.pid)
         if self._stopped.is_set():
             process.kill()
@@ -156,7 +186,7 @@ class _Parent:
             del self._processes[index]
             self._metrics_ports.pop(index, None)
 
-    async def _start(self, index: int) -> asyncio.subprocess.Process:
+    async def _start(self, index: int, stdin: socket.socket) -> asyncio.subprocess.Process:
         if index not in self._listening:
             self._listening[index] = self._listen()
         descriptors = [self._listening[index].fileno()]
@@ -168,7 +198,7 @@ class _Parent:
             return await asyncio.create_subprocess_exec(
                 sys.executable,
                 *sys.orig_argv[1:],
-                stdin=subprocess.PIPE,
+                stdin=stdin.fileno(),
                 env={**os.environ, _SOCKETS: " ".join(map(str, descriptors))},
                 pass_fds=descriptors,
             )

@@ -32,6 +32,9 @@ WIDE_CALLS_MAX = 8
 """A few HTTP downloads per node get a window that suits a distant node. More would cost too much memory.
 gRPC opens a window in halves, so a node takes a slow reader for a stalled one. A relayed call could not
 resume after that, and keeps the small window."""
+PING_TIMEOUT = (("grpc.http2.ping_timeout_ms", 5_000),)
+"""gRPC otherwise waits a minute for a hung proxy, whatever the keepalive timeout. Media connections and the
+client library keep that minute: on a slow link, a ping waits behind a large transfer."""
 _RNG = random.Random()
 
 Options = tuple[tuple[str, int], ...]
@@ -153,7 +156,7 @@ class Pool:
         """Raises ValueError, TlsError."""
         self.addresses = parse_endpoints(endpoints, encrypted=tls is not None)
         self.timeout_s = timeout_s
-        self._links = _SeparateLinks(tls, FIXED_WINDOW if is_media else ())
+        self._links = _SeparateLinks(tls, FIXED_WINDOW if is_media else PING_TIMEOUT)
         self._wide = _SeparateLinks(tls, WIDE_WINDOW) if is_media else None
         self._channels: dict[str, NodeChannel] = {}
 

@@ -49,6 +49,9 @@ class Control(Protocol):
     def let_go(self) -> None:
         """Ends the same, and goes on serving."""
 
+    async def close_sockets(self) -> None:
+        """Closes the open WebSockets with a retry delay. h2corn would close them without one."""
+
     def reload(self) -> None:
         """Does what SIGHUP asks for."""
 
@@ -147,7 +150,11 @@ async def _serve(
             except TlsError as error:
                 _log.error("certificate refused; the previous one remains in use", error=str(error))
                 continue
-            before.shutdown()
+            try:
+                if control is not None:
+                    await control.close_sockets()
+            finally:
+                before.shutdown()
             await asyncio.sleep(_GOAWAY_S)
             if control is not None:
                 control.let_go()

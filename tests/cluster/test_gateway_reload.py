@@ -1,17 +1,20 @@
-"""A gateway takes new certificates and another policy while it serves."""
+"""A gateway takes new certificates and another policy while it serves, and refuses excess connections."""
 
 from __future__ import annotations
 
 import asyncio
+import json
 import signal
 import ssl
 from collections.abc import Iterator
-from contextlib import aclosing, closing
+from contextlib import aclosing, closing, contextmanager
 from functools import partial
 from pathlib import Path
 
 import grpc.aio
 import pytest
+from websockets.exceptions import InvalidStatus
+from websockets.sync.client import connect
 
 from kvraft.client import Client, KeyRange, TlsFiles
 from kvraft.local.certs import HOSTS
@@ -20,7 +23,7 @@ from kvraft.tls.authority import Authorities
 from kvraft.tls.credentials import CallerCredentials
 from kvraft.v1 import kv_pb2, kv_pb2_grpc
 from tests.cluster.fronts import Front, secured_front
-from tests.cluster.harness import PATIENCE_S
+from tests.cluster.harness import PATIENCE_S, until
 
 pytestmark = pytest.mark.slow
 
@@ -98,3 +101,40 @@ def test_a_policy_is_read_again_unless_it_is_wrong(cluster: LocalCluster, tmp_pa
             while log.read_text().count("reloaded") == before:
                 assert gateway.is_there()
             assert gateway.ask("PUT", "/v1/keys/chat/b", "").status == status
+
+
+@contextmanager
+def device(cluster: LocalCluster, gateway: Front, tls: ssl.SSLContext | None = None):
+    url = f"{'wss' if tls else 'ws'}://{gateway.address}/v1/device"
+    with connect(url, ssl=tls, proxy=None, open_timeout=PATIENCE_S) as socket:
+        socket.send(json.dumps({"hello": {"token": cluster.user_token("ann", device_id="phone")}}))
+        assert "ready" in json.loads(socket.recv(PATIENCE_S))
+        yield socket
+
+
+@pytest.mark.acceptance
+def test_a_renewal_gives_devices_a_retry_delay(cluster: LocalCluster, tmp_path: Path) -> None:
+    authorities = Authorities.create(tmp_path / "certificates", "local")
+    own, tls = authorities.certify_node(1, HOSTS), context_of(authorities.certify_caller("ann"))
+    flags = f"--tls-cert-file={own}/server.pem", f"--tls-key-file={own}/server-key.pem"
+    with secured_front(cluster, *flags, tls=tls) as gateway, device(cluster, gateway, tls) as socket:
+        authorities.certify_node(1, HOSTS)
+        while "close" not in (frame := json.loads(socket.recv(PATIENCE_S))):
+            pass
+        assert frame["close"]["reason"] == "SHUTTING_DOWN"
+        assert int(frame["close"]["retryAfterMs"]) > 0
+
+
+@pytest.mark.acceptance
+def test_a_gateway_at_its_connection_limit_refuses_and_stays_alive(
+    cluster: LocalCluster, tmp_path: Path
+) -> None:
+    with secured_front(cluster, "--connections-max=1", log=tmp_path / "log") as gateway:
+        with device(cluster, gateway):
+            for _ in range(40):
+                with pytest.raises(InvalidStatus, match="429"), device(cluster, gateway):
+                    pass
+                assert int(gateway.ask("GET", "/v1/keys/chat/none").headers["Retry-After"]) > 0
+            assert gateway.is_there()
+            assert "--connections-max" in (tmp_path / "log").read_text()
+        until(lambda: gateway.ask("GET", "/v1/keys/chat/none").status == 404, "callers are served again")

@@ -166,3 +166,16 @@ def test_the_others_take_over_while_a_worker_cannot_start(tmp_path: Path) -> Non
         policy.write_text('methods = ["Put"]')
         assert statuses(gateway, "/livez") == {200}
         until(lambda: gateway.ask("GET", "/v1/keys/a").status == 403, "a later replacement serves")
+
+
+@pytest.mark.acceptance
+def test_a_hung_worker_is_replaced(tmp_path: Path) -> None:
+    log, (port,) = tmp_path / "log", free_ports(1)
+    with running(log, port) as gateway:
+        until(gateway.is_there, "the gateway serves")
+        assert statuses(gateway, "/livez") == {200}
+        hung, healthy = worker_pids(log)
+        os.kill(hung, signal.SIGSTOP)
+        until(lambda: len(worker_pids(log)) == 3, "the worker is replaced")
+        assert statuses(gateway, "/livez") == {200}
+        assert (is_running(hung), is_running(healthy)) == (False, True)

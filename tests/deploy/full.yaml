@@ -254,7 +254,7 @@ spec:
             - name: KVRAFT_ENDPOINTS
               value: "chat-1.chat-nodes.messages.svc:7001,chat-2.chat-nodes.messages.svc:7001,chat-3.chat-nodes.messages.svc:7001,chat-4.chat-nodes.messages.svc:7001"
           ports: [{name: http, containerPort: 8080}, {name: metrics, containerPort: 9601}]
-          livenessProbe: {httpGet: {path: /livez, port: http}}
+          livenessProbe: {httpGet: {path: /livez, port: metrics}}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2}
           # Lets the ingress drop the pod first, so that its devices reconnect to the others.
           lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}

@@ -9,7 +9,7 @@ from grpc._cython import cygrpc
 
 from kvraft.client.wire.links import CHANNEL_OPTIONS
 from kvraft.peers import channels
-from kvraft.proxy.pool import FIXED_WINDOW
+from kvraft.proxy.pool import FIXED_WINDOW, PING_TIMEOUT
 from kvraft.wire.servers import server_options
 
 
@@ -23,7 +23,18 @@ SERVER_OPTIONS = server_options(message_bytes_max=1, connections_max=1)
 
 @pytest.mark.parametrize(
     "name",
-    sorted({name for name, _ in (*channels.OPTIONS, *SERVER_OPTIONS, *CHANNEL_OPTIONS, *FIXED_WINDOW)}),
+    sorted(
+        {
+            name
+            for name, _ in (
+                *channels.OPTIONS,
+                *SERVER_OPTIONS,
+                *CHANNEL_OPTIONS,
+                *FIXED_WINDOW,
+                *PING_TIMEOUT,
+            )
+        }
+    ),
 )
 def test_an_option_is_one_that_grpc_knows(library: bytes, name: str) -> None:
     assert name.encode() + b"\0" in library

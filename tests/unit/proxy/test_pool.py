@@ -1,4 +1,4 @@
-"""The flow-control windows of the gateway's connections for media."""
+"""The flow-control windows and the keepalive of the gateway's connections."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 import struct
 from contextlib import closing
 
+import grpc
 import pytest
 
 from kvraft.proxy.pool import WIDE_CALLS_MAX, Pool
@@ -43,3 +44,22 @@ def test_only_the_first_http_downloads_get_a_window_for_a_distant_node(
         return found
 
     assert asyncio.run(story()) == [each << 10 for each in windows_kib]
+
+
+@pytest.mark.acceptance
+def test_a_hung_proxy_ends_a_stream_long_before_the_minute_of_grpc() -> None:
+    async def story() -> grpc.StatusCode:
+        async def hang(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            with closing(writer):
+                await reader.readexactly(len(PREFACE))
+                writer.write(bytes.fromhex("000000 04 00 00000000  000000 04 01 00000000"))  # SETTINGS, ack
+                await reader.read()
+
+        with closing(await asyncio.start_server(hang, "127.0.0.1", 0)) as server:
+            address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            pool = Pool(address, None, 60)
+            code = await pool.channel(address).stream_stream("/a/b")(timeout=45).code()
+            await pool.close()
+        return code
+
+    assert asyncio.run(story()) is grpc.StatusCode.UNAVAILABLE

@@ -66,7 +66,7 @@ spec:
             - name: KVRAFT_ENDPOINTS
               value: {{ join "," $endpoints | quote }}
           ports: [{name: http, containerPort: 8080}, {name: metrics, containerPort: 9601}]
-          livenessProbe: {httpGet: {path: /livez, port: http}}
+          livenessProbe: {httpGet: {path: /livez, port: metrics}}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2}
           # Lets the ingress drop the pod first, so that its devices reconnect to the others.
           lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
