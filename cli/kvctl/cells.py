@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import AbstractContextManager
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, NoReturn, TypeVar
 
 import click
@@ -17,10 +19,11 @@ from kvraft.api.limits import PAGE_SIZE_MAX
 from kvraft.api.shards import CELL_ID_MAX
 
 if TYPE_CHECKING:
-    from kvraft.client import Cell, QueuePage, SessionPage, ShardMap, SyncClient
+    from kvraft.client import Alarm, Cell, QueuePage, SessionPage, ShardMap, SyncClient
 
 PageT = TypeVar("PageT", "QueuePage", "SessionPage")
 
+_LIST_S = 15.0
 CELL_ID = click.IntRange(0, CELL_ID_MAX)
 cell_option = click.option(
     "--cell",
@@ -93,17 +96,24 @@ def each_cell(
                 yield cell.cell_id, own
 
 
-def mismatches(client: SyncClient) -> list[str]:
-    """Returns a line for each cell whose nodes respond, but do not hold what the shard map describes."""
-    from kvraft.client import KvraftError, PermissionDenied
+def alarms_of_cells(client: SyncClient) -> list[tuple[int | None, Alarm]]:
+    """Returns the alarms that concern whole cells, with their IDs if those are known."""
+    from kvraft.client import Alarm, AlarmKind, KvraftError, PermissionDenied
+    from kvraft.client.cell_health import cell_alarms
 
+    is_sharded = False
     try:
-        statuses = client.cells.list() if client.cells.shard_map(linearizable=False).is_sharded else ()
+        is_sharded, started_s = client.cells.shard_map(linearizable=False).is_sharded, time.monotonic()
+        # The node waits a few seconds for a cell that hangs.
+        statuses = client.with_timeout(_LIST_S).cells.list() if is_sharded else ()
     except KvraftError as error:
-        if not isinstance(error, PermissionDenied):
-            warn(f"cannot compare the cells with the shard map ({error.reason})")
+        if is_sharded and not isinstance(error, PermissionDenied):
+            message = f"the cells cannot be listed ({error.reason})"
+            return [(None, Alarm(AlarmKind.NO_LEADER, 0, message, datetime.now(UTC)))]
+        if is_sharded or not isinstance(error, PermissionDenied):
+            warn(f"cannot check the other cells ({error.reason})")
         return []
-    return [f"cell {each.cell.cell_id} is mismatched: {each.error}" for each in statuses if each.mismatched]
+    return [*cell_alarms(statuses, time.monotonic() - started_s)]
 
 
 def reachable_pages(read: Callable[..., PageT]) -> tuple[list[PageT], set[int]]:

@@ -28,6 +28,7 @@ Modules:
     lazily, releases     import of services on first use; release of held resources
     cluster, rates       status, membership, maintenance and throughput
     cells, shard_map     cells and shard moves
+    cell_health          alarms that follow from the statuses of all cells
     cell_restore         the outcome of restoring one cell
     backup_stream        backup downloads
     auth                 authentication and RBAC

@@ -25,6 +25,7 @@ from kvraft.rpc.context import Context
 from kvraft.rpc.header import ResponseHeaders
 from kvraft.rpc.placement import PlacementMethods
 from kvraft.rpc.rules import check_count, check_most, invalid
+from kvraft.rpc.token_clock import wall_clock_ms
 from kvraft.rpc.users.edit_checks import check_duration
 from kvraft.v1 import cell_pb2, common_pb2
 
@@ -67,6 +68,9 @@ class CellServicer(PlacementMethods):
             except RequestError as error:
                 is_foreign = error.reason is Reason.CELL_CHANGE_REFUSED
                 status = cell_pb2.CellStatus(cell=cell, error=str(error), mismatched=is_foreign)
+            if cell.cell_id == cells.cell_id and not (status.error or self._node.leads):
+                # A follower that started after the last write has not counted the time since.
+                status.time.FromMilliseconds(max(status.time.ToMilliseconds(), wall_clock_ms()))
             status.cell.incarnation = cell.incarnation
             status.cell.state, status.shard_count = cell.state, owners.count(cell.cell_id)
             status.cell.region = cell.region

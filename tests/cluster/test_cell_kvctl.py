@@ -11,6 +11,7 @@ from kvraft.client import Grant
 from tests.cli.served import run_at
 from tests.cluster.cell_admin import kvctl
 from tests.cluster.cells import Cells
+from tests.cluster.fronts import front
 from tests.cluster.harness import eventually, tls_flags
 
 pytestmark = pytest.mark.slow
@@ -63,5 +64,31 @@ def test_health_fails_in_a_cell_without_a_quorum(tmp_path: Path) -> None:
                 return result.exit_code == 3 and "no endpoint has a leader" in result.stderr
 
             await eventually(is_unavailable, "kvctl health reports the missing leader")
+
+    asyncio.run(story())
+
+
+@pytest.mark.acceptance
+def test_reports_cover_a_dead_cell_and_one_with_a_wrong_clock(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with Cells(tmp_path) as cells:
+
+            async def reports(*commands: str) -> list[tuple[int, bool, bool]]:
+                results = [
+                    await asyncio.to_thread(run_at, cells.endpoints, *each.split()) for each in commands
+                ]
+                texts = "cell 1 is unavailable", "the time of cell 1 is"
+                return [(each.exit_code, *(text in each.output for text in texts)) for each in results]
+
+            commands = "health --cluster", "status --check", "alarm list"
+            assert await reports(*commands) == [(0, False, False)] * 3
+            await cells[1].kill(1)
+            assert await reports(*commands) == [(3, True, False), (3, True, False), (0, True, False)]
+            with front(cells.endpoints, command="console") as console:
+                assert b"cell 1 is unavailable" in console.ask("GET", "/").body
+            cells[1].programs[1] = ["wrong_clock.py", "60"]
+            cells[1].start(1)
+            await cells.settled()
+            assert await reports(*commands) == [(0, False, True), (3, False, True), (0, False, True)]
 
     asyncio.run(story())

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.cells import mismatches
+from kvctl.cells import alarms_of_cells, known_map
 from kvctl.connection import connect
 from kvctl.endpoints import Health, answering, authorized, healths, unhealthy
 from kvctl.exit_codes import ExitCode
@@ -21,46 +21,56 @@ if TYPE_CHECKING:
 
 
 @click.command(cls=Command)
-@click.option("--cluster", is_flag=True, help="Check every cluster member, not only --endpoints.")
+@click.option("--cluster", is_flag=True, help="Check every member of every cell, not only --endpoints.")
 @pass_settings
 def health(settings: Settings, *, cluster: bool) -> None:
     """Check cluster availability and the health of each node.
 
     Performs a linearizable read, which requires a leader and a quorum, and queries every endpoint. Exits with
-    code 3 if the read fails, or if a cell of a sharded cluster is mismatched (see 'kvctl cell list'). To also
-    fail when a single node is unhealthy, use 'kvctl status --check'.
+    code 3 if the read fails, or if a cell of a sharded cluster is unavailable or mismatched (see 'kvctl cell
+    list'). To also fail when a single node is unhealthy, use 'kvctl status --check'.
 
     \b
     kvctl health
     kvctl health --cluster -o json | jq .healthy
     """
-    endpoints = _members(settings) if cluster else None
+    from kvraft.client import AlarmKind
+
+    own, endpoints = _members(settings) if cluster else (None, None)
     with (
         connect(settings, endpoints=endpoints) as members,
-        connect(settings) if settings.via else nullcontext(members) as client,  # reads are not relayed
+        # Reads are not relayed.
+        connect(settings, endpoints=None if settings.via else own)
+        if cluster
+        else nullcontext(members) as client,
     ):
         error, statuses = _serves(client), members.cluster.status_of_all()
         if error is not None:  # a gateway's policy may allow reads but not status queries
             authorized(statuses)
         leaderless = _leaderless(statuses.values())
-        mismatched = [] if leaderless or not answering(statuses) else mismatches(client)
-    failure = "; ".join(mismatched) or error or leaderless
+        alarms = (
+            [] if leaderless or not answering(statuses) else [each for _, each in alarms_of_cells(client)]
+        )
+    failure = (
+        "; ".join(each.message for each in alarms if each.kind is AlarmKind.NO_LEADER) or error or leaderless
+    )
     found = healths(statuses)
     lines = [f"{each.endpoint}  {each.text}" for each in found]
     if failure is None:
-        lines += ["the cluster serves", *filter(None, [unhealthy(found)])]
-    show(settings, _object(failure, found), *lines)
+        lines += ["the cluster serves", *filter(None, [unhealthy(found)]), *(each.message for each in alarms)]
+    show(settings, _object(failure, found, has_alarms=bool(alarms)), *lines)
     if failure is not None:
         raise Failure(
             f"the cluster is unavailable: {failure}", exit_code=ExitCode.UNAVAILABLE, reason="UNHEALTHY"
         )
 
 
-def _members(settings: Settings) -> str:
-    """Returns the addresses of all members."""
+def _members(settings: Settings) -> tuple[str, str]:
+    """Returns the addresses of the members of the endpoints' cell, and those of all cells."""
     with connect(settings) as client:
-        members = client.cluster.status().members
-    return ",".join(each.client_address for each in members if each.client_address)
+        own = [each.client_address for each in client.cluster.status().members if each.client_address]
+        others = [each for cell in known_map(client).live_cells for each in cell.endpoints if each not in own]
+    return ",".join(own), ",".join(own + others)
 
 
 def _serves(client: SyncClient) -> KvraftError | None:
@@ -91,10 +101,10 @@ def _read_linearizably(client: SyncClient) -> None:
         client.cells.shard_map(linearizable=True)  # needs no permission
 
 
-def _object(failure: KvraftError | str | None, found: list[Health]) -> dict[str, Any]:
+def _object(failure: KvraftError | str | None, found: list[Health], *, has_alarms: bool) -> dict[str, Any]:
     return {
         "serves": failure is None,
-        "healthy": failure is None and all(each.is_healthy for each in found),
+        "healthy": failure is None and not has_alarms and all(each.is_healthy for each in found),
         "endpoints": [
             {"endpoint": each.endpoint, "healthy": each.is_healthy, "message": each.text} for each in found
         ],

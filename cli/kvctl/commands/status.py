@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.cells import mismatches
+from kvctl.cells import alarms_of_cells
 from kvctl.connection import LOOK_S, connect
 from kvctl.endpoints import answered, answering, authorized, healths, objects_of, unreachable
 from kvctl.exit_codes import ExitCode
@@ -42,8 +42,8 @@ COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
 @click.option(
     "--check",
     is_flag=True,
-    help="Exit with code 3 (UNHEALTHY) if any node is unreachable, has no leader or has an alarm, or "
-    "with --all-cells if a cell does not match the shard map.",
+    help="Exit with code 3 (UNHEALTHY) if any node is unreachable, has no leader or has an alarm. Covers "
+    "all cells; their nodes must be reachable from here only with --all-cells.",
 )
 @click.option(
     "--all-cells", is_flag=True, help="Query every node in the shard map, in addition to the endpoints."
@@ -68,11 +68,12 @@ def status(settings: Settings, *, check: bool, all_cells: bool) -> None:
     with connect(settings) as client:
         answers = authorized(client.cluster.status_of_all())
         shard_map = _shard_map(client, answers, is_required=all_cells)
-        mismatched = mismatches(client) if check and all_cells and shard_map.is_sharded else []
+        alarms = alarms_of_cells(client) if check and shard_map.is_sharded else []
     others = [each for cell in shard_map.live_cells for each in cell.endpoints if each not in answers]
-    if all_cells and others:
+    if (all_cells or check) and others:
         with connect(settings, endpoints=",".join(others)) as client:
-            answers |= client.cluster.status_of_all()
+            further = client.cluster.status_of_all()
+        answers |= further if all_cells else answering(further)
     if shard_map.is_sharded:
         _show_sharded(settings, answers, shard_map)
     else:
@@ -89,7 +90,7 @@ def status(settings: Settings, *, check: bool, all_cells: bool) -> None:
             f"no endpoint is reachable: {cause}", exit_code=ExitCode.UNAVAILABLE, reason="UNAVAILABLE"
         )
     found = [each for each in healths(answers) if not each.is_healthy]
-    problems = [f"{each.endpoint}: {each.text}" for each in found] + mismatched
+    problems = [f"{each.endpoint}: {each.text}" for each in found] + [each.message for _, each in alarms]
     if all_cells:
         problems += [
             f"cell {each.cell_id} has no addresses" for each in shard_map.live_cells if not each.endpoints

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import shlex
+import time
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 
 from starlette.exceptions import HTTPException
 
 from kvraft.client import Access, Alarm, Grant, KvraftError, Member, Rates, Resource, Role, Status
+from kvraft.client.cell_health import cell_alarms
 from kvraft.client.cluster import alarms_of
 from kvraft.console.asked import Asked, link
 from kvraft.console.plans import Plan
@@ -77,7 +80,12 @@ def _node(member: Member, answers: Mapping[str, Status | KvraftError], rates: Ma
 @page("/", "Overview")
 async def overview(asked: Asked) -> Mapping[str, object]:
     """The cluster at a glance."""
-    return {"view": await look(asked)}
+    view = await look(asked)
+    with suppress(KvraftError):  # the nodes' own alarms and problems are shown in any case
+        if (await asked.client.cells.shard_map(linearizable=False)).is_sharded:
+            started_s, statuses = time.monotonic(), await asked.client.cells.list()
+            view.alarms.extend(each for _, each in cell_alarms(statuses, time.monotonic() - started_s))
+    return {"view": view}
 
 
 @page("/node", "Node", in_menu=False)

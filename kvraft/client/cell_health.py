@@ -1,0 +1,31 @@
+"""Judges the cells of a cluster by their statuses, for kvctl and the console."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from operator import attrgetter
+
+from kvraft.client.cluster import Alarm, AlarmKind
+from kvraft.client.shard_map import CellStatus
+
+SKEW_S_MAX = 0.5
+"""Moves are refused from a smaller difference, but the time that a follower reports may lag."""
+
+
+def cell_alarms(statuses: Sequence[CellStatus], duration_s: float) -> list[tuple[int, Alarm]]:
+    """Returns an alarm for each cell that does not serve, and for one whose clock is ahead, with the cell's
+    ID. `duration_s` is how long it took to get the statuses, by which their times may differ."""
+    now, found = datetime.now(UTC), []
+    for each in filter(attrgetter("error"), statuses):
+        message = f"cell {each.cell.cell_id} is {'mismatched' if each.mismatched else 'unavailable'}"
+        found.append((each.cell.cell_id, Alarm(AlarmKind.NO_LEADER, 0, f"{message}: {each.error}", now)))
+    timed = sorted((each for each in statuses if not each.error), key=attrgetter("time"))
+    if timed and (skew_s := (timed[-1].time - timed[0].time).total_seconds()) > duration_s + SKEW_S_MAX:
+        ahead, behind = timed[-1].cell.cell_id, timed[0].cell.cell_id
+        message = (
+            f"the time of cell {ahead} is {skew_s:,.1f} s ahead of that of cell {behind}, which prevents "
+            "moves to that cell; synchronize the clocks"
+        )
+        found.append((ahead, Alarm(AlarmKind.CLOCK_SKEW, 0, message, now)))
+    return found
