@@ -504,7 +504,7 @@ async def test_members_keep_the_file_of_a_message_that_their_group_has_lost(chat
     await chat.drain()
     report = await chat.roll_back(0, backup)
     await asyncio.sleep(15)
-    assert _repairs(report) == {"media shares": 1}
+    assert _repairs(report) == {"media shares": 1, "timelines": 2}
     assert await chat.can_read(BOB, CY)
 
 
