@@ -25,6 +25,7 @@ from tests.compat.test_proto_builds import released_files
 HANDLED = {
     "RESOURCE_PUSH_FEED": "replaced by `kvraft.rpc.old_clients`",
     "RESOURCE_CHANGE_FEED": "replaced by `kvraft.rpc.old_clients`",
+    "SPACE_PROTECTS": "occurs only in the options of `protos/`, and in no request or response",
 }
 """Added values that a released library cannot decode, and why it does not receive them."""
 OPEN = {
