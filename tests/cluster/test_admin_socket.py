@@ -110,7 +110,7 @@ def test_commands_cover_all_cells(
         assert set(re.findall(r"(?im)^ *(\d) (?=.*back-?up).* local\b", audited)) == {"0", "1"}, audited
         statuses = json.loads(await kvctl("status", "--all-cells", "-o", "json"))
         assert {(each["cell_id"], each["reachable"]) for each in statuses} == {(0, True), (1, True)}
-        assert await health() == [True, True]
+        assert await health() == [True, True, True]
         pods.start(1, "--disk-reserve-bytes=1000TiB")
         await eventually(stops_at_the_alarm, "the move reads the alarm")
 
