@@ -11,6 +11,8 @@ from bisect import bisect_left
 from operator import attrgetter
 from typing import Any, TypeVar
 
+from kvraft.api.limits import USER_ID_BYTES_MAX
+
 KeyT = TypeVar("KeyT")
 ValueT = TypeVar("ValueT")
 
@@ -44,8 +46,11 @@ def position(keys: list[bytes], key: bytes) -> int:
 
 def cached(cache: dict[KeyT, ValueT], key: KeyT, value: ValueT, size: int = 8_192) -> ValueT:
     """Adds a value to a cache, which is emptied when it has `size` of them. Returns the value.
+    A string that is too long for an ID is not added: it may come from an unvalidated request.
 
     `cache.get(key) or cached(cache, key, f(key))` costs compiled code a third of `functools.lru_cache`."""
+    if isinstance(key, str) and len(key) > USER_ID_BYTES_MAX:
+        return value
     if len(cache) >= size:
         cache.clear()
     cache[key] = value

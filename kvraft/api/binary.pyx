@@ -11,6 +11,8 @@ from cpython.unicode cimport PyUnicode_AsUTF8AndSize
 from libc.stdint cimport INT64_MAX, UINT64_MAX
 from libc.string cimport memcmp, memcpy, memset
 
+from kvraft.api.limits import USER_ID_BYTES_MAX
+
 cdef extern from *:
     """
     #if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
@@ -94,6 +96,8 @@ cpdef Py_ssize_t position(list keys, bytes key) except -1:
 
 
 cpdef cached(dict cache, key, value, Py_ssize_t size=8_192):
+    if isinstance(key, str) and len(key) > USER_ID_BYTES_MAX:
+        return value
     if len(cache) >= size:
         cache.clear()
     cache[key] = value

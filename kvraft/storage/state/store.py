@@ -117,7 +117,7 @@ class LayeredState(RowAccess):
             return found
         row = self._reader.get(key)
         if row is None:
-            if self._misses < ABSENT_KEYS_MAX:
+            if self._misses < ABSENT_KEYS_MAX and len(key) <= CACHED_ROW_BYTES_MAX:
                 self._cache[key] = None
                 self._misses += 1
         elif len(row) <= CACHED_ROW_BYTES_MAX and self._cache_bytes < CACHE_BYTES:
