@@ -488,10 +488,12 @@ class ReceiveCommand(_message.Message):
         nacks: _containers.RepeatedCompositeFieldContainer[Nack]
         def __init__(self, attachment_id: _Optional[int] = ..., through_seq: _Optional[int] = ..., seqs: _Optional[_Iterable[int]] = ..., nacks: _Optional[_Iterable[_Union[Nack, _Mapping]]] = ...) -> None: ...
     class Detach(_message.Message):
-        __slots__ = ("attachment_id",)
+        __slots__ = ("attachment_id", "graceful")
         ATTACHMENT_ID_FIELD_NUMBER: _ClassVar[int]
+        GRACEFUL_FIELD_NUMBER: _ClassVar[int]
         attachment_id: int
-        def __init__(self, attachment_id: _Optional[int] = ...) -> None: ...
+        graceful: bool
+        def __init__(self, attachment_id: _Optional[int] = ..., graceful: _Optional[bool] = ...) -> None: ...
     ATTACH_FIELD_NUMBER: _ClassVar[int]
     ACKNOWLEDGE_FIELD_NUMBER: _ClassVar[int]
     DETACH_FIELD_NUMBER: _ClassVar[int]

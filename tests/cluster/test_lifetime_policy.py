@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import signal
 from contextlib import aclosing, suppress
 from dataclasses import astuple
 from pathlib import Path
@@ -11,6 +12,8 @@ from pathlib import Path
 import pytest
 
 from kvraft.client import Client, LifetimePolicy, Media, NotFound, PermissionDenied
+from kvraft.v1.message_pb2 import ReceiveMessagesRequest
+from kvraft.v1.message_pb2_grpc import MessageServiceStub
 from tests.cluster.cell_admin import kvctl
 from tests.cluster.cells import Cells
 from tests.cluster.harness import eventually
@@ -106,5 +109,30 @@ def test_the_policy_covers_every_cell(tmp_path: Path) -> None:
                 await assert_deleted(original)
             await cells.settled()
             await kvctl(cells, "check")
+
+    asyncio.run(scenario())
+
+
+def test_the_shutdown_of_a_relaying_node_is_no_failed_delivery(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with Cells(tmp_path, auth=True) as cells, cells.admin(1) as owner:
+            await cells.spread()
+            user = await cells.user_in(1)
+            await owner.sessions.register_device(user, "worker")
+            await owner.messages.send("ann", to=user, text="healthy")
+            lease = await owner.lease.grant(600)
+            epoch = (await owner.sessions.open(user, "worker", lease_id=lease.lease_id)).session.epoch
+            attach = {"user_id": user, "device_id": "worker", "epoch": epoch, "fail_on_disconnect": True}
+            async with cells[0].channel(cells[0].endpoints) as channel:
+                stream = MessageServiceStub(channel).ReceiveMessages()
+                await stream.write(
+                    ReceiveMessagesRequest(commands=[{"attach": attach | {"attachment_id": 1}}])
+                )
+                while b"healthy" not in (await stream.read()).SerializeToString():
+                    pass
+                cells[0].signal(1, signal.SIGTERM)
+                await cells[0].ended(1)
+            await owner.messages.send("ann", to=user, text="committed after any failure")
+            assert (await owner.messages.pull(user, "worker")).deliveries[0].attempt == 1
 
     asyncio.run(scenario())

@@ -22,6 +22,7 @@ owner's thread, between two awaits, without clock or I/O.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from functools import partial
 from heapq import heapify, heappop, heappush
 
@@ -324,10 +325,12 @@ class DeliveryHub:
             due_ms=self._gathered_ms,
         )
 
-    def detach(self, stream: DeliveryStream, attachment_id: int) -> None:
+    def detach(self, stream: DeliveryStream, attachment_id: int, *, is_graceful: bool = False) -> None:
         """Detaches a device; answered by `Closed` when every acknowledgement is confirmed."""
         attachment = stream.attachments.get(attachment_id)
         if attachment is not None:
+            if is_graceful and not attachment.is_detaching:
+                attachment.order = replace(attachment.order, fail_on_detach=False)
             attachment.is_detaching = True
             self._end_if_detached(attachment)
 

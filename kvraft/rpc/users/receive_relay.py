@@ -137,7 +137,7 @@ class Relay:
         for attachment_id, relayed in self.attachments.items():
             if relayed.is_attached and relayed.leg is not None and not relayed.is_interrupted:
                 relayed.is_interrupted = True
-                relayed.leg.put(ReceiveCommand(detach={"attachment_id": attachment_id}))
+                relayed.leg.put(ReceiveCommand(detach={"attachment_id": attachment_id, "graceful": True}))
 
     def close(self) -> None:
         """Ends the forwarded streams."""

@@ -172,7 +172,7 @@ class ReceiveService:
                     stream, asked.attachment_id, through_seq=asked.through_seq, seqs=seqs, refusals=nacks
                 )
             case "detach":
-                deliveries.detach(stream, command.detach.attachment_id)
+                deliveries.detach(stream, command.detach.attachment_id, is_graceful=command.detach.graceful)
 
 
 def _attach_elsewhere(

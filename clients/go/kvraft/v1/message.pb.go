@@ -7779,7 +7779,9 @@ func (x *ReceiveCommand_Acknowledge) GetNacks() []*Nack {
 type ReceiveCommand_Detach struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// ID of the attachment to close.
-	AttachmentId  uint64 `protobuf:"varint,1,opt,name=attachment_id,json=attachmentId,proto3" json:"attachment_id,omitempty"`
+	AttachmentId uint64 `protobuf:"varint,1,opt,name=attachment_id,json=attachmentId,proto3" json:"attachment_id,omitempty"`
+	// The receiver has not failed, so `fail_on_disconnect` counts no failed delivery.
+	Graceful      bool `protobuf:"varint,2,opt,name=graceful,proto3" json:"graceful,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7819,6 +7821,13 @@ func (x *ReceiveCommand_Detach) GetAttachmentId() uint64 {
 		return x.AttachmentId
 	}
 	return 0
+}
+
+func (x *ReceiveCommand_Detach) GetGraceful() bool {
+	if x != nil {
+		return x.Graceful
+	}
+	return false
 }
 
 // Confirms that the device is attached.
@@ -8404,7 +8413,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\bR\adeleted\"O\n" +
 	"\x16ReceiveMessagesRequest\x125\n" +
-	"\bcommands\x18\x01 \x03(\v2\x19.kvraft.v1.ReceiveCommandR\bcommands\"\xbf\x05\n" +
+	"\bcommands\x18\x01 \x03(\v2\x19.kvraft.v1.ReceiveCommandR\bcommands\"\xdb\x05\n" +
 	"\x0eReceiveCommand\x12M\n" +
 	"\x06attach\x18\x01 \x01(\v2 .kvraft.v1.ReceiveCommand.AttachB\x11\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x02 \x02H\x00R\x06attach\x12U\n" +
@@ -8425,9 +8434,10 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\vthrough_seq\x18\x02 \x01(\x04R\n" +
 	"throughSeq\x12\x12\n" +
 	"\x04seqs\x18\x03 \x03(\x04R\x04seqs\x12%\n" +
-	"\x05nacks\x18\x04 \x03(\v2\x0f.kvraft.v1.NackR\x05nacks\x1a-\n" +
+	"\x05nacks\x18\x04 \x03(\v2\x0f.kvraft.v1.NackR\x05nacks\x1aI\n" +
 	"\x06Detach\x12#\n" +
-	"\rattachment_id\x18\x01 \x01(\x04R\fattachmentIdB\t\n" +
+	"\rattachment_id\x18\x01 \x01(\x04R\fattachmentId\x12\x1a\n" +
+	"\bgraceful\x18\x02 \x01(\bR\bgracefulB\t\n" +
 	"\acommand\"a\n" +
 	"\x04Nack\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12/\n" +
