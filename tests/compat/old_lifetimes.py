@@ -24,10 +24,12 @@ async def is_readable(client: Client, media) -> bool:
 async def dead_letter(client: Client, user: str) -> None:
     """Leaves a dead letter whose message expires soon."""
     await client.sessions.register_device(user, "phone")
-    await client.messages.send("ann", to=user, text="poison", ttl_s=TTL_S)
-    seq = (await client.messages.queue(user, "phone")).queue.next_seq - 1
-    await client.messages.acknowledge(user, "phone", nacks=[(seq, "cannot parse")] * 20)
-    assert len((await client.messages.dead_letters(user, "phone")).dead_letters) == 1
+    while True:  # a stall can let the message expire first
+        await client.messages.send("ann", to=user, text="poison", ttl_s=TTL_S)
+        seq = (await client.messages.queue(user, "phone")).queue.next_seq - 1
+        await client.messages.acknowledge(user, "phone", nacks=[(seq, "cannot parse")] * 20)
+        if (await client.messages.queue(user, "phone")).queue.dead:
+            return
 
 
 async def send_to_full_queue(client: Client) -> str:
@@ -70,14 +72,16 @@ async def delete_forwarded_file(client: Client, ann: str, bob: str, cy: str) -> 
     return await is_readable(client, media)
 
 
-async def delete_forward_and_file(client: Client, ann: str, bob: str, cy: str) -> bool:
+async def delete_forward_and_file(client: Client, ann: str, bob: str, cy: str) -> tuple[bool, bool]:
+    """Returns whether the deleted forward's URI is readable, and whether the file is after its deletion."""
     media = await client.media.upload(ann, b"picture", mime_type="image/png")
     await client.messages.send(ann, to=bob, media=media)
     await client.messages.send(bob, to=cy, media=media, message_id="reported")
     forward = (await client.messages.pull(cy, "phone")).deliveries[-1]
     await client.messages.delete(bob, "reported", to=cy)
+    is_evidence = await is_readable(client, forward.message.media)
     await client.media.delete(forward.message.media)
-    return await is_readable(client, media)
+    return is_evidence, await is_readable(client, media)
 
 
 async def wait_for_expiry(client: Client, user: str) -> None:
@@ -102,8 +106,11 @@ async def main(endpoints: str, tag: str) -> None:
         results = {
             "send with history to a full queue": await send_to_full_queue(client),
             "forwarded file is readable after deletion": await delete_forwarded_file(client, ann, bob, cy),
-            "the same after deleting the forward": await delete_forward_and_file(client, ann, bob, cy),
         }
+        (
+            results["deleted forward is readable"],
+            results["file is readable after deleting both"],
+        ) = await delete_forward_and_file(client, ann, bob, cy)
         await expiry
         results["file is readable after its message"] = await is_readable(client, media)
         results["delivered after max_age"] = len((await client.messages.pull(di, "phone")).deliveries)

@@ -23,7 +23,8 @@ LEGACY = {
     "message after 24 crashes": "healthy",
     "redriven after the ttl": 1,
     "forwarded file is readable after deletion": False,
-    "the same after deleting the forward": False,
+    "deleted forward is readable": True,
+    "file is readable after deleting both": False,
 }
 STANDARD = {
     "file is readable after its message": False,
@@ -32,7 +33,8 @@ STANDARD = {
     "message after 24 crashes": "poison",
     "redriven after the ttl": 0,
     "forwarded file is readable after deletion": True,
-    "the same after deleting the forward": True,
+    "deleted forward is readable": False,
+    "file is readable after deleting both": True,
 }
 
 
@@ -69,6 +71,7 @@ def test_a_program_gets_the_results_of_its_release(
             cluster.start(1)
             await cluster.leader()
             assert await results(cluster, "upgraded") == expected
+            assert "kvctl upgrade finalize" in await kvctl(cluster, "policy", "set", "standard", "--dry-run")
             await kvctl(cluster, "upgrade", "finalize")
             assert await level(cluster) == features.LATEST
             assert await results(cluster, "finalized") == expected

@@ -19,6 +19,8 @@ from kvctl.units import size_text
 if TYPE_CHECKING:
     from kvraft.client import LifetimePolicyPreview, SyncClient
 
+POLICY_LEVEL = 4
+
 
 @click.group(cls=CommandGroup)
 def policy() -> None:
@@ -66,12 +68,15 @@ def set_(settings: Settings, *, name: str, no_quotas: bool, dry_run: bool, yes: 
 
     with connect(settings) as client:
         current = client.admin.lifetime_policy().policy.value
-        preview = _preview(settings, client) if (current, name) == ("legacy", "standard") else None
+        is_finalized = client.cluster.status().feature_level >= POLICY_LEVEL
+        is_deleting = (current, name) == ("legacy", "standard") and (is_finalized or dry_run)
+        preview = _preview(settings, client) if is_deleting else None
         counts = {} if preview is None else asdict(preview)
         summary = "Nothing is deleted." if preview is None else _summary(preview)
         quotas = "\nAll quotas would be disabled." * no_quotas
         if dry_run:
-            show(settings, {"policy": current, **counts}, summary + quotas)
+            hint = "" if is_finalized else "\nRun `kvctl upgrade finalize` before you change the policy."
+            show(settings, {"policy": current, **counts}, summary + quotas + hint)
             return
         if preview is not None:
             click.echo(summary, err=True)

@@ -26,6 +26,7 @@ from kvraft.rpc.rules import PAGE_SIZE_DEFAULT, invalid
 from kvraft.rpc.sending import send
 from kvraft.rpc.users import media_requests
 from kvraft.rpc.users.checks import check_user_id
+from kvraft.rpc.users.feature_level import lifetime_policy
 from kvraft.rpc.users.media_health import MediaHealth
 from kvraft.rpc.users.media_keeper import MediaKeeper
 from kvraft.rpc.users.media_slots import Slots
@@ -33,6 +34,7 @@ from kvraft.rpc.users.media_upload import Upload
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import media_pb2
+from kvraft.v1.admin_pb2 import LIFETIME_POLICY_LEGACY
 
 CHUNK_BYTES = 128 << 10
 """One chunk of each of `DOWNLOADS_MAX` stalled downloads must fit a connection's share (`rpc.calls`)."""
@@ -201,9 +203,10 @@ class MediaServicer(UserService):
 
     async def _readable(self, user_id: str, media_id: str, viewer_id: str) -> Found | None:
         """One share is enough, even if the file was also sent to a group whose cell is unavailable."""
+        may_have_ended = not viewer_id and lifetime_policy(self._node) == LIFETIME_POLICY_LEGACY
 
         def read(state: StateReader) -> Found | None:
-            return media_shares.resolve(state, user_id, media_id, viewer_id)
+            return media_shares.resolve(state, user_id, media_id, viewer_id, may_have_ended=may_have_ended)
 
         found, unavailable = await self._read_available(lambda state, skipped: (read(state), skipped))
         if unavailable and (found is None or shard_of(viewer_id) in unavailable):

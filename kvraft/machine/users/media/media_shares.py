@@ -44,13 +44,18 @@ class Attachment(NamedTuple):
     """When the message is queued (0: now) and when it expires (0: after the default time)."""
 
 
-def resolve(state: StateReader, user_id: str, media_id: str, viewer_id: str) -> tuple[bytes, MediaRow] | None:
+def resolve(
+    state: StateReader, user_id: str, media_id: str, viewer_id: str, *, may_have_ended: bool = False
+) -> tuple[bytes, MediaRow] | None:
     """Returns the key and row of a stored file if the viewer may read it. An empty `viewer_id` is the
-    application. The IDs of a forward give access through that message only."""
+    application. The IDs of a forward give access through that message only, and with `may_have_ended` also
+    after it."""
     file = media_rows.file_key(user_id, media_id)
     row = media_rows.find(state, file)
     shares: Iterable[MediaShareRow] = _shares_of(state, file)
-    if row is None and (forward := media_links.of_forward(state, user_id, media_id)) is not None:
+    if row is None and (
+        forward := media_links.of_forward(state, user_id, media_id, may_have_ended=may_have_ended)
+    ):
         file, shares = forward[1].file, [forward[1].share]
         row = media_rows.find(state, file)
         if row is not None and row.object_name != media_rows.object_of_link(forward[0]):
