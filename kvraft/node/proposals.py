@@ -371,7 +371,8 @@ class Proposals:
         self._forget(group)
         for waiter in group.waiters:
             self._answer(waiter, error)
-        self._fail_followers(group.waiters, error if error.applied == "no" else errors.not_applied())
+        is_shared = error.applied == "no" and error.reason is not Reason.INVALID_ARGUMENT
+        self._fail_followers(group.waiters, error if is_shared else errors.not_applied())
 
     def _answer(self, waiter: Waiter, answer: Answer | RequestError) -> None:
         if self._last_heavy and self._last_heavy.get(waiter.stream) == waiter.number:

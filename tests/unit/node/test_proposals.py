@@ -328,3 +328,10 @@ def test_a_timeout_leaves_no_gap_in_a_stream() -> None:
     stream.proposals.applied(stream.group_id, [answer(1)])
     stream.proposals.expire(NodeSettings().admission_timeout_ms + 1, 0)
     assert stream.outcomes == {b"a": "yes", b"b": "no", b"c": "no"}
+
+
+def test_a_command_behind_a_rejected_one_can_be_retried() -> None:
+    stream, errors = Stream(), []
+    stream.proposals.accept(Waiter(b"d", True, 400, errors.append, 0, stream=stream))
+    stream.proposals.refused(stream.group_id, Reason.INVALID_ARGUMENT)
+    assert [each.reason for each in errors] == [Reason.NOT_APPLIED]
