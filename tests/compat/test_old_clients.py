@@ -6,6 +6,7 @@ import asyncio
 import json
 import re
 import shlex
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -18,7 +19,7 @@ from tests.cluster.cell_chat import Site, positions, running
 from tests.cluster.cells import Cells
 from tests.cluster.devices import Device, text
 from tests.cluster.fronts import secured_front
-from tests.cluster.harness import Cluster
+from tests.cluster.harness import PATIENCE_S, Cluster
 from tests.compat.releases import CURRENT, RECENT, ROOT, Tree, since
 
 pytestmark = pytest.mark.acceptance
@@ -119,6 +120,19 @@ def test_a_released_gateway_serves_the_device_protocol(
             assert recipient.receive().message.message_id == message_id
         site.admin.sessions.revoke(bob)
         assert recipient.closed().reason == "SESSION_REVOKED"
+
+
+@pytest.mark.needs("node")
+@pytest.mark.parametrize("version", since("0.4.0"))
+def test_a_released_chat_sdk_works_across_cells(
+    site: Site, releases: dict[str, Tree], version: str, tmp_path: Path
+) -> None:
+    sdk, users = tmp_path / "chat.mjs", [site.user(0).id, site.user(1).id]
+    sdk.write_bytes((releases[version].path / "kvraft" / "gateway" / "static" / "chat.js").read_bytes())
+    tokens = [site.cells[0].user_token(each, device_id="phone") for each in users]
+    node = ["node", "--experimental-websocket", "--no-warnings", HERE / "old_chat_app.mjs"]
+    command = [*node, sdk, f"http://{site.gateway.address}", *tokens, *users]
+    assert subprocess.check_output(command, text=True, timeout=PATIENCE_S) == "hello read, reply\n"
 
 
 @pytest.mark.parametrize("script", ["cluster", "contacts_and_groups", "keys", "leases", "messages", "users"])
