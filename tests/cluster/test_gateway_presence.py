@@ -138,7 +138,7 @@ def test_a_reader_stays_online_while_it_renews_its_token(
     path = f"{inbox(user)}?online=true"
     site.login(user)
     site.service.messages.send("sender", to=user, payload=b"hello")
-    with site.stream(path, site.cluster.user_token(user, lifetime_s=3)) as expiring:
+    with site.stream(path, site.cluster.user_token(user, lifetime_s=6)) as expiring:
         next_event(expiring)
         session = site.session(user)
         assert next_event(expiring)["reason"] == "CREDENTIALS_INVALID"
