@@ -49,7 +49,7 @@ class Workload:
 WORKLOADS = {
     "one-cell": Workload(budget=320_000),
     "across-cells": Workload(cells=2, users=_alternating, budget=600_000),
-    "mixed": Workload(is_mixed=True, messages=400, budget=2_300_000),
+    "mixed": Workload(is_mixed=True, messages=400, budget=2_200_000),
 }
 
 
