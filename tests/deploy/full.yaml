@@ -6,14 +6,14 @@ metadata:
   name: chat
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   podSelector:
     matchLabels:
       app.kubernetes.io/name: kvraft
-      app.kubernetes.io/instance: chat
+      app.kubernetes.io/instance: "chat"
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: clients}, {port: peers}]
@@ -21,11 +21,11 @@ spec:
         - podSelector:
             matchLabels:
               app.kubernetes.io/name: kvraft
-              app.kubernetes.io/instance: chat
+              app.kubernetes.io/instance: "chat"
     - ports: [{port: clients}]
       from:
         - podSelector:
-            matchLabels: {kvraft/gateway: chat}
+            matchLabels: {kvraft/gateway: "chat"}
         - podSelector:
             matchLabels:
               app: chat-service
@@ -36,6 +36,21 @@ spec:
               kubernetes.io/metadata.name: monitoring
 
 ---
+# Source: kvraft/templates/gateway.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: chat-gateway
+  labels:
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/instance: "chat"
+    app.kubernetes.io/version: "0.5.0"
+    app.kubernetes.io/managed-by: Helm
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {kvraft/gateway: "chat"}
+---
 # Source: kvraft/templates/services.yaml
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -43,7 +58,7 @@ metadata:
   name: chat
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -51,7 +66,7 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: kvraft
-      app.kubernetes.io/instance: chat
+      app.kubernetes.io/instance: "chat"
 
 ---
 # Source: kvraft/templates/config.yaml
@@ -61,7 +76,7 @@ metadata:
   name: chat-config
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 stringData:
@@ -169,11 +184,11 @@ metadata:
   name: chat-gateway
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
-  selector: {kvraft/gateway: chat}
+  selector: {kvraft/gateway: "chat"}
   ports: [{name: http, port: 80, targetPort: http}]
 ---
 # Source: kvraft/templates/services.yaml
@@ -184,13 +199,13 @@ metadata:
   name: chat
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
   ports:
     - {name: grpc, port: 7001, targetPort: clients}
 ---
@@ -202,7 +217,7 @@ metadata:
   name: chat-nodes
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
     kvraft/scraped: "true"
@@ -211,7 +226,7 @@ spec:
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
   ports:
     - {name: clients, port: 7001}
     - {name: peers, port: 7002}
@@ -224,15 +239,15 @@ metadata:
   name: chat-gateway
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector:
-    matchLabels: {kvraft/gateway: chat}
+    matchLabels: {kvraft/gateway: "chat"}
   template:
     metadata:
-      labels: {kvraft/gateway: chat}
+      labels: {kvraft/gateway: "chat"}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -277,7 +292,7 @@ metadata:
   name: chat-gateway
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -305,7 +320,7 @@ metadata:
   name: chat
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -319,12 +334,12 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: kvraft
-      app.kubernetes.io/instance: chat
+      app.kubernetes.io/instance: "chat"
   template:
     metadata:
       labels:
         app.kubernetes.io/name: kvraft
-        app.kubernetes.io/instance: chat
+        app.kubernetes.io/instance: "chat"
         app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
       annotations:
@@ -364,17 +379,18 @@ spec:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor # a tainted control plane would count as an empty machine
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: kvraft
-              app.kubernetes.io/instance: chat
+              app.kubernetes.io/instance: "chat"
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: kvraft
-              app.kubernetes.io/instance: chat
+              app.kubernetes.io/instance: "chat"
       containers:
         - name: kvraft
           image: "registry.example.org/kvraft:0.5.0"
@@ -433,7 +449,7 @@ metadata:
   name: chat-clients
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -459,7 +475,7 @@ metadata:
   name: chat-peers
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -479,13 +495,13 @@ metadata:
   name: chat-gateway
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
     release: prometheus
 spec:
   selector:
-    matchLabels: {kvraft/gateway: chat}
+    matchLabels: {kvraft/gateway: "chat"}
   podMetricsEndpoints: [{port: metrics}]
 
 ---
@@ -496,7 +512,7 @@ metadata:
   name: chat
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
     release: prometheus
@@ -769,7 +785,7 @@ metadata:
   name: chat
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
     release: prometheus
@@ -779,6 +795,6 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: kvraft
-      app.kubernetes.io/instance: chat
+      app.kubernetes.io/instance: "chat"
       kvraft/scraped: "true"
   endpoints: [{port: ops}]

@@ -6,14 +6,14 @@ metadata:
   name: chat
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   podSelector:
     matchLabels:
       app.kubernetes.io/name: kvraft
-      app.kubernetes.io/instance: chat
+      app.kubernetes.io/instance: "chat"
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: clients}, {port: peers}]
@@ -21,7 +21,7 @@ spec:
         - podSelector:
             matchLabels:
               app.kubernetes.io/name: kvraft
-              app.kubernetes.io/instance: chat
+              app.kubernetes.io/instance: "chat"
     - ports: [{port: clients}]
       from:
         - podSelector: {}
@@ -35,7 +35,7 @@ metadata:
   name: chat
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -43,7 +43,7 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: kvraft
-      app.kubernetes.io/instance: chat
+      app.kubernetes.io/instance: "chat"
 
 ---
 # Source: kvraft/templates/config.yaml
@@ -53,7 +53,7 @@ metadata:
   name: chat-config
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 stringData:
@@ -112,13 +112,13 @@ metadata:
   name: chat
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
   selector:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
   ports:
     - {name: grpc, port: 7001, targetPort: clients}
 ---
@@ -130,7 +130,7 @@ metadata:
   name: chat-nodes
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
     kvraft/scraped: "true"
@@ -139,7 +139,7 @@ spec:
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
   ports:
     - {name: clients, port: 7001}
     - {name: peers, port: 7002}
@@ -152,7 +152,7 @@ metadata:
   name: chat
   labels:
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: chat
+    app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
 spec:
@@ -166,12 +166,12 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: kvraft
-      app.kubernetes.io/instance: chat
+      app.kubernetes.io/instance: "chat"
   template:
     metadata:
       labels:
         app.kubernetes.io/name: kvraft
-        app.kubernetes.io/instance: chat
+        app.kubernetes.io/instance: "chat"
         app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
       annotations:
@@ -202,17 +202,18 @@ spec:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor # a tainted control plane would count as an empty machine
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: kvraft
-              app.kubernetes.io/instance: chat
+              app.kubernetes.io/instance: "chat"
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: kvraft
-              app.kubernetes.io/instance: chat
+              app.kubernetes.io/instance: "chat"
       containers:
         - name: kvraft
           image: "kvraft:0.5.0"

@@ -5,6 +5,7 @@ What it makes of each `*.values.yaml` lies beside it; `make chart` writes it ane
 
 from __future__ import annotations
 
+import re
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -35,8 +36,8 @@ def objects(values: Path) -> list[dict[str, Any]]:
     return [each for each in yaml.safe_load_all(made_of(values).read_text()) if each]
 
 
-def template(*words: str) -> subprocess.CompletedProcess[str]:
-    command = ["helm", "template", "chat", str(CHART), "--namespace", "messages", *words]
+def template(*words: str, release: str = "chat") -> subprocess.CompletedProcess[str]:
+    command = ["helm", "template", release, str(CHART), "--namespace", "messages", *words]
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
@@ -158,9 +159,9 @@ def test_nodes_can_meet_and_one_stops_at_a_time(values: Path) -> None:
         assert each["selector"].items() <= labels.items()
 
 
-def rendered_with(*settings: str) -> dict[str, Any]:
+def rendered_with(*settings: str, release: str = "chat") -> dict[str, Any]:
     """Renders and validates the chart. Keys are KIND/NAME."""
-    rendered = template("--set", ",".join(settings))
+    rendered = template("--set", ",".join(settings), release=release)
     assert rendered.returncode == 0, rendered.stderr
     found = [each for each in yaml.safe_load_all(rendered.stdout) if each]
     for each in found:
@@ -339,3 +340,21 @@ def test_the_autoscaler_owns_the_number_of_gateways() -> None:
     assert cpu["resource"] == {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 70}}
     assert streams["pods"]["target"]["averageValue"] == "8000"
     assert scaler["behavior"]["scaleDown"]["policies"] == [{"type": "Pods", "value": 1, "periodSeconds": 300}]
+
+
+@pytest.mark.needs("helm")
+@pytest.mark.parametrize("release", ["2026", "chat.eu", "no"])
+def test_every_release_name_gives_valid_names_and_labels(release: str) -> None:
+    for each in rendered_with("cells=2,gateway.replicas=2", release=release).values():
+        assert re.fullmatch(r"[a-z]([a-z0-9-]{0,61}[a-z0-9])?", each["metadata"]["name"])
+        assert each["metadata"]["labels"]["app.kubernetes.io/instance"] == release
+
+
+@pytest.mark.needs("helm")
+def test_a_drain_leaves_a_gateway_and_taints_leave_no_pod_pending() -> None:
+    found = rendered_with("gateway.replicas=2")
+    budget = found["PodDisruptionBudget/chat-gateway"]["spec"]
+    assert budget["maxUnavailable"] == 1
+    assert budget["selector"] == found["Deployment/chat-gateway"]["spec"]["selector"]
+    for each in found["StatefulSet/chat"]["spec"]["template"]["spec"]["topologySpreadConstraints"]:
+        assert each["whenUnsatisfiable"] == "ScheduleAnyway" or each["nodeTaintsPolicy"] == "Honor"

@@ -1,16 +1,20 @@
-{{/* Base name of a cell's resources. */}}
+{{/* Base name of a cell's resources. A Service's name begins with a letter and has no dots, and YAML must read it as a string. */}}
 {{- define "kvraft.name" -}}
+{{- $base := .Release.Name | replace "." "-" }}
+{{- if regexMatch "^([0-9].*|y|n|yes|no|on|off|true|false|null)$" $base }}
+{{- $base = printf "kvraft-%s" $base }}
+{{- end }}
 {{- if .cell -}}
-{{ .Release.Name | trunc 41 | trimSuffix "-" }}-cell{{ .cell }}
+{{ $base | trunc 41 | trimSuffix "-" }}-cell{{ .cell }}
 {{- else -}}
-{{ .Release.Name | trunc 50 | trimSuffix "-" }}
+{{ $base | trunc 50 | trimSuffix "-" }}
 {{- end }}
 {{- end }}
 
 {{/* The selector of cell 0 is immutable and has no cell label, so further cells use another name. */}}
 {{- define "kvraft.selector" -}}
 app.kubernetes.io/name: kvraft{{ if .cell }}-cell{{ end }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- if .cell }}
 kvraft/cell: {{ include "kvraft.name" . }}
 {{- end }}

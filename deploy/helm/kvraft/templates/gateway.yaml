@@ -23,10 +23,10 @@ spec:
   replicas: {{ .Values.gateway.replicas }}
   {{- end }}
   selector:
-    matchLabels: {kvraft/gateway: {{ .Release.Name }}}
+    matchLabels: {kvraft/gateway: {{ .Release.Name | quote }}}
   template:
     metadata:
-      labels: {kvraft/gateway: {{ .Release.Name }}}
+      labels: {kvraft/gateway: {{ .Release.Name | quote }}}
       {{- with .Values.gateway.podAnnotations }}
       annotations:
         {{- range $key, $value := . }}
@@ -89,8 +89,18 @@ metadata:
   name: {{ $name }}-gateway
   labels: {{- include "kvraft.labels" . | nindent 4 }}
 spec:
-  selector: {kvraft/gateway: {{ .Release.Name }}}
+  selector: {kvraft/gateway: {{ .Release.Name | quote }}}
   ports: [{name: http, port: 80, targetPort: http}]
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}-gateway
+  labels: {{- include "kvraft.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {kvraft/gateway: {{ .Release.Name | quote }}}
 {{- if .Values.monitoring.serviceMonitor }}
 ---
 apiVersion: monitoring.coreos.com/v1
@@ -102,7 +112,7 @@ metadata:
     {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
   selector:
-    matchLabels: {kvraft/gateway: {{ .Release.Name }}}
+    matchLabels: {kvraft/gateway: {{ .Release.Name | quote }}}
   podMetricsEndpoints: [{port: metrics}]
 {{- end }}
 {{- end }}

@@ -25,7 +25,7 @@ spec:
       from:
         {{- if .Values.gateway.replicas }}
         - podSelector:
-            matchLabels: {kvraft/gateway: {{ .Release.Name }}}
+            matchLabels: {kvraft/gateway: {{ .Release.Name | quote }}}
         {{- end }}
         {{- if (.Values.balance).schedule }}
         - podSelector:

@@ -46,6 +46,7 @@ spec:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor # a tainted control plane would count as an empty machine
           labelSelector:
             matchLabels: {{- include "kvraft.selector" . | nindent 14 }}
         - topologyKey: topology.kubernetes.io/zone
