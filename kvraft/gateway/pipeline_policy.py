@@ -36,7 +36,7 @@ async def refusal(allowance: Allowance, batch: bytes) -> bytes | None:
         failure, response = as_node(error), PipelineResponse(tag=tag)
         response.error.code = code_number(failure.reason)
         response.error.reason = failure.reason.name
-        response.error.retry_after_ms = failure.reason.retry_after_ms
+        response.error.retry_after_ms = failure.retry_after_ms or 0
         response.error.message, response.error.field = str(failure), field
         return response.SerializeToString()
     return None

@@ -12,6 +12,7 @@ import math
 import re
 from collections.abc import Mapping
 from contextlib import suppress
+from math import ceil
 
 import structlog
 
@@ -213,7 +214,9 @@ def as_node(error: Exception, *, in_flight: bool = False) -> RequestError:
     metadata = problem.metadata
     problem = problem_of(problem, in_flight=in_flight)
     field = next(iter(problem.fields), None)
-    retry_after_ms = error.retry_after_ms if isinstance(error, Overloaded) else None
+    retry_after_ms = error.retry_after_ms if isinstance(error, Overloaded | RequestError) else None
+    if isinstance(error, ResourceExhausted) and error.retry_after_s:
+        retry_after_ms = round(error.retry_after_s * 1_000)
     return RequestError(
         reason,
         str(problem),
@@ -268,10 +271,10 @@ def _metadata_of(error: Exception) -> dict[str, str]:
 def _of_own_error(error: RequestError) -> Problem:
     reason = error.reason
     status = _OF_REASONS.get(reason.name) or HTTP_STATUSES.get(reason.code, 500)
-    headers = _retry_after(reason.retry_after_ms / 1_000)
+    headers = _retry_after((error.retry_after_ms or 0) / 1_000)
     detail = without_operator_advice(str(error))
     return Problem(status, reason.name, detail, applied=error.applied, headers=headers)
 
 
 def _retry_after(seconds: float | None) -> dict[str, str]:
-    return {"Retry-After": str(max(1, round(seconds)))} if seconds else {}
+    return {"Retry-After": str(ceil(seconds))} if seconds else {}

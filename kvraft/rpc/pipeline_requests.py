@@ -262,7 +262,7 @@ def fill_error(message: pipeline_pb2.PipelineError, error: RequestError) -> None
     message.reason = error.reason.name
     message.message = str(visible_error(error))
     message.maybe_applied = error.applied == "unknown"
-    message.retry_after_ms = error.reason.retry_after_ms
+    message.retry_after_ms = error.retry_after_ms or 0
     message.field = error.field or ""
 
 

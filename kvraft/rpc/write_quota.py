@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from math import ceil
 
 from google.protobuf.message import Message
 
@@ -85,8 +86,15 @@ class WriteQuota:
         full_s = max(now_s, self._full_s.get(user, now_s))
         admitted = _ADMITTED.get()
         if full_s - now_s >= _DAY_S and user not in (admitted or ()):
-            if not isinstance(request, _PROTECTIVE) or full_s - now_s >= _DAY_S * (1 + _OVERDRAFT):
-                raise RequestError(Reason.RATE_LIMITED, "the user has used up their daily write quota")
+            limit_s = _DAY_S * (1 + _OVERDRAFT * isinstance(request, _PROTECTIVE))
+            if (wait_s := full_s - now_s - limit_s) >= 0:
+                raise RequestError(
+                    Reason.RATE_LIMITED,
+                    "the user has used up their daily write quota",
+                    retry_after_ms=max(
+                        Reason.RATE_LIMITED.retry_after_ms, ceil(min(wait_s, _DAY_S) * 1_000) + 1
+                    ),
+                )
         elif admitted is not None:
             admitted.add(user)
         size_bytes = request.ByteSize() + REQUEST_OVERHEAD_BYTES * (1 + _new_members(request))

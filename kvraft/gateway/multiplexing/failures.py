@@ -6,11 +6,10 @@ import random
 
 from google.rpc import status_pb2
 
-from kvraft.api.errors import RequestError
-from kvraft.client.errors import KvraftError, ResourceExhausted
+from kvraft.client.errors import KvraftError
 from kvraft.client.wire.endpoint import failed
 from kvraft.client.wire.status import CODES, error_from_status
-from kvraft.proxy.problems import Overloaded, as_node
+from kvraft.proxy.problems import as_node
 from kvraft.v1.device_pb2 import DeviceError
 from kvraft.wire.status import DETAILS_TRAILER, code_number
 
@@ -30,10 +29,6 @@ def device_error(error: Exception, *, is_in_doubt: bool = False) -> DeviceError:
     retry_after_ms = public.retry_after_ms or 0
     if public.reason.code == "UNAVAILABLE":  # many devices fail together, and must not return together
         retry_after_ms = random.randint(*_TRANSIENT_RETRY_MS)
-    elif isinstance(error, Overloaded | RequestError):
-        retry_after_ms = error.retry_after_ms or 0
-    elif isinstance(error, ResourceExhausted) and error.retry_after_s:
-        retry_after_ms = round(error.retry_after_s * 1_000)
     return DeviceError(
         code=code_number(public.reason),
         reason=public.reason.name,

@@ -41,3 +41,12 @@ def test_only_limits_that_pass_with_time_invite_a_retry() -> None:
         for error in (own, from_node(encode_status(own), "RegisterDevice", writes=True)):
             assert (problem_of(error).status == 429) == (reason.name in passing), reason
             assert as_node(error).reason is reason
+
+
+@pytest.mark.parametrize("source", ["gateway", "node"])
+def test_a_retry_delay_is_not_shortened(source: str) -> None:
+    error: Exception = RequestError(Reason.RATE_LIMITED, "over the daily quota", retry_after_ms=7_200)
+    if source == "node":
+        error = from_node(encode_status(error), "SendMessage", writes=True)
+    assert problem_of(error).headers["Retry-After"] == "8"
+    assert as_node(error).retry_after_ms == device_error(error).retry_after_ms == 7_200

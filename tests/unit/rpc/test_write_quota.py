@@ -60,6 +60,18 @@ def test_a_batch_is_admitted_as_a_whole_and_paid_for() -> None:
     assert site.accepted(b"ann") == 18
 
 
+def test_a_retry_after_the_stated_delay_is_accepted() -> None:
+    site = Site(MIB)
+    site.accepted(b"ann", payload_bytes=60_000)
+    with pytest.raises(RequestError) as refused:
+        site.quota.charge(b"ann", SendMessageRequest())
+    delay_s = refused.value.retry_after_ms / 1_000
+    site.now_s += delay_s - 1
+    assert site.accepted(b"ann") == 0
+    site.now_s += 1
+    assert site.accepted(b"ann") == 1
+
+
 def test_empty_requests_count() -> None:
     assert Site(MIB).accepted(b"ann", payload_bytes=0) == pytest.approx(2_048, rel=0.01)
 
