@@ -20,7 +20,7 @@ from bench.processes import START_S
 from kvraft.local.ports import free_ports
 
 MISSING = "seaweedfs (`weed`) is not installed; .ci/tools installs it from conda-forge"
-_BUCKET, _KEY_ID, _SECRET = "media", "kvraft-test", "kvraft-test-secret"
+BUCKET, _KEY_ID, _SECRET = "media", "kvraft-test", "kvraft-test-secret"
 CREDENTIALS = {"AWS_ACCESS_KEY_ID": _KEY_ID, "AWS_SECRET_ACCESS_KEY": _SECRET}
 """The environment of nodes that use the server."""
 _PORTS = ("master", "volume", "filer", "s3")
@@ -35,12 +35,12 @@ class Seaweed:
 
     def flags(self, prefix: str) -> list[str]:
         """Returns the flags of a node that stores its media below `prefix`."""
-        return [f"--media-store=s3://{_BUCKET}/{prefix}", f"--media-s3-endpoint={self.endpoint}"]
+        return [f"--media-store=s3://{BUCKET}/{prefix}", f"--media-s3-endpoint={self.endpoint}"]
 
     def client(self, prefix: str) -> S3Store:
         """Returns a client for the objects below `prefix`."""
         return S3Store(
-            _BUCKET,
+            BUCKET,
             prefix=prefix,
             endpoint=self.endpoint,
             access_key_id=_KEY_ID,
@@ -90,7 +90,7 @@ def _is_ready(server: Seaweed, filer_port: int) -> bool:
     """Creates the bucket, which is a directory of the filer, and writes to it."""
     try:
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", filer_port, timeout=5)) as filer:
-            filer.request("POST", f"/buckets/{_BUCKET}/")
+            filer.request("POST", f"/buckets/{BUCKET}/")
             filer.getresponse().read()
         server.client("probe").put("ready", b"ready")
     except (OSError, BaseError):

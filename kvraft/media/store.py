@@ -111,7 +111,7 @@ class MediaStore:
         return usage.free - size_bytes >= self._settings.disk_reserve_bytes
 
     async def _run(self, function: Callable[..., T], *arguments: Any) -> T:
-        return await self._threads.run(partial(_guarded, function, *arguments))
+        return await self._threads.run(partial(guarded, function, *arguments))
 
     # --- in the store's threads -----------------------------------------------------------------
 
@@ -119,7 +119,12 @@ class MediaStore:
         if self._client is None:
             from obstore.store import LocalStore
 
-            self._client = _bucket(self._settings) if self._directory is None else LocalStore(self._directory)
+            settings = self._settings
+            self._client = (
+                open_bucket(settings.location, settings.s3_endpoint, settings.s3_region, "media_s3_endpoint")
+                if self._directory is None
+                else LocalStore(self._directory)
+            )
         return self._client
 
     def _put(self, path: str, data: bytes | memoryview) -> None:
@@ -196,7 +201,8 @@ def _library_error() -> type[Exception]:
     return BaseError
 
 
-def _guarded(function: Callable[..., T], *arguments: Any) -> T:
+def guarded(function: Callable[..., T], *arguments: Any) -> T:
+    """Calls a function that uses obstore. Raises StoreError."""
     try:
         return function(*arguments)
     except (OSError, ValueError, _library_error()) as error:
@@ -207,27 +213,27 @@ def _guarded(function: Callable[..., T], *arguments: Any) -> T:
         raise StoreError(f"cannot build a request; check the store's settings: {error}") from None
 
 
-def _bucket(settings: MediaSettings) -> S3Store:
+def open_bucket(url: str, endpoint: str | None, region: str | None, endpoint_setting: str) -> S3Store:
     """Returns the client of a bucket. obstore reads the credentials from the standard AWS variables."""
     from obstore.store import S3Store
 
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"):
         if re.search(r"[\r\n]", os.environ.get(name, "")):
             raise StoreError(f"{name} contains a line break")
-    config: Any = {"region": settings.s3_region} if settings.s3_region else {}
+    config: Any = {"region": region} if region else {}
     config["disable_bulk_delete"] = True  # not every store has DeleteObjects
-    if settings.s3_endpoint:
+    if endpoint:
         # Without credentials the client would ask a cloud's metadata service, which cannot be meant here.
         if not any(os.environ.get(name) for name in _CREDENTIALS):
-            raise StoreError("media_s3_endpoint needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
-        config["endpoint"] = settings.s3_endpoint
-    bucket, _, prefix = settings.location.removeprefix(S3_SCHEME).partition("/")
+            raise StoreError(f"{endpoint_setting} needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+        config["endpoint"] = endpoint
+    bucket, _, prefix = url.removeprefix(S3_SCHEME).partition("/")
     return S3Store(
         bucket,
         prefix=prefix.strip("/") or None,
         config=config,
         client_options={
-            "allow_http": (settings.s3_endpoint or "").startswith("http:"),
+            "allow_http": (endpoint or "").startswith("http:"),
             "timeout": timedelta(seconds=20),
         },
         retry_config={
