@@ -27,7 +27,7 @@ from kvraft.machine.users.core import policy
 from kvraft.node import levels
 from kvraft.node.initial_members import new_incarnation
 from kvraft.raft.configuration import Configuration, Member, NodeId
-from kvraft.raft.types import EntryKind, HardState, SnapshotMetadata, Standing, Term
+from kvraft.raft.types import Entry, EntryKind, HardState, SnapshotMetadata, Standing, Term
 from kvraft.rescue import cells
 from kvraft.rescue.inspection import entries_after
 from kvraft.rescue.numbering import first_revision
@@ -160,14 +160,19 @@ def _apply_all(log: LogStorage, state: StateStore) -> None:
     levels.check(state.applied.configuration, levels.OWN)
     machine = Machine(state)
     for entry in entries_after(log, state.applied.index):
-        if entry.kind is EntryKind.COMMAND:
-            for _ in machine.apply(entry.data, entry.term, state.applied.configuration.level):
-                pass
-        members = Configuration.decode(entry.data) if entry.kind is EntryKind.CONFIGURATION else None
-        if members is not None:
-            levels.check(members, levels.OWN)
-            machine.initialize(members.level, state.applied.configuration.level)
-        state.mark_applied(entry.index, entry.term, members)
+        apply_entry(machine, state, entry)
+
+
+def apply_entry(machine: Machine, state: StateStore, entry: Entry) -> None:
+    """Applies the next entry as a node would. Raises FeatureLevelError, UnknownCommandError."""
+    if entry.kind is EntryKind.COMMAND:
+        for _ in machine.apply(entry.data, entry.term, state.applied.configuration.level):
+            pass
+    members = Configuration.decode(entry.data) if entry.kind is EntryKind.CONFIGURATION else None
+    if members is not None:
+        levels.check(members, levels.OWN)
+        machine.initialize(members.level, state.applied.configuration.level)
+    state.mark_applied(entry.index, entry.term, members)
 
 
 def _alone(configuration: Configuration, node_id: NodeId, incarnation: int) -> Configuration:

@@ -77,7 +77,7 @@ def restore(
     holders = _holders(path, config.cell, key, taken) if taken else {}
     is_new = bool(holders) and config.cell not in CellSet.read(path).digests  # added after the backup
     file, backup = cells.find_backup(path, min(holders) if is_new else config.cell, key, rejoin=rejoin)
-    _check(backup)
+    check_supported(backup)
     if rejoin and backup.cluster_name != config.cluster_name:
         raise BackupError(f"the backup is of cluster {backup.cluster_name}, not of {config.cluster_name}")
     sources = {each: cells.find_backup(path, each, key, rejoin=True) for each in holders}
@@ -89,53 +89,60 @@ def restore(
     if not accept_resurrection:
         cells.check_covered(backup, erasures)
         check_continuous(erasures, oldest, partial(_audit_hashes, path, key))
-    with contextlib.closing(DataDirectory.open(config.data_dir)) as directory:
+    with new_node(config.data_dir) as target:
+        generation = (
+            _empty_state(backup, target / "state") if is_new else receive(file, key, backup, target / "state")
+        )
+        with contextlib.closing(open_received(target / "state", generation)) as state:
+            for cell_id, (source_file, source) in sources.items():
+                with _loaded(source_file, key, source, target / "source") as rows:
+                    moved_shards.Importer(state, oldest.clock).take(rows, config.cell, holders[cell_id])
+        return begin(target, generation, config, backup, erased, rejoin=rejoin)
+
+
+@contextlib.contextmanager
+def new_node(data_dir: Path) -> Iterator[Path]:
+    """Yields a directory that becomes the contents of an empty data directory, unless the block raises."""
+    with contextlib.closing(DataDirectory.open(data_dir)) as directory:
         if directory.is_initialised:
-            raise DataDirectoryError(f"{config.data_dir} already holds a node: use an empty directory")
+            raise DataDirectoryError(f"{data_dir} already holds a node: use an empty directory")
         target = directory.begin_exchange()
         try:
-            generation = (
-                _empty_state(backup, target / "state")
-                if is_new
-                else _receive(file, key, backup, target / "state")
-            )
-            with contextlib.closing(open_received(target / "state", generation)) as state:
-                for cell_id, (source_file, source) in sources.items():
-                    with _loaded(source_file, key, source, target / "source") as rows:
-                        moved_shards.Importer(state, oldest.clock).take(rows, config.cell, holders[cell_id])
-                erasures_again = list(_erasures(shards.served(state), erased))
-                revocations = [] if config.cell or rejoin else list(_revocations(state))
-            commands = [*erasures_again, *revocations]
-            identity, revision = _begin(target, generation, config, backup, commands, rejoin=rejoin)
+            yield target
         except BaseException:
             directory.abandon_exchange()
             raise
         shutil.rmtree(directory.exchange())  # there was nothing
-    return Restored(
-        backup=backup,
-        identity=identity,
-        revision=revision,
-        erased_users=len(erasures_again),
-        ended_tokens=len(revocations),
-    )
 
 
-def _begin(
+def begin(
     target: Path,
     generation: int,
     config: ServerConfig,
     backup: Backup,
-    commands: list[bytes],
+    erased: Collection[bytes],
     *,
     rejoin: bool,
-) -> tuple[Identity, int]:
-    """Begins a cluster from a backup's state. Returns its identity and first revision."""
+) -> Restored:
+    """Begins a cluster from a backup's state, without the users whose IDs have the SHA-256 `erased`."""
+    with contextlib.closing(open_received(target / "state", generation)) as state:
+        # A cell that rejoins may keep the shards that a move had frozen.
+        served = shards.served(state, shards.COMPLETE if rejoin else shards.SERVED)
+        erasures = list(_erasures(served, erased))
+        revocations = [] if config.cell or rejoin else list(_revocations(state))
     level = max(backup.feature_level, 1)  # 0.1.0 had none
     # A cell must not be ahead of the cluster that it rejoins.
     identity = _identity(config, max(level, features.CELL_RESTORE) if rejoin else levels.OWN.level_max)
-    term, cell = Term(backup.term), backup.cell
-    return identity, begin_cluster(
-        target, generation, identity, term, commands, previous_level=level, cell=cell, rejoins=rejoin
+    term, commands = Term(backup.term), [*erasures, *revocations]
+    revision = begin_cluster(
+        target, generation, identity, term, commands, previous_level=level, cell=backup.cell, rejoins=rejoin
+    )
+    return Restored(
+        backup=backup,
+        identity=identity,
+        revision=revision,
+        erased_users=len(erasures),
+        ended_tokens=len(revocations),
     )
 
 
@@ -144,7 +151,7 @@ def rehearse(file: Path, key: bytes | None, scratch: Path) -> None:
     state. `scratch` names a directory that is made for it, and deleted. Raises BackupError, OSError."""
     with file.open("rb") as opened:
         backup = verify(opened, key)
-    _check(backup)
+    check_supported(backup)
     try:
         with _loaded(file, key, backup, scratch) as state:
             check = StateCheck(state)
@@ -163,7 +170,7 @@ def _loaded(file: Path, key: bytes | None, backup: Backup, scratch: Path) -> Ite
     shutil.rmtree(scratch, ignore_errors=True)
     try:
         scratch.mkdir(mode=0o700)
-        generation = _receive(file, key, backup, scratch / "state")
+        generation = receive(file, key, backup, scratch / "state")
         with contextlib.closing(open_received(scratch / "state", generation)) as state:
             yield state
     finally:
@@ -201,7 +208,7 @@ def _audit_hashes(path: Path, key: bytes | None, cell_id: int) -> set[bytes]:
 
 
 def _empty_state(backup: Backup, directory: Path) -> int:
-    """Like `_receive`, without any rows."""
+    """Like `receive`, without any rows."""
     directory.mkdir(mode=0o700)
     receiver = receive_state(directory)
     receiver.finish(_metadata(backup), 0)
@@ -212,7 +219,8 @@ def _metadata(backup: Backup) -> SnapshotMetadata:
     return SnapshotMetadata(index=Index(backup.index), term=Term(backup.term), configuration=Configuration())
 
 
-def _check(backup: Backup) -> None:
+def check_supported(backup: Backup) -> None:
+    """Raises BackupError unless this version can restore a backup."""
     if backup.data_format not in (*MIGRATED_FORMATS, FORMAT_VERSION):
         kind = "a newer" if backup.data_format > FORMAT_VERSION else "an unreleased"
         raise BackupError(
@@ -225,7 +233,7 @@ def _check(backup: Backup) -> None:
         raise BackupError(f"the backup cannot be restored: {error}") from None
 
 
-def _receive(file: Path, key: bytes | None, backup: Backup, directory: Path) -> int:
+def receive(file: Path, key: bytes | None, backup: Backup, directory: Path) -> int:
     """Writes the rows into new files, in the current format. Returns the generation."""
     directory.mkdir(mode=0o700)
     receiver = receive_state(directory)
