@@ -17,6 +17,7 @@ Modules:
     proxy                    the common base of gateway, etcd proxy and console
     node                     the event loop that joins consensus, storage and the state machine
     client                   the Python client library
+    archive                  the log archive, for point-in-time restore
     machine                  the deterministic state machine
     backup                   the backup file format
     media                    the object store for media files

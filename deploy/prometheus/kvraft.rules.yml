@@ -164,6 +164,13 @@ groups:
             }}the last backup was made {{ $value | humanizeDuration }} ago.{{ end }}
           runbook: docs/operating/monitoring.md#kvraftbackupold
 
+      - alert: KvraftArchiveStalled
+        expr: max by (job) (kvraft_backup_archive_lag_seconds) > 60
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the log archive lacks the writes of the last {{ $value | humanizeDuration }}."
+          runbook: docs/operating/monitoring.md#kvraftarchivestalled
+
       # The last 20% of the lifetime, at most 14 days.
       - alert: KvraftCertificateEnds
         expr: |

@@ -317,6 +317,20 @@ tests:
               summary: "chat: no backup has succeeded yet."
               runbook: docs/operating/monitoring.md#kvraftbackupold
 
+  - name: the store of the log archive fails after 2 minutes
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_backup_archive_lag_seconds{job="chat", instance="a"}', values: 3 9 0 60 120}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: KvraftArchiveStalled}
+      - eval_time: 4m
+        alertname: KvraftArchiveStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat}
+            exp_annotations:
+              summary: "chat: the log archive lacks the writes of the last 2m 0s."
+              runbook: docs/operating/monitoring.md#kvraftarchivestalled
+
   - name: a 1-hour certificate
     interval: 5m
     input_series:

@@ -165,6 +165,8 @@ class AlarmKind(StrEnum):
     """The member cannot refresh an issuer's keys."""
     MEDIA_STORE_UNUSABLE = "media-store-unusable"
     """The member cannot use its media store, or has none although the cluster holds media files."""
+    ARCHIVE_STALLED = "archive-stalled"
+    """The leader cannot write the log archive, or the newest restorable time is over a minute old."""
 
 
 _ALARM_KINDS = {
@@ -182,6 +184,7 @@ _ALARM_KINDS = {
     cluster_pb2.ALARM_KIND_TOKEN_EXPIRING: AlarmKind.TOKEN_EXPIRING,
     cluster_pb2.ALARM_KIND_JWKS_REFRESH_FAILED: AlarmKind.JWKS_REFRESH_FAILED,
     cluster_pb2.ALARM_KIND_MEDIA_STORE_UNUSABLE: AlarmKind.MEDIA_STORE_UNUSABLE,
+    cluster_pb2.ALARM_KIND_ARCHIVE_STALLED: AlarmKind.ARCHIVE_STALLED,
 }
 
 

@@ -96,6 +96,14 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "path as its last argument.",
         "backup_partial_command": "Like `backup_command`, for the partial backups that a sharded cluster "
         "writes while a cell is unavailable.",
+        "backup_archive_interval_ms": "Archive the log at this interval, for `kvraft restore --until`. 0 "
+        "disables the archive; 10s is recommended. Requires `backup_key_file`.",
+        "backup_archive_keep_ms": "How far back the log archive can restore, in milliseconds.",
+        "backup_archive_store": "Store for the log archive, shared by all nodes of all cells: a directory or "
+        "s3://BUCKET[/PREFIX] (default: `backup_directory`).",
+        "backup_s3_endpoint": "URL of an S3-compatible server for the log archive (default: Amazon S3). "
+        "Credentials come from the standard AWS variables.",
+        "backup_s3_region": "Region of the log archive's bucket.",
     },
     "Media": {
         "media_store": "Store for media files, shared by all nodes: a directory or s3://BUCKET[/PREFIX] "

@@ -28,6 +28,7 @@ from kvraft.process.logs import LogFormat, LogLevel
 from kvraft.raft.settings import Settings
 from kvraft.wire.transports import TransportSetting, why_unavailable
 
+_ARCHIVE_INTERVAL_MS_MIN = 100
 # `opentelemetry` is a namespace package: any one of its distributions makes it importable.
 _TRACING_PACKAGES = {
     "opentelemetry.sdk.trace": "opentelemetry-sdk",
@@ -88,6 +89,13 @@ class ServerConfig:
     """Is run with the path of each new backup behind it."""
     backup_partial_command: str = ""
     """The same for partial backups, which `backup_command` might take for complete."""
+    backup_archive_interval_ms: int = 0
+    """How often the leader archives its log; 0: never."""
+    backup_archive_keep_ms: int = 172_800_000
+    backup_archive_store: str = ""
+    """An absolute directory or an S3 URL; empty: `backup_directory`."""
+    backup_s3_endpoint: str | None = None
+    backup_s3_region: str | None = None
     media_store: str = ""
     """An absolute directory or an S3 URL; empty: `media` in the data directory, for a cluster of one node."""
     media_s3_endpoint: str | None = None
@@ -127,9 +135,17 @@ class ServerConfig:
     @property
     def backups_kept(self) -> timedelta | None:
         """How long the backups are kept at most that the cluster makes by itself; None: it makes none."""
-        if self.backup_directory is None:
-            return None
-        return self.backup_keep.longest(timedelta(milliseconds=self.backup_interval_ms))
+        kept = []
+        if self.backup_directory is not None:
+            kept.append(self.backup_keep.longest(timedelta(milliseconds=self.backup_interval_ms)))
+        if self.backup_archive_interval_ms:  # the oldest restorable time needs an earlier base
+            kept.append(timedelta(milliseconds=2 * self.backup_archive_keep_ms))
+        return max(kept, default=None)
+
+    @property
+    def archive_location(self) -> str:
+        """The directory or S3 URL that holds the log archive; empty if there is none."""
+        return self.backup_archive_store or str(self.backup_directory or "")
 
     @property
     def media(self) -> MediaSettings:
@@ -308,6 +324,7 @@ class _Found:
         config = ServerConfig(**values)
         self._check_timing(config)
         self._check_links(config)
+        self._check_archive(config)
         for key in ("media_s3_endpoint", "media_s3_region"):
             if key in values and not config.media_store.startswith(S3_SCHEME):
                 self._refuse(key, "is set, but media_store is not an s3:// URL")
@@ -321,6 +338,20 @@ class _Found:
         if config.transport == "nghttp2" and why_unavailable():
             self._refuse("transport", f"is nghttp2, but {why_unavailable()}")
         return config
+
+    def _check_archive(self, config: ServerConfig) -> None:
+        for key in ("backup_s3_endpoint", "backup_s3_region"):
+            if key in self._values and not config.backup_archive_store.startswith(S3_SCHEME):
+                self._refuse(key, "is set, but backup_archive_store is not an s3:// URL")
+        key = "backup_archive_interval_ms"
+        if not config.backup_archive_interval_ms:
+            return
+        if config.backup_archive_interval_ms < _ARCHIVE_INTERVAL_MS_MIN:
+            self._refuse(key, f"must be 0 or at least {_ARCHIVE_INTERVAL_MS_MIN} milliseconds")
+        if not config.archive_location:
+            self._refuse(key, "needs backup_directory or backup_archive_store")
+        if config.backup_key_file is None:
+            self._refuse(key, "needs backup_key_file, because the archive also holds deleted messages")
 
     def _accept(self, invitation: Invitation) -> None:
         """Whoever joins need not say again what the invitation says, and may not say otherwise."""

@@ -128,7 +128,7 @@ def read_directory(value: object) -> Path:
         raise ValueError(f"{value}: there is no such user") from None
 
 
-def _read_media_store(value: object) -> str:
+def _read_store(value: object) -> str:
     if not isinstance(value, str) or "://" not in value:
         return str(read_directory(value))
     if re.fullmatch(r"s3://[\w.-]{3,63}(/[\w-][\w.-]*)*/?", value, re.ASCII) is None:
@@ -217,6 +217,9 @@ _NODE_ID = _whole_number(1, _NODE_ID_MAX)
 _ADDRESS = ValueKind(
     "host:port, or [IPv6]:port, with a port from 1 to 65,535", "HOST:PORT", _read_address, _read_address
 )
+_STORE = ValueKind("the path of a directory, or s3://BUCKET[/PREFIX]", "LOCATION", _read_store, _read_store)
+_S3_ENDPOINT = _text(r"https?://[^\s/@]+(/\S*)?", "URL", "an http or https URL")
+_S3_REGION = _text(r"[A-Za-z0-9_-]{1,64}", "NAME", "the name of a region, such as eu-west-1")
 _DIRECTORY = ValueKind(
     "the path of a directory (~user must name an existing user)",
     "DIRECTORY",
@@ -278,11 +281,14 @@ KEYS: Mapping[str, ValueKind] = {
     "backup_key_file": ValueKind("the path of a file", "FILE", _read_file_path, _read_file_path),
     "backup_command": ValueKind("a command", "COMMAND", _read_command, _read_command),
     "backup_partial_command": ValueKind("a command", "COMMAND", _read_command, _read_command),
-    "media_store": ValueKind(
-        "the path of a directory, or s3://BUCKET[/PREFIX]", "LOCATION", _read_media_store, _read_media_store
-    ),
-    "media_s3_endpoint": _text(r"https?://[^\s/@]+(/\S*)?", "URL", "an http or https URL"),
-    "media_s3_region": _text(r"[A-Za-z0-9_-]{1,64}", "NAME", "the name of a region, such as eu-west-1"),
+    "backup_archive_interval_ms": _duration(0, 30_000),
+    "backup_archive_keep_ms": _duration(5_000, LEASE_TTL_MS_MAX),
+    "backup_archive_store": _STORE,
+    "backup_s3_endpoint": _S3_ENDPOINT,
+    "backup_s3_region": _S3_REGION,
+    "media_store": _STORE,
+    "media_s3_endpoint": _S3_ENDPOINT,
+    "media_s3_region": _S3_REGION,
     "media_file_bytes_max": _size(1, MEDIA_BYTES_MAX),
     "media_quota_bytes": _size(0, 1 << 50),
     "media_lifetime_ms": _duration(0, 100 * LEASE_TTL_MS_MAX),

@@ -48,6 +48,7 @@ class Applying:
     def __init__(self, replica: Audience) -> None:
         self._replica = replica
         self.on_cells_changed: Callable[[Touched], None] = lambda _: None
+        self.on_committed: Callable[[Sequence[Entry]], None] = lambda _: None
         self._entries: deque[Entry] = deque()
         """Committed and handed over by the algorithm."""
         self._steps: Iterator[AppliedGroup | None] | None = None
@@ -76,6 +77,7 @@ class Applying:
         if committed:
             self._entries.extend(committed)
             self.committed_ms = now_ms
+            self.on_committed(committed)
 
     def then(self, on_view: Callable[[StateView], None], *, of_any_state: bool = True) -> None:
         """Gives the state once all entries are applied, in this turn or a later one. Whoever gets it closes

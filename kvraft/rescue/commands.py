@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from datetime import datetime
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -25,6 +26,21 @@ def _shard_ranges(_context: click.Context, _parameter: click.Parameter, text: st
         return parse_ranges(text)
     except ValueError as error:
         raise click.BadParameter(str(error)) from None
+
+
+def _until_ms(text: str) -> int | None:
+    """Returns None for `latest`."""
+    from kvraft.archive.files import milliseconds
+
+    if text.strip().lower() == "latest":
+        return None
+    try:
+        time = datetime.fromisoformat(text.strip().upper())
+    except ValueError:
+        time = None
+    if time is None or time.tzinfo is None or not 1970 < time.year < 9999:
+        refuse(f"--until must be `latest` or a time with a zone, such as 2026-12-20T14:05:00Z, not {text!r}")
+    return milliseconds(time)
 
 
 _data_directory = click.Path(exists=True, file_okay=False, path_type=Path)
@@ -92,12 +108,17 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> Non
 
 
 @click.command()
-@click.argument("backup", type=click.Path(exists=True, path_type=Path), metavar="FILE")
+@click.argument("backup", type=click.Path(exists=True, path_type=Path), required=False, metavar="[FILE]")
+@click.option(
+    "--until",
+    metavar="TIME|latest",
+    help="Restore from the log archive, up to a time such as 2026-12-20T14:05:00Z or to its end.",
+)
 @click.option(
     "--encryption-key",
     "key_file",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="File with the key that encrypted the backup.",
+    help="File with the key that encrypted the backup (default with --until: `backup_key_file`).",
 )
 @click.option(
     "--erasures",
@@ -129,7 +150,8 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> Non
 @_config_flags_of_restore
 def restore(
     *,
-    backup: Path,
+    backup: Path | None,
+    until: str | None,
     key_file: Path | None,
     erasures: tuple[Path, ...],
     accept_resurrection: bool,
@@ -140,7 +162,7 @@ def restore(
     insecure: bool,
     **flags: str | None,
 ) -> None:
-    """Create a new cluster from a backup.
+    """Create a new cluster from a backup or the log archive.
 
     FILE is a scheduled backup or one from `kvctl backup create`. Restore it on one node only, with that
     node's configuration and an empty data directory. Then start that node, and start the other initial
@@ -149,14 +171,20 @@ def restore(
     For a sharded cluster, FILE is the backup directory. The node's `cell` setting selects the file. Run
     this command once for each cell, or with --rejoin for one lost cell.
 
+    With --until, the configuration names the archive and its key, unless FILE is a directory that holds a
+    copy of NAME.archive. Each cell of a sharded cluster then needs --rejoin.
+
     \b
+    kvraft restore --until latest --config /etc/kvraft/kvraft.toml --node-id 1
     kvraft restore monday.kvraft --config /etc/kvraft/kvraft.toml --node-id 1 --erasures erasures.jsonl
     kvraft restore monday --config cell1.toml --node-id 1 --erasures erasures.jsonl --rejoin
     """
     check_python()
     if taken and not rejoin:
         refuse("--take-shards needs --rejoin")
-    if not erasures and not accept_resurrection:
+    if backup is None and until is None:
+        refuse("pass a backup FILE, or --until to restore from the log archive")
+    if until is None and not erasures and not accept_resurrection:
         refuse(
             "the backup may contain users who were erased later: pass --erasures to erase them again, or "
             "--accept-resurrection to restore them"
@@ -164,14 +192,18 @@ def restore(
     config, _ = or_refuse(lambda: read_flags(file, initial_members, insecure=insecure, flags=flags))
     from kvraft.rescue import terminal
 
+    options = terminal.Options(
+        erasures=erasures, accept_resurrection=accept_resurrection, rejoin=rejoin, taken=taken
+    )
+    if until is None:
+        assert backup is not None
+        sys.exit(terminal.restore(backup, config, key_file=key_file, **options))
+    if backup is not None and not backup.is_dir():
+        refuse(f"--until needs the directory that holds {config.cluster_name}.archive, not the file {backup}")
+    if not (location := str(backup or config.archive_location)):
+        refuse("--until needs the archive's directory as FILE, or a configuration that names it")
+    if (key_file := key_file or config.backup_key_file) is None:
+        refuse("--until needs the archive's key: pass --encryption-key, or set backup_key_file")
     sys.exit(
-        terminal.restore(
-            backup,
-            config,
-            key_file=key_file,
-            erasures=erasures,
-            accept_resurrection=accept_resurrection,
-            rejoin=rejoin,
-            taken=taken,
-        )
+        terminal.restore_until(location, config, until_ms=_until_ms(until), key_file=key_file, **options)
     )

@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import sys
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
+from typing import TypedDict
 
 import click
 
 from kvraft.api.invitation import Invitation
 from kvraft.api.limits import NUMBER_MAX
+from kvraft.archive.store import open_store
+from kvraft.backup.erasures import lists_in
 from kvraft.backup.errors import BackupError
 from kvraft.config.settings import ServerConfig
 from kvraft.machine import features
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.process import exit_codes
 from kvraft.raft.configuration import Configuration
-from kvraft.rescue import restoring
+from kvraft.rescue import point_in_time, restoring
 from kvraft.rescue.inspection import Found, Unreadable, inspect, survivor
 from kvraft.rescue.new_cluster import NewCluster, found_cluster
 from kvraft.rescue.restoring import Restored
@@ -29,6 +33,15 @@ _SHARDED_WARNING = """
 In a sharded cluster below feature level 3, lost changes can also stop delivery between this cell and the
 others. Prefer to restore all cells from a backup (docs/operating/sharding.md).
 """
+
+
+class Options(TypedDict):
+    """The arguments that `restore` and `restore_until` share."""
+
+    erasures: Sequence[Path]
+    accept_resurrection: bool
+    rejoin: bool
+    taken: Collection[int]
 
 
 def show_directories(paths: Sequence[Path], *, as_json: bool, reads_all: bool) -> int:
@@ -178,21 +191,63 @@ def restore(
     taken: Collection[int] = (),
 ) -> int:
     """Makes the data directory of the first node of a new cluster. Returns the exit code."""
-    if not config.initial_members:
-        return _refused("a restore requires initial_members", exit_codes.USAGE)
-    try:
-        key = None if key_file is None else key_file.read_bytes()
-        restored = restoring.restore(
+
+    def run() -> Restored:
+        return restoring.restore(
             file,
             config,
-            key=key,
+            key=None if key_file is None else key_file.read_bytes(),
             erasures=erasures,
             accept_resurrection=accept_resurrection,
             rejoin=rejoin,
             taken=taken,
         )
+
+    return _report(run, str(file), config, rejoin)
+
+
+def restore_until(
+    location: str,
+    config: ServerConfig,
+    *,
+    until_ms: int | None,
+    key_file: Path,
+    erasures: Sequence[Path],
+    accept_resurrection: bool,
+    rejoin: bool,
+    taken: Collection[int],
+) -> int:
+    """Like `restore`, from the log archive in a directory or bucket. Without `until_ms`, to its end."""
+    store = open_store(location, config.cluster_name, config.backup_s3_endpoint, config.backup_s3_region)
+    # The erasure lists of scheduled backups are written even while the archive is off or failing.
+    with contextlib.suppress(BackupError, OSError):
+        erasures = [
+            *erasures,
+            *lists_in([Path(location)] if Path(location).is_dir() else [], config.cluster_name),
+        ]
+
+    def run() -> Restored:
+        return point_in_time.restore(
+            store,
+            config,
+            key=key_file.read_bytes(),
+            until_ms=until_ms,
+            erasures=erasures,
+            accept_resurrection=accept_resurrection,
+            rejoin=rejoin,
+            taken=taken,
+        )
+
+    return _report(run, str(store), config, rejoin)
+
+
+def _report(run: Callable[[], Restored], source: str, config: ServerConfig, rejoin: bool) -> int:
+    if not config.initial_members:
+        return _refused("a restore requires initial_members", exit_codes.USAGE)
+    try:
+        restored = run()
     except BackupError as error:
-        return _refused(f"{file}: {error}; nothing was changed", exit_codes.CORRUPTION)
+        return _refused(f"{source}: {error}; nothing was changed", exit_codes.CORRUPTION)
     except DataDirectoryError as error:
         return _refused(str(error), exit_codes.DATA_DIRECTORY_REFUSED)
     except (StorageError, OSError) as error:
@@ -210,7 +265,7 @@ Cluster {identity.cluster_name} ({identity.cluster_id:016x}) starts with node {i
 {backup.cluster_name} ({backup.cluster_id:016x}) at revision {backup.revision}, \
 {backup.clock.isoformat(timespec="seconds")}. Users erased again: {restored.erased_users}.
 
-1. Start node {identity.node_id}.{"" if backup.cell else " It serves requests immediately."}"""
+1. Start node {identity.node_id}.{"" if backup.cell or rejoin else " It serves requests immediately."}"""
     if others:
         text += f"""
 2. Start the other members ({", ".join(others)}) with empty data directories and the same

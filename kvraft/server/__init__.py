@@ -11,6 +11,7 @@ Modules:
     scheduled_backups  periodic backups
     partial_backups    those of the available cells, while another is down
     backup_files       writes one of them
+    archiver           writes the log archive
     ops                the HTTP endpoint for metrics, probes and debugging
     tracing            OpenTelemetry spans
 """

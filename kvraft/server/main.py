@@ -60,6 +60,7 @@ from kvraft.v1 import cluster_pb2
 from kvraft.wire import servers, transports
 
 if TYPE_CHECKING:
+    from kvraft.server.archiver import Archiver
     from kvraft.server.ops.endpoint import OpsEndpoint
     from kvraft.server.scheduled_backups import ScheduledBackups
     from kvraft.server.tracing.spans import Tracing
@@ -249,8 +250,18 @@ class _Server:
         self._client_port = self._make_client_port()
         self._auth_alarms = AuthAlarms(self._node, self._client_port.authority)
         self._node.alarms.sources += [self._auth_alarms.find, self._client_port.media.health.alarms]
+        self._archiver = self._make_archiver()
         self._apply(config)
         self._serve_late_members()
+
+    def _make_archiver(self) -> Archiver | None:
+        if not self._config.backup_archive_interval_ms:
+            return None
+        from kvraft.server.archiver import Archiver
+
+        archiver = Archiver(self._node, self._identity, self._log, self._config)
+        self._node.alarms.sources.append(archiver.alarms)
+        return archiver
 
     def _serve_late_members(self) -> None:
         if (agreement_file := self._directory.agreement_file).exists():
@@ -350,6 +361,7 @@ class _Server:
         renewer = asyncio.create_task(self._tls.watch(self._connect_anew, self._advertised))
         cells = asyncio.create_task(cell_tasks.run(self._node))
         backups = asyncio.create_task(self._back_up())
+        archive = asyncio.create_task(self._archive())
         media = asyncio.create_task(self._client_port.media.run())
         auth = asyncio.create_task(initial_auth.run(self._node, self._config))
         stop_requested = asyncio.create_task(self._stop_requested.wait())
@@ -372,7 +384,7 @@ class _Server:
             if stop_requested.done():
                 await self._drain(owner)
         finally:
-            await self._close(owner, watcher, renewer, cells, backups, media, auth, stop_requested)
+            await self._close(owner, watcher, renewer, cells, backups, archive, media, auth, stop_requested)
         return exit_codes.REMOVED if self._node.replica.members.is_removed else exit_codes.OK
 
     async def _back_up(self) -> None:
@@ -391,6 +403,10 @@ class _Server:
             )
             await self._backups.run()
 
+    async def _archive(self) -> None:
+        if self._archiver is not None:
+            await self._archiver.run()
+
     def _show(self) -> None:
         if self._ops is not None:
             from kvraft.server.ops.metrics import Subject
@@ -406,6 +422,7 @@ class _Server:
                 tls=self._tls,
                 pulse=self._ops.pulse,
                 backups=lambda: self._backups,
+                archiver=self._archiver,
                 media=self._client_port.media.keeper,
             )
             self._ops.show(subject)
@@ -484,6 +501,8 @@ class _Server:
         logger.info("stopping")
         self._supervisor.tell("STOPPING=1")
         await self._client_port.stop_serving()
+        if self._archiver is not None:
+            await self._archiver.finish()
         replica = self._node.replica
         replica.stopping = True
         deadline = time.monotonic() + DRAIN_TIMEOUT_S

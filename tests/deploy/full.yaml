@@ -693,6 +693,14 @@ spec:
       for: 10m
       labels:
         severity: warning
+    - alert: KvraftArchiveStalled
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftarchivestalled
+        summary: '{{ $labels.job }}: the log archive lacks the writes of the last {{
+          $value | humanizeDuration }}.'
+      expr: max by (job) (kvraft_backup_archive_lag_seconds) > 60
+      labels:
+        severity: warning
     - alert: KvraftCertificateEnds
       annotations:
         runbook: docs/operating/monitoring.md#kvraftcertificateends

@@ -53,6 +53,7 @@ def test_no_more_blocks_are_passed_over_than_these() -> None:
 
 NOT_RUN = {
     "recovery.md: tests/cluster/test_cell_restore.py does",
+    "recovery.md: tests/cluster/test_point_in_time.py does",
     "sharding.md: tests/cluster/test_partial_backups.py does",
     "README.md: each has a test of its own",
     "backups.md: needs another machine",

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 
     from cryptography.x509 import Certificate
 
+    from kvraft.server.archiver import Archiver
     from kvraft.server.scheduled_backups import ScheduledBackups
 
 PUSH_ENTRIES_COUNTED_MAX = 1_000
@@ -57,6 +58,7 @@ class Subject:
     tls: NodeTls
     pulse: Pulse
     backups: Callable[[], ScheduledBackups | None]
+    archiver: Archiver | None = None
     media: MediaKeeper
 
 
@@ -148,6 +150,11 @@ def _backups(read: Callable[[ScheduledBackups], Value | Labelled]) -> Callable[[
         return {} if backups is None else read(backups)
 
     return value
+
+
+def _archive_lag_s(seen: Seen) -> Value | Labelled:
+    archiver = seen.subject.archiver
+    return {} if archiver is None or (lag_s := archiver.lag_s) is None else lag_s
 
 
 def _last_backup_s(backups: ScheduledBackups) -> Value | Labelled:
@@ -542,6 +549,13 @@ METRICS: tuple[Metric[Seen], ...] = (
         "kvraft_backup_failures_total",
         "Failed attempts to write a scheduled backup or the erasure list. They are retried.",
         _backups(lambda backups: backups.failures),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_backup_archive_lag_seconds",
+        "Age of the newest time to which the log archive can restore this cell. Only on the leader, and at "
+        "most the time for which it has led.",
+        _archive_lag_s,
     ),
     Metric(
         GAUGE,

@@ -1,0 +1,11 @@
+"""The log archive, from which a cell is restored to any recent time.
+
+`kvraft.server.archiver` writes it, and `kvraft.rescue.replay` reads it.
+
+Modules:
+
+    files     the names and formats of its files; start here
+    catalog   which files restore a time, and which have expired
+    store     access to a directory or an S3 bucket
+    recent    the latest committed entries, in memory
+"""

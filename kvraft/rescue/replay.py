@@ -1,0 +1,171 @@
+"""The state of a cell at a given time, from a base of the log archive and the entries after it."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import structlog
+from google.protobuf.message import DecodeError
+
+from kvraft.archive import catalog, files
+from kvraft.archive.files import File, Kind, format_time
+from kvraft.archive.store import Store
+from kvraft.backup.errors import BackupError
+from kvraft.backup.parts import Backup, verify
+from kvraft.internal.v1.command_pb2 import CommandBatch
+from kvraft.machine.errors import UnknownCommandError
+from kvraft.machine.machine import Machine
+from kvraft.node.levels import FeatureLevelError
+from kvraft.raft.types import Entry, EntryKind
+from kvraft.rescue.new_cluster import apply_entry
+from kvraft.rescue.restoring import check_supported, receive
+from kvraft.storage.state import LayeredState, open_received
+
+_FLUSH_BYTES = 32 << 20
+
+_log = structlog.get_logger(__name__)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Replayed:
+    """A state that has been written to a directory."""
+
+    generation: int
+    backup: Backup
+    """What a backup of it would say, apart from its numbers of rows."""
+    time_ms: int
+    """It holds every write that was acknowledged before this time."""
+
+
+def replay(
+    store: Store, archived: Collection[File], key: bytes, until_ms: int | None, target: Path
+) -> Replayed:
+    """Writes the state at `until_ms`, or the latest, to `target / "state"`. `archived` are the files of one
+    cell. Raises BackupError, StorageError, OSError."""
+    history = catalog.history_at(archived, until_ms)
+    bases = catalog.of_kind(history, Kind.BASE)
+    bases = [each for each in bases if until_ms is None or each.time_ms <= until_ms]
+    if not bases:
+        raise _no_base(archived, until_ms)
+    base, path, backup = _intact_base(store, bases, key, target / "base")
+    check_supported(backup)
+    generation = receive(path, key, backup, target / "state")
+    (target / "base").unlink(missing_ok=True)
+    with contextlib.closing(open_received(target / "state", generation)) as state:
+        applied = state.applied
+        state.mark_applied(
+            applied.index, applied.term, replace(applied.configuration, level=backup.feature_level)
+        )
+        player = _Player(state, base.time_ms, until_ms)
+        player.play(store, history, key)
+        state.flush_now()
+        backup = replace(
+            backup,
+            feature_level=state.applied.configuration.level,
+            revision=player.machine.revision,
+            index=state.applied.index,
+            term=state.applied.term,
+            clock=files.time_of(player.machine.clock_ms),
+            state_digest=state.applied.digest,
+        )
+    return Replayed(generation=generation, backup=backup, time_ms=player.time_ms)
+
+
+def _no_base(archived: Collection[File], until_ms: int | None) -> BackupError:
+    times = [each.time_ms for each in catalog.of_kind(archived, Kind.BASE)]
+    if not times:
+        return BackupError("it has no base for this cell")
+    if until_ms is not None:
+        return BackupError(f"the earliest reachable time is {format_time(min(times))}")
+    earlier = catalog.history_at(archived, max(times))
+    return _unreachable("its newest files have no base", max(each.time_ms for each in earlier))
+
+
+def _unreachable(cause: str, time_ms: int) -> BackupError:
+    time = format_time(time_ms)
+    return BackupError(f"{cause}. The last reachable time is {time} (--until {time})")
+
+
+def _intact_base(store: Store, bases: list[File], key: bytes, scratch: Path) -> tuple[File, Path, Backup]:
+    """Returns the newest base that passes verification. An earlier one only needs a longer replay."""
+    problems = []
+    for base in reversed(bases):
+        path = store.local_path(base.name, scratch)
+        try:
+            with path.open("rb") as opened:
+                backup = verify(opened, key)
+            if (backup.cluster_id, backup.index) != (base.cluster_id, base.last):
+                raise BackupError("it was written under another name")
+        except BackupError as error:
+            problems.append(f"{base.name} is unusable: {error}")
+            continue
+        for problem in problems:
+            _log.warning("using an earlier base", cause=problem)
+        return base, path, backup
+    raise BackupError(f"{problems[0]}. There is no earlier intact base, so no time up to there is reachable")
+
+
+class _Player:
+    """Applies log files to a state."""
+
+    def __init__(self, state: LayeredState, time_ms: int, until_ms: int | None) -> None:
+        self._state, self._until_ms = state, until_ms
+        self.machine = Machine(state)
+        self.time_ms = time_ms
+        """The time up to which the state is complete."""
+
+    @property
+    def _has_arrived(self) -> bool:
+        return self._until_ms is not None and self.time_ms >= self._until_ms
+
+    def play(self, store: Store, history: Collection[File], key: bytes) -> None:
+        """Raises BackupError unless it reaches the time, or else the end of the history."""
+        damage = ""
+        for file in catalog.of_kind(history, Kind.LOG):
+            index = self._state.applied.index
+            if self._has_arrived or file.first > index + 1:
+                break
+            if (file.last, file.time_ms) <= (index, self.time_ms):
+                continue
+            try:
+                entries, digest = files.read_log(file, store.read(file.name), key)
+            except BackupError as error:  # an overlapping file may have the same entries
+                damage = damage or f"{file.name} is unusable: {error}"
+                continue
+            self._play_file(file, entries[index + 1 - file.first :], digest)
+            damage = ""
+        index = self._state.applied.index
+        if self._has_arrived:
+            return
+        if later := [each for each in history if each.last > index and each.kind is not Kind.ERASURES]:
+            resumed = min(each.first if each.kind is Kind.LOG else each.last + 1 for each in later)
+            raise _unreachable(
+                damage or f"the log entries {index + 1} to {resumed - 1} are missing", self.time_ms
+            )
+        if self._until_ms is not None:
+            raise _unreachable(damage or f"it ends before {format_time(self._until_ms)}", self.time_ms)
+
+    def _play_file(self, file: File, entries: Iterable[Entry], digest: int) -> None:
+        state, until_ms = self._state, self._until_ms
+        for entry in entries:
+            if until_ms is not None and file.time_ms > until_ms and _time_ms(entry) > until_ms:
+                break
+            try:
+                apply_entry(self.machine, state, entry)
+            except (FeatureLevelError, UnknownCommandError) as error:
+                raise _unreachable(f"{file.name} needs a newer version: {error}", self.time_ms) from None
+            if state.memory_bytes >= _FLUSH_BYTES:
+                state.flush_now()
+        if state.applied.index == file.last and state.applied.digest != digest:
+            raise _unreachable(f"the state after {file.name} differs from the cell's", self.time_ms)
+        self.time_ms = max(self.time_ms, file.time_ms if until_ms is None else min(file.time_ms, until_ms))
+
+
+def _time_ms(entry: Entry) -> int:
+    """Returns the leader's timestamp, or 0 if the entry has none."""
+    with contextlib.suppress(DecodeError):
+        return CommandBatch.FromString(entry.data).time_ms if entry.kind is EntryKind.COMMAND else 0
+    return 0

@@ -1,0 +1,362 @@
+"""Writes the log archive of a cell (`kvraft.archive`).
+
+In each cycle the leader stores the entries that the archive lacks. It finds its position in the store's
+listing, so nothing is replicated, and a file that has disappeared is written again. If the node no longer
+has those entries, it writes a new base. The store is used only from threads, and nothing else waits for it.
+
+Every node deletes expired files, in case the nodes do not share the store.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from queue import SimpleQueue
+from typing import TypeVar
+
+import structlog
+
+from kvraft.archive import catalog, files
+from kvraft.archive.files import Erasure, File, Kind
+from kvraft.archive.recent import RecentEntries
+from kvraft.archive.store import open_store
+from kvraft.backup.errors import BackupError
+from kvraft.config.settings import ServerConfig
+from kvraft.machine.machine import read_memory
+from kvraft.machine.users.auth import audit
+from kvraft.media.threads import DaemonThreads
+from kvraft.node.node import Node
+from kvraft.raft.types import Entry, Index
+from kvraft.rpc.backups import encoded_parts
+from kvraft.server.backup_files import new_id
+from kvraft.storage.errors import StorageError
+from kvraft.storage.interfaces import Identity, LogStorage, StateReader
+from kvraft.v1 import backup_pb2, cluster_pb2
+
+logger = structlog.get_logger(__name__)
+
+T = TypeVar("T")
+
+LAG_S_MAX = 60.0
+"""Beyond this, the alarm is raised even if no call has failed."""
+SURVEY_S = 600.0
+"""The interval at which the listing is checked for gaps and expired files."""
+REPLAY_BYTES_MAX = 512 << 20
+"""Of the log files after a base, unless that is larger. It bounds the time of a restore."""
+LOG_FILE_BYTES_MAX = 512 << 20
+"""A larger backlog is replaced by a base, because a restore holds the entries of one file in memory."""
+STOP_S = 2.0
+"""How long a node that stops waits for its last cycle."""
+_LOOK_S = 0.5
+_FRAME_BYTES = 1 << 20
+
+
+class _GapError(Exception):
+    """The node cannot supply the entries that the archive lacks."""
+
+
+@dataclass(slots=True, kw_only=True)
+class _Position:
+    """What the leader knows of its history in the store."""
+
+    key: bytes
+    base: File | None = None
+    """The newest base, if the log files continue it through `index`."""
+    index: int | None = None
+    """The last archived entry; None if the log files have to begin again."""
+    start: int = 0
+    """The index from which they have no gap."""
+    replay_bytes: int = 0
+    erasures: set[Erasure] = field(default_factory=set)
+    erasure_files: list[File] = field(default_factory=list)
+    erasures_revision: int = 0
+    """The revision up to which the audit log has been read."""
+    has_erasures_file: bool = False
+    """Whether one file holds all of `erasures`."""
+
+
+class Archiver:
+    """One node's work for the archive."""
+
+    def __init__(self, node: Node, identity: Identity, log: LogStorage, config: ServerConfig) -> None:
+        assert config.backup_key_file is not None
+        self._node, self._identity, self._log = node, identity, log
+        self._key_file, self._cell_id = config.backup_key_file, config.cell
+        self._interval_s = config.backup_archive_interval_ms / 1_000
+        self._keep_ms = config.backup_archive_keep_ms
+        self._survey_s = min(SURVEY_S, self._keep_ms / 10_000)
+        self._store = open_store(
+            config.archive_location, identity.cluster_name, config.backup_s3_endpoint, config.backup_s3_region
+        )
+        self._threads = DaemonThreads(3, "archive")
+        self._recent = RecentEntries()
+        self._cycling = asyncio.Lock()
+        self._position: _Position | None = None
+        self._surveyed_s = 0.0
+        self._basing: asyncio.Task[File] | None = None
+        self._term = 0
+        """The term in which this node archives, or 0."""
+        self._restorable_s = 0.0
+        """The monotonic time up to which the cell can be restored, or at which this node began to lead."""
+        self._problem = ""
+        node.replica.applying.on_committed = self._recent.add
+
+    @property
+    def lag_s(self) -> float | None:
+        """The age of the newest restorable time; None unless this node archives."""
+        return time.monotonic() - self._restorable_s if self._term and self._node.leads else None
+
+    def alarms(self) -> Iterator[cluster_pb2.Alarm]:
+        """Yields the alarm while it is active."""
+        if (lag_s := self.lag_s) is not None and (self._problem or lag_s > LAG_S_MAX):
+            cause = "a base is being written" if self._basing else "the store does not respond"
+            yield cluster_pb2.Alarm(
+                kind=cluster_pb2.ALARM_KIND_ARCHIVE_STALLED,
+                member_id=self._node.node_id,
+                message=f"the log archive {self._store} is at least {lag_s:,.0f} s behind: "
+                f"{self._problem or cause}",
+            )
+
+    async def run(self) -> None:
+        """Runs until it is cancelled."""
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._prune_periodically())
+                tasks.create_task(self._follow_role(tasks))
+        finally:
+            self._threads.close()
+
+    async def finish(self) -> None:
+        """Archives the last writes of a leader that stops, if the store responds quickly."""
+        if self._term and not self._problem:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(STOP_S):
+                    await self._attempt()
+
+    async def _follow_role(self, tasks: asyncio.TaskGroup) -> None:
+        node, leading = self._node, None
+        while True:
+            self._recent.expire()
+            # An empty, outdated or diverged cell must not replace a good history with its own.
+            is_sound = node.clock_ms and node.refusal is None and node.cells.identity.refusal is None
+            term = node.term if node.knows_all_committed and is_sound else 0
+            if term != self._term:
+                if leading is not None:
+                    leading.cancel()
+                    await asyncio.wait((leading,))
+                self._term, self._position, self._problem = term, None, ""
+                self._restorable_s = time.monotonic()
+                leading = tasks.create_task(self._lead()) if term else None
+            await asyncio.sleep(min(_LOOK_S, self._interval_s))
+
+    async def _lead(self) -> None:
+        try:
+            while True:
+                began_s = time.monotonic()
+                await self._attempt()
+                await asyncio.sleep(began_s + self._interval_s - time.monotonic())
+        finally:
+            if (basing := self._basing) is not None:
+                self._basing = None
+                basing.cancel()
+                await asyncio.gather(basing, return_exceptions=True)
+
+    async def _attempt(self) -> None:
+        async with self._cycling:
+            try:
+                await self._cycle()
+            except StorageError as error:
+                self._node.fail(error)
+            except Exception as error:  # noqa: BLE001 - it ends neither the node nor archiving
+                if not self._problem:
+                    logger.error("archiving the log failed", kind=type(error).__name__, error=str(error))
+                self._problem = str(error) or type(error).__name__
+
+    async def _cycle(self) -> None:
+        node, began_s = self._node, time.monotonic()
+        if self._position is None or (not self._basing and began_s - self._surveyed_s > self._survey_s):
+            self._position, self._surveyed_s = await self._threads.run(self._survey), began_s
+        at, time_ms = self._position, node.time_ms()
+        await node.fresh()  # the state now has every write that was acknowledged before that time
+        with contextlib.closing(await node.moment()) as view:
+            applied, (revision, clock_ms) = view.applied, read_memory(view)
+            erasures = await asyncio.to_thread(_erasures_after, view, at.erasures_revision)
+        file = self._file(Kind.LOG, max(time_ms, clock_ms), applied.index)
+        # First, so that a restore to any time knows every erasure that the archive holds.
+        await self._threads.run(
+            partial(self._write_erasures, at, replace(file, kind=Kind.ERASURES), erasures)
+        )
+        at.erasures_revision = revision
+        await self._write_log(at, file, applied.digest)
+        try:
+            self._collect_base(at)
+        finally:
+            if at.base is not None:
+                self._restorable_s = began_s
+        if self._basing is None and self._needs_base(at, file.time_ms):
+            self._basing = asyncio.create_task(self._write_base(at.key))
+        if at.base is not None:
+            self._problem = ""
+
+    def _file(self, kind: Kind, time_ms: int, last: int) -> File:
+        cluster_id = self._identity.cluster_id
+        return File(cell_id=self._cell_id, cluster_id=cluster_id, kind=kind, time_ms=time_ms, last=last)
+
+    def _survey(self) -> _Position:
+        at = _Position(key=self._key_file.read_bytes())
+        history = catalog.parse(self._store.listing(f"cell{self._cell_id}/{self._identity.cluster_id:016x}"))
+        at.erasure_files = catalog.of_kind(history, Kind.ERASURES)
+        try:
+            for file in at.erasure_files:
+                at.erasures.update(files.read_erasures(file, self._store.read(file.name), at.key))
+        except BackupError as error:  # the key may have changed, and a restore takes only one
+            logger.warning("cannot read the log archive; writing a new base", error=str(error))
+            return at
+        at.has_erasures_file = len(at.erasure_files) == 1
+        if bases := catalog.of_kind(history, Kind.BASE):
+            at.base = base = bases[-1]
+            at.start, at.index = base.last, catalog.last_index(history, base)
+            logs = catalog.of_kind(history, Kind.LOG)
+            at.replay_bytes = sum(each.size_bytes for each in logs if each.last > base.last)
+        return at
+
+    def _write_erasures(self, at: _Position, file: File, erasures: set[Erasure]) -> None:
+        if at.has_erasures_file and erasures <= at.erasures:
+            return
+        every = at.erasures | erasures
+        self._store.write(file.name, files.encode(at.key, files.erasure_frames(file, sorted(every))))
+        replaced, at.erasure_files = at.erasure_files, [file]
+        at.erasures, at.has_erasures_file = every, True
+        for each in replaced:
+            if each.name != file.name:
+                self._store.delete(each.name)
+
+    async def _write_log(self, at: _Position, file: File, digest: int) -> None:
+        if at.index is not None:
+            file = replace(file, first=at.index + 1)
+            batches = self._batches(file, self._recent.between(file.first, file.last))
+            chunks = files.encode(at.key, files.log_frames(file, digest, batches))
+            try:
+                at.replay_bytes += await self._threads.run(partial(self._write, file, chunks))
+            except _GapError as error:
+                logger.warning("the log archive has a gap; writing a new base", cause=str(error))
+            else:
+                at.index = file.last
+                return
+        at.base, at.start, at.index = None, file.last, file.last
+
+    def _write(self, file: File, chunks: Iterator[bytes]) -> int:
+        """Stores a file, and returns its size."""
+        size_bytes = 0
+
+        def counted() -> Iterator[bytes]:
+            nonlocal size_bytes
+            for chunk in chunks:
+                size_bytes += len(chunk)
+                yield chunk
+
+        self._store.write(file.name, counted())
+        return size_bytes
+
+    def _batches(self, file: File, recent: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
+        """Yields a file's entries, reading from the log those before `recent`. Raises _GapError."""
+        if file.first > file.last + 1:
+            raise _GapError(f"it has entries after {file.last}, the last one of this cell")
+        index, size_bytes = Index(file.first), 0
+        last_logged = Index(recent[0].index - 1 if recent else file.last)
+        while index <= last_logged:
+            try:
+                entries = self._log.entries(index, last_logged, _FRAME_BYTES)
+            except LookupError as error:
+                raise _GapError(str(error)) from None
+            index = Index(entries[-1].index + 1)
+            if (size_bytes := size_bytes + sum(each.size_bytes for each in entries)) > LOG_FILE_BYTES_MAX:
+                raise _GapError(f"it lacks over {LOG_FILE_BYTES_MAX >> 20} MiB of entries")
+            yield entries
+        start, size_bytes = 0, 0
+        for end, entry in enumerate(recent, 1):
+            size_bytes += entry.size_bytes
+            if size_bytes >= _FRAME_BYTES or end == len(recent):
+                yield recent[start:end]
+                start, size_bytes = end, 0
+
+    def _needs_base(self, at: _Position, time_ms: int) -> bool:
+        return (
+            at.base is None
+            or abs(time_ms - at.base.time_ms) >= self._keep_ms // 2
+            or at.replay_bytes > max(REPLAY_BYTES_MAX, at.base.size_bytes)
+        )
+
+    def _collect_base(self, at: _Position) -> None:
+        """Takes a base that has been written, or raises its error."""
+        if self._basing is not None and self._basing.done():
+            basing, self._basing = self._basing, None
+            if (base := basing.result()).last >= at.start:
+                at.base, at.replay_bytes = base, 0
+
+    async def _write_base(self, key: bytes) -> File:
+        """Runs beside the cycles, because a large state takes many of them."""
+        time_ms = self._node.time_ms()
+        async with contextlib.aclosing(encoded_parts(self._node, self._identity, new_id())) as parts:
+            first = await anext(parts)
+            manifest = backup_pb2.BackupResponse.FromString(first).manifest
+            file = self._file(Kind.BASE, max(time_ms, manifest.clock.ToMilliseconds()), manifest.index)
+            size_bytes = await _feed(
+                self._threads, first, parts, lambda it: self._write(file, files.encode(key, it))
+            )
+        logger.info("archive base written", file=f"{self._store}/{file.name}", revision=manifest.revision)
+        return replace(file, size_bytes=size_bytes)
+
+    async def _prune_periodically(self) -> None:
+        while True:
+            await asyncio.sleep(self._survey_s)
+            if self._node.leader_id is None:
+                continue  # the archive may be all that is left of the cell
+            try:
+                await self._threads.run(partial(self._prune, self._node.time_ms() - self._keep_ms))
+            except OSError as error:
+                logger.error("deleting old files of the log archive failed", error=str(error))
+
+    def _prune(self, oldest_ms: int) -> None:
+        for name in catalog.expired(self._store.listing(f"cell{self._cell_id}"), oldest_ms):
+            self._store.delete(name)
+
+
+def _erasures_after(state: StateReader, revision: int) -> set[Erasure]:
+    entries = audit.erasures_after(state, revision)
+    return {(each.time.ToMilliseconds(), each.revision, each.user_id_sha256) for each in entries}
+
+
+async def _feed(
+    threads: DaemonThreads, first: bytes, rest: AsyncIterator[bytes], consume: Callable[[Iterator[bytes]], T]
+) -> T:
+    """Runs `consume` in a thread, on items that this task produces one at a time. If the task fails or is
+    cancelled, the iterator raises, so that the thread never takes a part for the whole."""
+    loop, wanted, items = asyncio.get_running_loop(), asyncio.Event(), SimpleQueue[bytes | Exception | None]()
+
+    def pull() -> Iterator[bytes]:
+        yield first
+        while True:
+            loop.call_soon_threadsafe(wanted.set)
+            if (item := items.get()) is None:
+                return
+            if isinstance(item, Exception):
+                raise item
+            yield item
+
+    consuming = asyncio.create_task(threads.run(partial(consume, pull())))
+    consuming.add_done_callback(lambda _: wanted.set())
+    try:
+        while True:
+            await wanted.wait()
+            if consuming.done():
+                return consuming.result()
+            wanted.clear()
+            items.put(await anext(rest, None))
+    finally:
+        items.put(BackupError("the base was abandoned"))
+        consuming.cancel()

@@ -1,0 +1,455 @@
+"""The log archive of real nodes, and `kvraft restore --until`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import shutil
+import socket
+import urllib.request
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from bench import seaweed
+from kvraft.api.shards import shard_of
+from kvraft.archive import catalog, files
+from kvraft.archive.files import File, Kind, format_time
+from kvraft.archive.store import Store, open_store
+from kvraft.backup.errors import BackupError
+from kvraft.client import AlarmKind, Client, NotFound
+from kvraft.local.ports import free_ports
+from kvraft.process import exit_codes
+from kvraft.rescue.commands import restore
+from tests.cluster.cell_admin import kvctl, restore_cell
+from tests.cluster.cells import Cells
+from tests.cluster.harness import Cluster, eventually
+
+pytestmark = [pytest.mark.slow, pytest.mark.acceptance]
+
+KEY = bytes(range(32))
+
+
+def archiving(directory: Path, store: object) -> list[str]:
+    (directory / "key").write_bytes(KEY)
+    key = f"--backup-key-file={directory / 'key'}"
+    return [key, f"--backup-archive-store={store}", "--backup-archive-interval-ms=200"]
+
+
+async def archived(store: Store, cluster: Cluster, cell_id: int = 0) -> File:
+    """Waits until the archive can restore all that a cell has applied. Returns the file that completes it."""
+    index = (await cluster.status(await cluster.leader())).applied_index
+    found: list[File] = []
+
+    async def is_complete() -> bool:
+        history = catalog.history_at(catalog.parse(store.listing(f"cell{cell_id}")), None)
+        bases = catalog.of_kind(history, Kind.BASE)
+        reached = catalog.last_index(history, bases[-1]) if bases else 0
+        logs = [each for each in history if each.kind is Kind.LOG and index <= each.last <= reached]
+        found[:] = sorted(
+            (each for each in logs if each.time_ms > bases[-1].time_ms), key=lambda f: f.time_ms
+        )
+        return len(found) > 1  # the time has passed that of the first
+
+    await eventually(is_complete, "the archive is complete")
+    return found[0]
+
+
+async def texts(client: Client, user_id: str) -> list[str]:
+    deliveries = (await client.messages.pull(user_id, "phone")).deliveries
+    return [each.message.text for each in deliveries if each.message.event is None]
+
+
+async def has_alarm(cluster: Cluster) -> bool:
+    return AlarmKind.ARCHIVE_STALLED in [each.kind for each in (await cluster.status(1)).alarms]
+
+
+@dataclass
+class Lost:
+    """What is left of a cluster of three nodes."""
+
+    folder: Path
+    key: Path
+    before_mistake: str
+    middle: File
+
+    def restore(self, directory: Path, until: str, *flags: str) -> tuple[Cluster, Result]:
+        new = Cluster(directory / "new", nodes=1)
+        words = (f"--until={until}", f"--encryption-key={self.key}", *flags)
+        return new, restore_cell(self.folder, 0, new, *words)
+
+    def copy(self, directory: Path) -> Lost:
+        return replace(self, folder=shutil.copytree(self.folder, directory / "copy"))
+
+    def paths(self, pattern: str) -> list[Path]:
+        return sorted(self.folder.glob(f"test.archive/cell0/*/{pattern}"))
+
+
+@pytest.fixture(scope="module")
+def lost(tmp_path_factory: pytest.TempPathFactory) -> Lost:
+    directory, folder = tmp_path_factory.mktemp("lost"), tmp_path_factory.mktemp("backups")
+    store = open_store(str(folder), "test")
+
+    async def story() -> Lost:
+        flags = [*archiving(directory, folder), "--erasure-delay-ms=1h"]
+        async with Cluster(directory, flags=flags) as cluster, cluster.client() as client:
+            for user_id in ("ann", "bob", "eve", "reused"):
+                await client.sessions.register_device(user_id, "phone")
+            await archived(store, cluster)
+            base = catalog.of_kind(catalog.parse(store.listing()), Kind.BASE)[-1]
+            await client.groups.create("team", "ann", member_ids=["bob", "eve"])
+            await client.messages.send("ann", to="bob", text="first secret")
+            await archived(store, cluster)
+            await client.admin.erase_user("reused")
+            await client.sessions.register_device("reused", "phone")
+            await client.messages.send("ann", to="reused", text="to the new owner")
+            await cluster.kill(await cluster.leader())
+            await client.messages.send("ann", group="team", text="after the failover")
+            middle = await archived(store, cluster)
+            await client.groups.delete("team")
+            await client.admin.erase_user("eve")
+            await client.messages.send("ann", to="bob", text="last")
+            await archived(store, cluster)
+            await cluster.kill(*cluster.node_ids)
+        for other in set(catalog.of_kind(catalog.parse(store.listing()), Kind.BASE)) - {base}:
+            store.delete(other.name)  # so that every restore replays the leader change
+        return Lost(folder, directory / "key", format_time(middle.time_ms), middle)
+
+    return asyncio.run(story())
+
+
+def test_latest_has_every_message_across_a_leader_change(lost: Lost, tmp_path: Path) -> None:
+    new, result = lost.restore(tmp_path, "latest")
+    assert result.exit_code == 0, result.output
+
+    async def story() -> None:
+        async with new, new.client() as client:
+            assert await texts(client, "bob") == ["first secret", "after the failover", "last"]
+            with pytest.raises(NotFound):
+                await client.groups.members("team")
+            assert not (await client.admin.erase_user("eve")).existed
+
+    asyncio.run(story())
+
+
+def test_a_time_before_a_mistake_has_the_group_but_no_user_who_was_erased_later(
+    lost: Lost, tmp_path: Path
+) -> None:
+    new, result = lost.restore(tmp_path, lost.before_mistake)
+    assert "Users erased again: 1" in result.stdout, result.output
+
+    async def story() -> None:
+        async with new, new.client() as client:
+            assert [each.user_id for each in (await client.groups.members("team")).members] == ["ann", "bob"]
+            assert await texts(client, "bob") == ["first secret", "after the failover"]
+            assert await texts(client, "reused") == ["to the new owner"]
+            assert not (await client.admin.erase_user("eve")).existed
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("fault", ["missing", "flipped", "truncated", "empty"])
+def test_a_gap_or_damage_names_the_last_reachable_time_and_changes_nothing(
+    lost: Lost, tmp_path: Path, fault: str
+) -> None:
+    lost = lost.copy(tmp_path)
+    wanted = lost.middle.last + 1
+    history = catalog.parse(open_store(str(lost.folder), "test").listing())
+    for file in catalog.of_kind(history, Kind.LOG):
+        if file.first <= wanted <= file.last:
+            path = lost.folder / "test.archive" / file.name
+            data = path.read_bytes()
+            damaged = {"flipped": data[:-40] + bytes([data[-40] ^ 1]) + data[-39:], "truncated": data[:-9]}
+            path.write_bytes(damaged.get(fault, b""))
+            if fault == "missing":
+                path.unlink()
+    new, result = lost.restore(tmp_path, "latest")
+    assert result.exit_code == exit_codes.CORRUPTION
+    assert ("are missing" if fault == "missing" else ".log is unusable") in result.stderr
+    assert "nothing was changed" in result.stderr
+    assert [
+        each for each in new.data_directory(1).rglob("*") if each.is_file() and each.stat().st_size > 64
+    ] == []
+    reachable = re.search(r"The last reachable time is (\S+)", result.stderr)[1]
+    assert reachable >= lost.before_mistake
+    _, result = lost.restore(tmp_path, reachable)
+    assert result.exit_code == 0, result.output
+
+
+@pytest.mark.parametrize(
+    ("until", "problem"),
+    [
+        ("2020-01-01T00:00:00Z", "the earliest reachable time is 20"),
+        ("2199-01-01T00:00:00+02:00", "it ends before 2198-12-31T22:00:00.000Z. The last reachable time is"),
+        ("2026-12-20T14:05:00", "a time with a zone"),
+        ("yesterday", "a time with a zone"),
+    ],
+)
+def test_a_time_out_of_reach_is_refused(lost: Lost, tmp_path: Path, until: str, problem: str) -> None:
+    _, result = lost.restore(tmp_path, until)
+    assert result.exit_code
+    assert problem in result.stderr
+
+
+def test_the_archive_is_useless_without_its_key(lost: Lost, tmp_path: Path) -> None:
+    for path in lost.paths("*.log") + lost.paths("*.erasures"):
+        file = File.parse(path.relative_to(lost.folder / "test.archive").as_posix())
+        with pytest.raises(BackupError, match="another key"):
+            files.read_log(file, path.read_bytes(), bytes(32))
+    (tmp_path / "other").write_bytes(bytes(32))
+    _, result = replace(lost, key=tmp_path / "other").restore(tmp_path, "latest")
+    assert "encrypted with another key" in result.stderr
+
+
+@pytest.mark.parametrize("fault", ["missing", "damaged"])
+def test_a_restore_without_the_erasures_needs_consent(lost: Lost, tmp_path: Path, fault: str) -> None:
+    lost = lost.copy(tmp_path)
+    for path in lost.paths("*.erasures"):
+        path.write_bytes(path.read_bytes()[:-1])
+        if fault == "missing":
+            path.unlink()
+    _, result = lost.restore(tmp_path, lost.before_mistake)
+    assert result.exit_code == exit_codes.CORRUPTION
+    assert "--accept-resurrection" in result.stderr
+    _, result = lost.restore(tmp_path, lost.before_mistake, "--accept-resurrection")
+    assert "Users erased again: 0" in result.stdout, result.output
+
+
+def test_a_failed_store_raises_the_alarm_and_the_archive_catches_up_and_stays_bounded(tmp_path: Path) -> None:
+    folder, ops = tmp_path / "unmounted", f"127.0.0.1:{free_ports(1)[0]}"
+    store = open_store(str(folder), "test")
+    flags = [*archiving(tmp_path, folder), f"--ops-address={ops}", "--backup-archive-keep-ms=5000"]
+
+    async def story() -> None:
+        async with Cluster(tmp_path / "old", nodes=1, flags=flags) as old, old.client() as client:
+            await client.kv.put(b"during the outage", b"1")
+            await eventually(lambda: has_alarm(old), "the alarm is raised")
+            with urllib.request.urlopen(f"http://{ops}/metrics") as response:  # noqa: ASYNC210
+                assert re.search(r"^kvraft_backup_archive_lag_seconds\S* \d", response.read().decode(), re.M)
+            folder.mkdir()
+            await archived(store, old)
+            first = set(store.listing()) - {name for name in store.listing() if name.endswith(".erasures")}
+
+            async def has_recovered() -> bool:
+                return not await has_alarm(old) and first.isdisjoint(store.listing())
+
+            await eventually(has_recovered, "the alarm ends and the first files expire")
+            await client.kv.put(b"later", b"2")
+            await archived(store, old)
+        new, result = Lost(folder, tmp_path / "key", "", None).restore(tmp_path, "latest")
+        assert result.exit_code == 0, result.output
+        async with new, new.client() as client:
+            assert (await client.kv.get(b"during the outage")).kv.value == b"1"
+            assert (await client.kv.get(b"later")).kv.value == b"2"
+
+    asyncio.run(story())
+
+
+def test_a_rewrite_during_an_outage_leaves_no_gap_and_a_real_gap_ends_with_a_new_base(tmp_path: Path) -> None:
+    folder, away = tmp_path / "backups", tmp_path / "away"
+    folder.mkdir()
+    store, lost = open_store(str(folder), "test"), Lost(folder, tmp_path / "key", "", None)
+    flags = [*archiving(tmp_path, folder), "--erasure-delay-ms=0", "--flush-interval-ms=100"]
+
+    async def send_and_rewrite(client: Client, text: str) -> None:
+        await client.messages.send("ann", to="bob", text=text)
+        await client.sessions.register_device("eve", "phone")
+        erasure_id = (await client.admin.erase_user("eve")).erasure_id
+
+        async def is_clean() -> bool:
+            return all(each.is_clean for each in (await client.admin.erasure(erasure_id)).values())
+
+        await eventually(is_clean, "the log is emptied while the store is away")
+
+    async def interrupt(cluster: Cluster) -> None:
+        folder.rename(away)
+        await eventually(lambda: has_alarm(cluster), "the alarm is raised")
+
+    async def story() -> None:
+        async with Cluster(tmp_path / "old", nodes=1, flags=flags) as old, old.client() as client:
+            await client.sessions.register_device("bob", "phone")
+            await archived(store, old)
+            await interrupt(old)
+            await send_and_rewrite(client, "1")
+            await client.messages.send("ann", to="bob", text="2")
+            away.rename(folder)
+            await archived(store, old)
+            assert len(lost.paths("*.base")) == 1
+
+            await interrupt(old)
+            await send_and_rewrite(client, "3")
+            await old.kill(1)
+            away.rename(folder)
+            old.start(1)
+            await archived(store, old)
+            assert len(lost.paths("*.base")) == 2
+            times = [each.accept_time for each in (await client.messages.pull("bob", "phone")).deliveries]
+        for number, (until, expected) in enumerate(
+            [(times[0].isoformat(), ["1"]), ("latest", ["1", "2", "3"])]
+        ):
+            (tmp_path / str(number)).mkdir()
+            new, result = lost.restore(tmp_path / str(number), until)  # the first is inside a file
+            assert result.exit_code == 0, result.output
+            async with new, new.client() as client:
+                assert await texts(client, "bob") == expected
+        assert (
+            "are missing. The last reachable time" in lost.restore(tmp_path, times[2].isoformat())[1].stderr
+        )
+        lost.paths("*.base")[-1].write_bytes(b"")
+        assert "The last reachable time" in lost.restore(tmp_path, "latest")[1].stderr
+
+    asyncio.run(story())
+
+
+def test_all_cells_are_restored_to_one_time(tmp_path: Path) -> None:
+    folder = tmp_path / "backups"
+    folder.mkdir()
+    store, key = open_store(str(folder), "test"), f"--encryption-key={tmp_path / 'key'}"
+
+    async def all_archived(cells: Cells) -> str:
+        await cells.settled()
+        times = [(await archived(store, cells[each], each)).time_ms for each in (0, 1)]
+
+        async def has_passed() -> bool:
+            logs = catalog.of_kind(catalog.parse(store.listing()), Kind.LOG)
+            return {each.cell_id for each in logs if each.time_ms > max(times)} == {0, 1}
+
+        await eventually(has_passed, "both archives reach that time")
+        return format_time(max(times))
+
+    async def story() -> None:
+        async with Cells(tmp_path / "cells", auth=True, flags=archiving(tmp_path, folder)) as cells:
+            async with cells.client() as client, cells.admin() as admin:
+                for user_id in ("ann", "bob", "eve"):
+                    await client.sessions.register_device(user_id, "phone")
+                await cells.move("bob", 1)
+                await client.groups.create("team", "ann", member_ids=["bob", "eve"])
+                await client.messages.send("ann", group="team", text="before")
+                until = await all_archived(cells)
+                await client.groups.delete("team")
+                await cells.move("eve", 1)  # the cell that records the erasure is not the one that had her
+                await admin.admin.erase_user("eve")
+                await all_archived(cells)
+            for cell in cells:
+                await cell.kill(1)
+
+            spare, flags = Cluster(tmp_path / "spare", nodes=1), (key, f"--until={until}")
+            assert "add --rejoin" in restore_cell(folder, 1, spare, *flags).stderr
+            taking = restore_cell(folder, 1, spare, *flags, "--rejoin", f"--take-shards={shard_of('eve')}")
+            assert "Users erased again: 1" in taking.stdout, taking.output
+
+            for cell_id in (0, 1):
+                new = cells.rebuild(cell_id)
+                result = restore_cell(folder, cell_id, new, *flags, "--rejoin")
+                assert result.exit_code == 0, result.output
+                await cells.boot(new)
+            await kvctl(cells, "cell", "rejoin", "1", *cells.peer_addresses(1), "--no-wait")
+            await kvctl(cells, "cell", "rejoin", "0", *cells.peer_addresses(0))
+            await kvctl(cells, "cell", "rejoin", "1", *cells.peer_addresses(1))
+            async with cells.client() as client:
+                await client.messages.send("ann", group="team", text="after")
+                await cells.settled()
+                assert await texts(client, "bob") == ["before", "after"]
+                members = (await client.groups.members("team")).members
+                assert [each.user_id for each in members] == ["ann", "bob"]
+
+            # Now one cell is lost, and is restored from the history that the first restore began.
+            await all_archived(cells)
+            await cells[1].kill(1)
+            new = cells.rebuild(1)
+            result = restore_cell(folder, 1, new, key, "--until=latest", "--rejoin")
+            assert result.exit_code == 0, result.output
+            await cells.boot(new)
+            await kvctl(cells, "cell", "rejoin", "1", *cells.peer_addresses(1))
+            async with cells.client() as client:
+                assert await texts(client, "bob") == ["before", "after"]
+            await kvctl(cells, "check")
+
+    asyncio.run(story())
+
+
+class S3Cluster(Cluster):
+    def start(self, node_id: int) -> None:
+        """A forked node would not inherit the credentials."""
+        super().start(node_id, open_files=1024)
+
+
+@pytest.fixture
+def credentials(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    for name, value in seaweed.CREDENTIALS.items():
+        monkeypatch.setenv(name, value)
+
+
+@pytest.mark.usefixtures("credentials")
+def test_a_store_that_never_responds_holds_up_no_write_erasure_or_stop(tmp_path: Path) -> None:
+    async def story(silent: socket.socket) -> None:
+        flags = [
+            *archiving(tmp_path, "s3://bucket"),
+            f"--backup-s3-endpoint=http://127.0.0.1:{silent.getsockname()[1]}",
+        ]
+        async with S3Cluster(tmp_path, nodes=1, flags=flags) as cluster, cluster.client() as client:
+            await client.sessions.register_device("eve", "phone")
+            connection, _ = await asyncio.get_running_loop().sock_accept(silent)
+            with connection:
+                for number in range(50):
+                    await client.kv.put(b"key", b"%d" % number)
+                assert (await client.kv.get(b"key")).kv.value == b"49"
+                assert (await client.admin.erase_user("eve")).existed
+                cluster.processes[1].terminate()
+                assert await cluster.ended(1) == 0
+
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.setblocking(False)
+        asyncio.run(story(silent))
+
+
+@pytest.mark.needs("seaweedfs")
+@pytest.mark.usefixtures("credentials")
+def test_a_bucket_alone_restores_with_the_configuration_of_the_node(tmp_path: Path) -> None:
+    async def story(endpoint: str) -> None:
+        url = f"s3://{seaweed.BUCKET}/backups"
+        store = open_store(url, "test", endpoint)
+        flags = [*archiving(tmp_path, url), f"--backup-s3-endpoint={endpoint}"]
+        async with S3Cluster(tmp_path / "old", nodes=1, flags=flags) as old, old.client() as client:
+            await client.sessions.register_device("bob", "phone")
+            await archived(store, old)
+            await client.messages.send("ann", to="bob", text="hello")
+            await archived(store, old)
+        new = Cluster(tmp_path / "new", nodes=1)
+        member = new.members[1]
+        (tmp_path / "kvraft.toml").write_text(f"""
+cluster_name = "test"
+data_dir = "{new.data_directory(1)}"
+initial_members = [{{id=1, client_address="{member.client_address}", peer_address="{member.peer_address}"}}]
+backup_archive_store = "{url}"
+backup_s3_endpoint = "{endpoint}"
+backup_key_file = "{tmp_path / "key"}"
+""")
+        result = CliRunner().invoke(
+            restore, ["--until=latest", f"--config={tmp_path / 'kvraft.toml'}", "--node-id=1"]
+        )
+        assert result.exit_code == 0, result.output
+        async with new, new.client() as client:
+            assert await texts(client, "bob") == ["hello"]
+
+        def failing():
+            yield from large
+            raise LookupError
+
+        large = [os.urandom(1 << 20)] * 18  # more than one part
+        with pytest.raises(LookupError):
+            store.write("other/failed", failing())
+        store.write("other/large", large)
+        assert list(store.listing("other")) == ["other/large"]
+        assert store.local_path("other/large", tmp_path / "download").read_bytes() == b"".join(large)
+        store.delete("other/large")
+        assert store.listing("other") == {}
+
+    (tmp_path / "s3").mkdir()
+    with seaweed.seaweed(tmp_path / "s3") as server:
+        asyncio.run(story(server.endpoint))

@@ -1,0 +1,102 @@
+"""The log archive's retention, choice of history, memory copy and settings."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+import pytest
+
+from kvraft.archive import catalog, files, recent
+from kvraft.archive.files import File, Kind
+from kvraft.backup.errors import BackupError
+from kvraft.config.settings import load_config
+from kvraft.config.values import ConfigError
+from kvraft.raft.types import Entry, EntryKind
+from tests.unit.media.test_store import NODE
+
+KEY = bytes(range(32))
+
+
+def base(time_ms, index, cluster_id=1):
+    return File(cell_id=0, cluster_id=cluster_id, kind=Kind.BASE, time_ms=time_ms, last=index)
+
+
+def log(time_ms, first, last, cluster_id=1):
+    return File(cell_id=0, cluster_id=cluster_id, kind=Kind.LOG, time_ms=time_ms, first=first, last=last)
+
+
+def entries(first, last):
+    return [Entry(index, 1, EntryKind.COMMAND, bytes(1_000)) for index in range(first, last + 1)]
+
+
+def test_the_oldest_restorable_time_keeps_its_base_and_the_entries_after_it():
+    gone = [base(10, 5), log(20, 6, 9)]
+    kept = [base(25, 12), log(30, 10, 15), log(40, 16, 15), base(55, 20), log(60, 16, 22)]
+    listing = dict.fromkeys([*(each.name for each in gone + kept), "cell0/notes.txt"], 1)
+    assert catalog.expired(listing, 50) == [each.name for each in gone]
+
+
+def test_an_earlier_history_expires_except_for_its_erasures():
+    erasures = File(cell_id=0, cluster_id=1, kind=Kind.ERASURES, time_ms=20, last=9)
+    gone = [base(10, 5).name, log(20, 6, 9).name, f"{base(30, 9).name}.part"]
+    kept = [erasures.name, base(60, 9, cluster_id=2).name, f"{base(70, 9, cluster_id=2).name}.part"]
+    assert catalog.expired(dict.fromkeys(gone + kept, 1), 50) == gone
+
+
+def test_a_second_restore_can_choose_a_time_that_the_first_one_gave_up():
+    original, restored = [base(10, 5), log(50, 6, 30)], [base(60, 9, 2), log(70, 10, 11, 2)]
+    assert catalog.history_at(original + restored, 40) == original
+    assert catalog.history_at(original + restored, 65) == restored
+    assert catalog.history_at(original + restored, None) == restored
+    assert catalog.history_at(original + restored, 9) == []
+
+
+def test_overlapping_files_continue_a_base_up_to_a_gap():
+    history = [log(20, 1, 9), log(21, 4, 7), log(30, 8, 15), log(50, 17, 20)]
+    assert catalog.last_index(history, base(10, 5)) == 15
+
+
+def test_a_log_file_that_lacks_a_whole_frame_or_was_renamed_is_refused():
+    file = log(20, 1, 4)
+    chunks = list(files.encode(KEY, files.log_frames(file, 7, [entries(1, 2), entries(3, 4)])))
+    assert files.read_log(file, b"".join(chunks), KEY) == (entries(1, 4), 7)
+    with pytest.raises(BackupError, match="truncated"):
+        files.read_log(file, b"".join(chunks[:-1]), KEY)
+    with pytest.raises(BackupError, match="another name"):
+        files.read_log(log(20, 1, 4, cluster_id=2), b"".join(chunks), KEY)
+
+
+def test_the_memory_copy_is_bounded_and_has_no_gap(monkeypatch):
+    monkeypatch.setattr(recent, "BYTES_MAX", 6_000)
+    held = recent.RecentEntries()
+    for first in (1, 3, 5):
+        held.add(entries(first, first + 1))
+    assert held.between(1, 5) == entries(3, 5)
+    held.add(entries(20, 21))  # after a snapshot
+    assert held.between(1, 21) == entries(20, 21)
+    monkeypatch.setattr(recent, "AGE_S_MAX", -1)
+    held.expire()
+    assert held.between(1, 21) == []
+
+
+@pytest.mark.parametrize(
+    ("flags", "problem"),
+    [
+        ({"backup_key_file": __file__}, "needs backup_directory or backup_archive_store"),
+        ({"backup_directory": "/backups"}, "needs backup_key_file"),
+        ({"backup_archive_interval_ms": "10"}, "must be 0 or at least 100"),
+        ({"backup_directory": "/backups", "backup_s3_region": "eu"}, "not an s3:// URL"),
+    ],
+)
+def test_an_incomplete_configuration_is_refused(flags, problem):
+    with pytest.raises(ConfigError, match=problem):
+        load_config(file=None, environment={}, flags=NODE | {"backup_archive_interval_ms": "10s"} | flags)
+
+
+def test_the_archive_counts_for_the_time_until_which_backups_hold_an_erased_user():
+    flags = {
+        "backup_archive_interval_ms": "10s",
+        "backup_archive_store": "s3://bucket",
+        "backup_key_file": __file__,
+    }
+    assert load_config(file=None, environment={}, flags=NODE | flags)[0].backups_kept == timedelta(days=4)
