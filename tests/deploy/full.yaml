@@ -344,7 +344,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
       annotations:
         # A configuration change triggers a rolling restart.
-        kvraft/config: "5486ea3b1ea9a5b3"
+        kvraft/config: "d6f00d5a59aa6013"
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false

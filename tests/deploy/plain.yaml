@@ -176,7 +176,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
       annotations:
         # A configuration change triggers a rolling restart.
-        kvraft/config: "1c1d00f4e04bf5b7"
+        kvraft/config: "8b14ff3fabdd1af3"
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false

@@ -5,7 +5,9 @@ What it makes of each `*.values.yaml` lies beside it; `make chart` writes it ane
 
 from __future__ import annotations
 
+import base64
 import re
+import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -64,6 +66,11 @@ def test_what_lies_here_is_what_the_chart_makes(values: Path) -> None:
         ("config.media_uploads_max=1k", "config.media_uploads_max must be a number"),
         ("config.node_id=1", "config.node_id is set per pod"),
         ("restore.file=monday.kvraft", "set backups.claimName"),
+        ("restore.until=latest", "set backups.archive"),
+        ("restore.until=latest,restore.file=monday", "not both"),
+        ("restore.until=latest,backups.archive=saved", "create a Secret from your copy of the key"),
+        ("backups.archive=saved,backups.claimName=other", "name different claims"),
+        ("backups.credentialsSecret=aws,media.credentialsSecret=other", "must name the same Secret"),
         ("config.cell=1", "config.cell is set by the chart"),
         ("perCell.1.replicas=3", "perCell.1 is set, but cells is 1"),
         (
@@ -358,3 +365,50 @@ def test_a_drain_leaves_a_gateway_and_taints_leave_no_pod_pending() -> None:
     assert budget["selector"] == found["Deployment/chat-gateway"]["spec"]["selector"]
     for each in found["StatefulSet/chat"]["spec"]["template"]["spec"]["topologySpreadConstraints"]:
         assert each["whenUnsatisfiable"] == "ScheduleAnyway" or each["nodeTaintsPolicy"] == "Honor"
+
+
+@pytest.mark.needs("helm")
+@pytest.mark.parametrize(
+    ("archive", "location"), [("s3://vault/chat", "s3://vault/chat"), ("saved", "/backups")]
+)
+def test_one_value_archives_every_cell_under_one_key(archive: str, location: str, tmp_path: Path) -> None:
+    found = rendered_with(f"cells=2,backups.archive={archive}")
+    secret = found["Secret/chat-backup-key"]
+    assert len(base64.b64decode(secret["data"]["key"])) >= 32
+    assert secret["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
+    for name in ("chat", "chat-cell1"):
+        config = _loaded(found[f"Secret/{name}-config"]["stringData"]["pod-1.toml"], 1, tmp_path)
+        assert (config.archive_location, config.backup_archive_interval_ms) == (location, 10_000)
+        pod = found[f"StatefulSet/{name}"]["spec"]["template"]["spec"]
+        volumes = {each["name"]: each for each in pod["volumes"]}
+        assert volumes["backup-key"]["secret"]["secretName"] == "chat-backup-key"
+        assert ("backups" in volumes) == (location == "/backups")
+
+
+@pytest.mark.needs("helm")
+@pytest.mark.parametrize(("cells", "flags"), [(1, []), (2, ["--rejoin"])])
+def test_a_bucket_is_restored_to_a_time(cells: int, flags: list[str]) -> None:
+    backups = "backups.archive=s3://vault,backups.keySecret=key,backups.credentialsSecret=aws"
+    found = rendered_with(f"cells={cells},restore.until=2026-12-20T14:05:00Z", backups)
+    assert found["StatefulSet/chat"]["spec"]["replicas"] == 0
+    (container,) = found["Job/chat-restore"]["spec"]["template"]["spec"]["containers"]
+    assert container["envFrom"] == [{"secretRef": {"name": "aws"}}]
+    assert container["args"] == [
+        "restore",
+        "--until=2026-12-20T14:05:00Z",
+        "--config=/etc/kvraft/config/pod-1.toml",
+        *flags,
+        "--encryption-key=/etc/kvraft/backups/key",
+    ]
+
+
+@pytest.mark.needs("helm")
+@pytest.mark.parametrize("archive", ["", "saved"])
+def test_an_installation_without_backups_warns(archive: str, tmp_path: Path) -> None:
+    """`helm template` does not print the notes, so a copy of the chart renders them as an object."""
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    shutil.copy(chart / "templates" / "NOTES.txt", chart)
+    (chart / "templates" / "notes.yaml").write_text('notes: {{ tpl (.Files.Get "NOTES.txt") . | toJson }}')
+    command = ["helm", "template", "chat", chart, "-s", "templates/notes.yaml"]
+    notes = subprocess.check_output([*command, f"--set=backups.archive={archive}"], text=True)
+    assert ("has no backups" in notes, "Keep a copy" in notes) == (not archive, bool(archive))

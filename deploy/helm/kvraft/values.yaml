@@ -64,9 +64,14 @@ monitoring:
   labels: {}
 
 backups:
+  # Enables the encrypted log archive (docs/operating/backups.md): s3://BUCKET[/PREFIX], or the name of a ReadWriteMany claim,
+  # which also gets daily backups. For a server other than Amazon S3, also set config.backup_s3_endpoint.
+  archive: ""
+  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Defaults to media.credentialsSecret.
+  credentialsSecret: ""
   # A ReadWriteMany claim for daily backups.
   claimName: ""
-  # A Secret whose `key` entry encrypts them.
+  # A Secret whose `key` entry encrypts both. With `archive`, the default is a generated one, RELEASE-backup-key.
   keySecret: ""
 
 # The store for media files (docs/operating/media-store.md). Without one, a cluster of several nodes refuses uploads.
@@ -82,6 +87,8 @@ restore:
   # A file on the backup volume, or the directory of a sharded backup.
   # While set, no node runs and a Job restores it into a new volume for pod 1.
   file: ""
+  # Instead of `file`: restore the log archive to a time such as "2026-12-20T14:05:00Z", or to "latest".
+  until: ""
   # The erasure list on the backup volume. Defaults to RELEASE-erasures.jsonl, or with several cells to ".": all lists.
   erasures: ""
   # Restore without an erasure list: users erased after the backup reappear.

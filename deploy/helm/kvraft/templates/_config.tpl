@@ -32,10 +32,16 @@
 {{- else }}
 {{- $_ := set $own "insecure" true }}
 {{- end }}
-{{- if .Values.backups.claimName }}
+{{- if include "kvraft.backupClaim" . }}
 {{- $_ := set $own "backup_directory" "/backups" }}
 {{- end }}
-{{- if .Values.backups.keySecret }}
+{{- if .Values.backups.archive }}
+{{- $_ := set $own "backup_archive_interval_ms" ((.Values.config).backup_archive_interval_ms | default "10s") }}
+{{- end }}
+{{- with include "kvraft.backupBucket" . }}
+{{- $_ := set $own "backup_archive_store" . }}
+{{- end }}
+{{- if include "kvraft.backupKeySecret" . }}
 {{- $_ := set $own "backup_key_file" "/etc/kvraft/backups/key" }}
 {{- end }}
 {{- if and (.Values.media).bucket (.Values.media).claimName }}

@@ -35,13 +35,13 @@ volumeMounts:
   - {name: clients, mountPath: /etc/kvraft/clients, readOnly: true}
   - {name: peers, mountPath: /etc/kvraft/peers, readOnly: true}
   {{- end }}
-  {{- if .Values.backups.claimName }}
+  {{- if include "kvraft.backupClaim" . }}
   - {name: backups, mountPath: /backups}
   {{- end }}
   {{- if (.Values.media).claimName }}
   - {name: media, mountPath: /media}
   {{- end }}
-  {{- if .Values.backups.keySecret }}
+  {{- if include "kvraft.backupKeySecret" . }}
   - {name: backup-key, mountPath: /etc/kvraft/backups, readOnly: true}
   {{- end }}
 {{- end }}
@@ -55,13 +55,13 @@ volumeMounts:
 - {name: clients, secret: {secretName: {{ $name }}-clients-tls, defaultMode: 0440}}
 - {name: peers, secret: {secretName: {{ $name }}-peers-tls, defaultMode: 0440}}
 {{- end }}
-{{- with .Values.backups.claimName }}
+{{- with include "kvraft.backupClaim" . }}
 - {name: backups, persistentVolumeClaim: {claimName: {{ . }}}}
 {{- end }}
 {{- with (.Values.media).claimName }}
 - {name: media, persistentVolumeClaim: {claimName: {{ . }}}}
 {{- end }}
-{{- with .Values.backups.keySecret }}
+{{- with include "kvraft.backupKeySecret" . }}
 - {name: backup-key, secret: {secretName: {{ . }}, defaultMode: 0440}}
 {{- end }}
 {{- end }}

@@ -18,7 +18,7 @@ metadata:
   labels: {{- include "kvraft.labels" . | nindent 4 }}
 spec:
   schedule: {{ .Values.balance.schedule | quote }}
-  suspend: {{ not (empty (.Values.restore).file) }}
+  suspend: {{ not (empty (include "kvraft.restoring" .)) }}
   concurrencyPolicy: Forbid
   startingDeadlineSeconds: 600
   jobTemplate:

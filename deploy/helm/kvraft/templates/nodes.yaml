@@ -8,7 +8,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
 spec:
-  replicas: {{ if (.Values.restore).file }}0{{ else }}{{ .Values.replicas }}{{ end }}
+  replicas: {{ if include "kvraft.restoring" . }}0{{ else }}{{ .Values.replicas }}{{ end }}
   serviceName: {{ $name }}-nodes
   # Bootstrap needs all initial members, so pods must not wait for each other.
   podManagementPolicy: Parallel
@@ -64,8 +64,8 @@ spec:
             - {name: KVRAFT_CONFIG, value: /etc/kvraft/config/pod-$(POD).toml}
             # Lets `kubectl exec {{ $name }}-1 -- kvctl status` work without a certificate or token.
             - {name: KVRAFT_ENDPOINTS, value: "unix:/run/kvraft/admin.sock"}
-          {{- with (.Values.media).credentialsSecret }}
-          envFrom: [{secretRef: {name: {{ . | quote }}}}]
+          {{- with include "kvraft.credentials" . }}
+          {{ . }}
           {{- end }}
           ports:
             - {name: clients, containerPort: 7001}

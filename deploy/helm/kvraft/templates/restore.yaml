@@ -2,9 +2,13 @@
 
 {{- define "kvraft.restore" -}}
 {{- /* A Job rather than an init container, which would restore again whenever pod 1 lost its volume. */ -}}
-{{- if (.Values.restore).file }}
-{{- if not .Values.backups.claimName }}
-{{- fail "restore.file is read from the backup volume: set backups.claimName" }}
+{{- if include "kvraft.restoring" . }}
+{{- $until := .Values.restore.until }}
+{{- $claim := include "kvraft.backupClaim" . }}
+{{- if and (or .Values.restore.file .Values.restore.erasures) (not $claim) }}
+{{- fail "restore.file and restore.erasures are read from the backup volume: set backups.claimName" }}
+{{- else if and $until (not .Values.backups.archive) }}
+{{- fail "restore.until reads the log archive: set backups.archive" }}
 {{- end }}
 {{- if .Values.invitations }}
 {{- fail "a restore creates a new cluster: remove invitations and set founders to the number of replicas" }}
@@ -42,24 +46,33 @@ spec:
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           args:
             - restore
+            {{- if $until }}
+            - --until={{ $until }}
+            {{- else }}
             - {{ printf "/backups/%s" .Values.restore.file | quote }}
+            {{- end }}
             - --config=/etc/kvraft/config/pod-1.toml
             {{- if .Values.restore.acceptResurrection }}
             - --accept-resurrection
+            {{- else if and $until (not .Values.restore.erasures) }}
+            {{- /* The archive has the erasures. */}}
             {{- else if and (include "kvraft.isSharded" .) (not .Values.restore.erasures) }}
             - --erasures=/backups
             {{- else }}
             - {{ .Values.restore.erasures | default (printf "%s-erasures.jsonl" .Release.Name) | printf "--erasures=/backups/%s" | quote }}
             {{- end }}
-            {{- if include "kvraft.restoredCell" . }}
+            {{- if or (include "kvraft.restoredCell" .) (and $until (include "kvraft.isSharded" .)) }}
             - --rejoin
             {{- with dig "takeShards" "" .Values.restore | toString }}
             - --take-shards={{ . }}
             {{- end }}
             {{- end }}
-            {{- if .Values.backups.keySecret }}
+            {{- if include "kvraft.backupKeySecret" . }}
             - --encryption-key=/etc/kvraft/backups/key
             {{- end }}
+          {{- with and $until (include "kvraft.credentials" .) }}
+          {{ . }}
+          {{- end }}
           {{- include "kvraft.containerSettings" . | trim | nindent 10 }}
       volumes:
         - {name: data, persistentVolumeClaim: {claimName: data-{{ $name }}-1}}
