@@ -18,10 +18,11 @@ from pathlib import Path
 
 from tests.requirements import program
 
-_SYSTEM_PATH = re.compile(r"(?<![\w/])/(?=(etc|run|var/lib|opt)/(kvraft|systemd|credentials))")
+_SYSTEM_PATH = re.compile(r"(?<![\w/])/(?=(etc|run|var/lib|opt|mnt)/(kvraft|systemd|credentials|backups))")
 _PROGRAMS = {
     "id": '[ "$1" != -u ] || echo 0',
     "useradd": "exit 1",
+    "runuser": 'shift 3; exec "$@"',
     "systemctl": '[ "$1 $2" = "enable --now" ] && echo "$4" >> "$MACHINE/enabled"',
     "install": 'for each; do shift; [ "$each" = -o ] || [ "${last:-}" = -o ] || set -- "$@" "$each"; '
     f'last=$each; done; exec {program("install")} "$@"',

@@ -4,6 +4,6 @@ Modules:
 
     command     flags, validation and the printed instructions
     deployment  the addresses and paths of the nodes and the gateway
-    secrets     tokens, the signing key and the contents of `initial_auth_file`
+    secrets     tokens, the backup and signing keys, and the contents of `initial_auth_file`
     files       writes the directory
 """

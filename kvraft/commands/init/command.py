@@ -13,7 +13,8 @@ import click
 
 from kvraft.api import text_files
 from kvraft.api.limits import TOKEN_DAYS_MAX
-from kvraft.commands.init.deployment import Address, Deployment, assign_ports, is_one_machine
+from kvraft.commands.init.deployment import BACKUP_KEY, Address, Deployment, assign_ports, is_one_machine
+from kvraft.config.settings import flag
 from kvraft.config.values import KEYS, read_directory
 from kvraft.process.usage import refuse
 from kvraft.tls.files import TlsError
@@ -69,6 +70,12 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
     "DIR/media on one machine, otherwise none).",
 )
 @click.option(
+    "--backup-directory",
+    metavar="DIRECTORY",
+    help="Directory for the encrypted daily backups, preferably on separate storage that all nodes mount "
+    "(default: /mnt/backups with systemd, otherwise DIR/backups).",
+)
+@click.option(
     "--token-days",
     type=click.IntRange(1, TOKEN_DAYS_MAX - 1),
     default=90,
@@ -85,7 +92,8 @@ def init(*, directory: str, token_days: int, **flags: Any) -> None:
     """Create a secured deployment in a new directory.
 
     Writes certificates for mTLS, the configuration of each node and a gateway, and admin and service tokens.
-    The cluster requires authentication from its first request. Prints the commands that start it.
+    The cluster requires authentication from its first request, and writes encrypted backups. Prints the
+    commands that start it.
 
     Each HOST is the DNS name or IP address of one node, with an optional client port (default: 7001). The
     peer port is the next one.
@@ -103,8 +111,12 @@ def init(*, directory: str, token_days: int, **flags: Any) -> None:
     except (ValueError, OSError, TlsError) as error:
         refuse(f"{error}; nothing was written")
     shown = Path(directory).expanduser()
-    for line in (*_summary(deployment, generated, shown), "", *_next_steps(deployment, shown)):
-        click.echo(line)
+    sections = (
+        _summary(deployment, generated, shown),
+        _backups(deployment, shown),
+        _next_steps(deployment, shown),
+    )
+    click.echo("\n\n".join(map("\n".join, sections)))
 
 
 def _new_directory(text: str) -> Path:
@@ -123,6 +135,16 @@ def _setting(key: str, text: str, source: str) -> str:
         raise ValueError(f"{source} is {text!r}; it must be {KEYS[key].allowed}") from None
 
 
+def _location(key: str, given: str, *, uses_systemd: bool) -> str:
+    """Returns the value of a setting that names where the nodes write. Raises ValueError."""
+    location = _setting(key, given, flag(key))
+    if uses_systemd and not given.startswith(("/", "s3://")):
+        raise ValueError(f"{flag(key)} is {given!r}; a directory on the nodes needs an absolute path")
+    if uses_systemd and _HIDDEN_BY_UNIT.match(location):
+        raise ValueError(f"{flag(key)} is {given!r}; the systemd unit hides it, so use /mnt or /srv")
+    return location
+
+
 def _deployment(directory: Path, flags: dict[str, Any]) -> Deployment:
     """Raises ValueError."""
     hosts = [Address.parse(each) for text in flags["hosts"] for each in text_files.split_list(text) or [text]]
@@ -134,11 +156,15 @@ def _deployment(directory: Path, flags: dict[str, Any]) -> Deployment:
             raise ValueError(f"--allow-origin is {origin!r}; it must be SCHEME://HOST[:PORT], without a path")
     media_store = str(directory / "media") if is_one_machine(hosts) and not uses_systemd else ""
     if (given := flags["media_store"]) is not None:
-        media_store = _setting("media_store", given, "--media-store")
-        if uses_systemd and not given.startswith(("/", "s3://")):
-            raise ValueError(f"--media-store is {given!r}; a directory on the nodes needs an absolute path")
-        if uses_systemd and _HIDDEN_BY_UNIT.match(media_store):
-            raise ValueError(f"--media-store is {given!r}; the systemd unit hides it, so use /mnt or /srv")
+        media_store = _location("media_store", given, uses_systemd=uses_systemd)
+    backups = "/mnt/backups" if uses_systemd else str(directory / "backups")
+    if (given := flags["backup_directory"]) is not None:
+        if "://" in given or re.search(r'["\\]', given) or not given.isprintable():
+            raise ValueError(
+                f"--backup-directory is {given!r}; it must be a path without quotes or backslashes. To "
+                "upload backups, set backup_command"
+            )
+        backups = _location("backup_directory", given, uses_systemd=uses_systemd)
     name = directory.name if flags["cluster_name"] is None else flags["cluster_name"]
     return Deployment(
         directory=directory,
@@ -148,6 +174,7 @@ def _deployment(directory: Path, flags: dict[str, Any]) -> Deployment:
         uses_systemd=uses_systemd,
         origins=flags["origins"],
         media_store=media_store,
+        backup_directory=backups,
     )
 
 
@@ -189,6 +216,18 @@ def _summary(deployment: Deployment, secrets: Secrets, shown: Path) -> Iterator[
         yield "The path is too long for admin sockets: set local_socket in each kvraft.toml."
     if count % 2 == 0:
         yield f"{count} nodes tolerate no more failures than {count - 1}; an odd number is recommended."
+
+
+def _backups(deployment: Deployment, shown: Path) -> Iterator[str]:
+    directory = deployment.backup_directory
+    yield f"The nodes write an encrypted backup to {directory} every day. To survive their loss:"
+    yield f"  Key:    copy {shown / BACKUP_KEY} to a password manager, away from the nodes and backups."
+    yield "          No backup can be restored without it."
+    if is_one_machine(deployment.nodes) and not deployment.uses_systemd:
+        yield f"  Files:  copy {directory} to another machine regularly, for example with backup_command."
+    else:
+        yield f"  Files:  mount separate storage at {directory} on all nodes. Otherwise copy that directory"
+        yield "          from every node to another site regularly, for example with backup_command."
 
 
 def _next_steps(deployment: Deployment, shown: Path) -> Iterator[str]:

@@ -10,6 +10,7 @@ from pathlib import Path
 from kvraft.api.addresses import is_loopback, parse_address
 from kvraft.config.values import SOCKET_PATH_BYTES_MAX
 
+BACKUP_KEY = "backup.key"
 CLIENT_PORT = 7001
 HTTPS_PORT = 443
 UNPRIVILEGED_PORT_MIN = 1024
@@ -83,6 +84,7 @@ class Deployment:
     """Whether the files are installed in /etc/kvraft. Otherwise they are used where they are."""
     origins: Sequence[str]
     media_store: str
+    backup_directory: str
 
     @property
     def endpoints(self) -> str:

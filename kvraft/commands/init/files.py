@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from importlib import resources
 from pathlib import Path
 
-from kvraft.commands.init.deployment import Address, Deployment
+from kvraft.commands.init.deployment import BACKUP_KEY, Address, Deployment
 from kvraft.commands.init.secrets import Secrets
 from kvraft.config.settings import environment_variable
 from kvraft.tls.authority import NODE_FILES, Authorities
@@ -17,6 +17,8 @@ from kvraft.tls.authority import NODE_FILES, Authorities
 _ETC = Path("/etc/kvraft")
 _CREDENTIALS = Path("/run/credentials/kvraft-gateway.service")
 """Where the gateway's unit copies its PEM files."""
+_WRITABLE = {"backup_directory": "/mnt/backups", "media_store": "/mnt/media"}
+"""The settings that name a directory outside `data_dir`, and their paths in the packaged unit."""
 _SEE = "# Written by `kvraft init`. `kvraft {} --help` lists all settings.\n"
 
 
@@ -27,8 +29,10 @@ def write(deployment: Deployment, secrets: Secrets) -> None:
     (directory / "admin").mkdir(mode=0o700)  # fails if another run has begun here
     try:
         authorities = Authorities.create(directory, deployment.cluster_name)
+        _write(directory / BACKUP_KEY, secrets.backup_key)
         for node_id, address in enumerate(deployment.nodes, 1):
             _write_node(deployment, authorities.certify_node(node_id, address.names), node_id, address)
+            _write(directory / f"node{node_id}" / BACKUP_KEY, secrets.backup_key)
             _write(
                 directory / f"node{node_id}/initial-auth.json",
                 json.dumps(secrets.initial_auth, indent=2) + "\n",
@@ -48,6 +52,8 @@ def write(deployment: Deployment, secrets: Secrets) -> None:
             _write(directory / role / "env", _environment(variables, "export "))
         if secrets.signing_key is not None:
             _write(directory / "service" / "issuer-key.pem", secrets.signing_key.decode())
+        if not deployment.uses_systemd:
+            Path(deployment.backup_directory).mkdir(mode=0o700, parents=True, exist_ok=True)
     except BaseException:
         for each in directory.iterdir():
             shutil.rmtree(each) if each.is_dir() else each.unlink()
@@ -71,6 +77,8 @@ def _write_node(deployment: Deployment, directory: Path, node_id: int, address: 
         "local_socket": deployment.admin_socket(node_id),
         **{key: (_ETC / "tls" if installed else directory) / name for key, name in NODE_FILES.items()},
         "media_store": deployment.media_store or None,
+        "backup_directory": deployment.backup_directory,
+        "backup_key_file": (_ETC if installed else directory) / BACKUP_KEY,
         "log_format": "json" if installed else None,
     }
     members = "".join(
@@ -81,7 +89,7 @@ def _write_node(deployment: Deployment, directory: Path, node_id: int, address: 
     _write(directory / "kvraft.toml", text)
     if installed:
         _write(directory / "node.env", _environment(own))
-        _copy_installer(directory, "kvraft.service", deployment.media_store)
+        _copy_installer(directory, "kvraft.service", settings)
 
 
 def _write_gateway(deployment: Deployment, directory: Path) -> None:
@@ -101,16 +109,17 @@ def _write_gateway(deployment: Deployment, directory: Path) -> None:
     _write(directory / "gateway.toml", _SEE.format("gateway") + _toml(settings))
     if deployment.uses_systemd:
         _write(directory / "gateway.env", f"FLAGS=--config {_ETC}/gateway.toml\n")
-        _copy_installer(directory, "kvraft-gateway.service")
+        _copy_installer(directory, "kvraft-gateway.service", {})
 
 
-def _copy_installer(directory: Path, unit: str, media_store: str = "") -> None:
+def _copy_installer(directory: Path, unit: str, settings: Mapping[str, object]) -> None:
     """The unit makes all directories read-only, except those that it names."""
     packaged = resources.files(__package__)
     text = (packaged / unit).read_text("utf-8")
-    if media_store.startswith("/"):
-        quoted = json.dumps(f"-{media_store}", ensure_ascii=False).replace("%", "%%")
-        text = text.replace("ReadWritePaths=-/mnt/media", f"ReadWritePaths={quoted}")
+    for key, usual in _WRITABLE.items():
+        if (path := str(settings.get(key))).startswith("/"):
+            quoted = json.dumps(f"-{path}", ensure_ascii=False).replace("%", "%%")
+            text = text.replace(f"ReadWritePaths=-{usual}", f"ReadWritePaths={quoted}")
     _write(directory / unit, text)
     _write(directory / "install.sh", (packaged / "install.sh").read_text("utf-8"), 0o700)
 

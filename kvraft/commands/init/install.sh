@@ -21,7 +21,8 @@ fail() {
 }
 
 if [ -e kvraft.toml ]; then
-  unit=kvraft.service tls=/etc/kvraft/tls owner=kvraft files="kvraft.toml node.env initial-auth.json"
+  unit=kvraft.service tls=/etc/kvraft/tls owner=kvraft files="kvraft.toml node.env initial-auth.json backup.key"
+  backups=$(sed -n 's/^backup_directory *= *"\([^"]*\)".*/\1/p' kvraft.toml)
   [ -z "$(ls -A /var/lib/kvraft 2> /dev/null)" ] || fail "/var/lib/kvraft already contains data"
 else
   unit=kvraft-gateway.service tls=/etc/kvraft/gateway-tls owner=root files="gateway.toml gateway.env"
@@ -54,6 +55,12 @@ for file in $files; do
   if [ "$file" = gateway.toml ]; then mode=644; else mode=600; fi
   install -m $mode -o $owner "$file" /etc/kvraft
 done
+if [ -n "${backups:-}" ]; then
+  # The unit can write only to a directory that exists when it starts. An existing one may be shared.
+  [ -d "$backups" ] || install -d -m 700 -o $owner "$backups"
+  runuser -u $owner -- test -w "$backups" ||
+    echo "install.sh: warning: backups will fail until the user $owner can write to $backups" >&2
+fi
 install -m 644 $unit /etc/systemd/system
 # The first start of a node waits for the other nodes.
 systemctl enable --now --no-block $unit

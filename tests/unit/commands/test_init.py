@@ -90,6 +90,26 @@ def test_the_unit_may_write_to_the_media_store(tmp_path: Path) -> None:
     assert 'ReadWritePaths="-/srv/chat media"' in (tmp_path / "chat/node1/kvraft.service").read_text()
 
 
+def test_all_nodes_encrypt_their_backups_with_one_key(tmp_path: Path) -> None:
+    directory = tmp_path / "chat"
+    output = init(directory, *LOCAL).output
+    key = (directory / "backup.key").read_bytes()
+    for node in ("node1", "node2", "node3"):
+        config, _ = load_config(file=directory / node / "kvraft.toml", environment={}, flags={})
+        assert (config.backup_directory, config.backup_key_file.read_bytes()) == (directory / "backups", key)
+    assert (len(bytes.fromhex(key.decode())), (directory / "backups").is_dir()) == (32, True)
+    assert f"copy {directory}/backup.key to" in output
+    assert f"copy {directory}/backups to another machine" in output
+    assert key.decode().strip() not in output
+    assert key not in contents(directory / "gateway").values()
+
+
+def test_the_unit_may_write_to_the_backup_directory(tmp_path: Path) -> None:
+    output = init(tmp_path / "chat", "a", "--backup-directory=/srv/chat backups").output
+    assert 'ReadWritePaths="-/srv/chat backups"' in (tmp_path / "chat/node1/kvraft.service").read_text()
+    assert "mount separate storage at /srv/chat backups" in output
+
+
 @pytest.mark.needs("tar")
 def test_a_failed_installation_can_be_retried_and_a_complete_one_is_kept(tmp_path: Path) -> None:
     directory, hosts, temporary = tmp_path / "my chat", Hosts(tmp_path / "hosts"), tmp_path / "my temp"
@@ -107,6 +127,8 @@ def test_a_failed_installation_can_be_retried_and_a_complete_one_is_kept(tmp_pat
     moved.rename(unit)
     code, installed = install()
     assert (code, len(hosts.started())) == (0, 1)
+    assert installed[tmp_path / "hosts/a/etc/kvraft/backup.key"] == (directory / "backup.key").read_bytes()
+    assert (tmp_path / "hosts/a/mnt/backups").is_dir()
     assert install() == (1, installed)
     assert list(temporary.iterdir()) == []
 
@@ -146,6 +168,9 @@ def test_nothing_is_overwritten(tmp_path: Path) -> None:
         ("a --media-store=media", "absolute path"),
         ("a --media-store=ftp://media", "--media-store is"),
         ("a --media-store=/var/tmp/media", "the systemd unit hides it"),
+        ("a --backup-directory=backups", "absolute path"),
+        ("a --backup-directory=/tmp/backups", "the systemd unit hides it"),
+        ("a --backup-directory=s3://backups", "set backup_command"),
         ("a:443 --gateway=b", "cannot bind port 443"),
         ("a --audience=web", "need --issuer"),
         ("a --issuer=", "invalid issuer"),
