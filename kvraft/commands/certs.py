@@ -66,12 +66,26 @@ def init(directory: Path, cluster: str) -> None:
     help="DNS name or IP address that clients or peers use to reach the node. Repeatable.",
 )
 @_days
-def node(directory: Path, node_id: int, hosts: tuple[str, ...], days: int) -> None:
-    """Issue or renew a node's server and peer certificates."""
+@click.option("--replace", is_flag=True, help="Replace certificates that name none of these hosts.")
+def node(*, directory: Path, node_id: int, hosts: tuple[str, ...], days: int, replace: bool) -> None:
+    """Issue or renew a node's server and peer certificates.
+
+    A renewal must keep at least one host of the present certificates. The server certificate also has the
+    name kvraft.internal, so that one gRPC channel can verify all nodes.
+    """
     from kvraft.tls.authority import NODE_FILES, Authorities
 
     with _refusing():
-        made = Authorities(directory).certify_node(node_id, hosts, timedelta(days=days))
+        authorities = Authorities(directory)
+        kept, dropped = authorities.compare_hosts(node_id, hosts)
+        if dropped and not kept and not replace:
+            raise TlsError(
+                f"node {node_id} already has certificates for {', '.join(dropped)}; nothing was written. "
+                "For a new node, use another --id. To move this one, also give its present host, or --replace"
+            )
+        made = authorities.certify_node(node_id, hosts, timedelta(days=days))
+    if dropped:
+        click.echo(f"warning: the certificates no longer name {', '.join(dropped)}", err=True)
     click.echo(f"created {made}: copy it to the node and add these settings, adjusting the paths")
     for key, name in NODE_FILES.items():
         click.echo(f'{key} = "{made.absolute() / name}"')

@@ -33,6 +33,9 @@ NODE_FILES = {
     "peer_tls_ca_file": "peer-ca.pem",
 }
 """What `Authorities.certify_node` makes, by the key of the configuration that it is for."""
+SHARED_NAME = "kvraft.internal"
+"""Every node's client port also has this name, because a gRPC channel verifies all its addresses against one
+name. Peer certificates lack it: a member must not be able to pass for another."""
 _HOST = re.compile(r"(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 _CLUSTER_CHARACTERS = 48
 """Of its name, in that of an authority: a certificate's may have 64."""
@@ -100,12 +103,25 @@ class Authorities:
             _sign(common_name, None, AUTHORITY_LIFE).write(directory, name)
         return cls(directory)
 
+    def compare_hosts(self, node_id: int, hosts: Sequence[str]) -> tuple[list[str], list[str]]:
+        """Returns the hosts of a node's present certificate that are among `hosts`, and those that are not.
+        Both are empty if it has no readable certificate. Raises TlsError."""
+        wanted = {str(_alternative_name(host).value).lower() for host in hosts}
+        try:
+            pem = text_files.read_pem(self._directory / f"node{node_id}" / "peer.pem")
+            extensions = x509.load_pem_x509_certificate(pem).extensions
+            names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        except (OSError, ValueError, x509.ExtensionNotFound):
+            return [], []
+        present = [str(name.value).lower() for name in names]
+        return [each for each in present if each in wanted], [each for each in present if each not in wanted]
+
     def certify_node(self, node_id: int, hosts: Sequence[str], life: timedelta = LEAF_LIFE) -> Path:
         """Makes what a node needs for both of its ports, and returns the directory with it. `hosts` are the
         names and addresses at which others reach it. Raises TlsError."""
         directory = self._directory / f"node{node_id}"
         name = f"node {node_id}"
-        server = _sign(name, self._callers, life, hosts, (_SERVER,))
+        server = _sign(name, self._callers, life, list(dict.fromkeys([*hosts, SHARED_NAME])), (_SERVER,))
         peer = _sign(name, self._peers, life, hosts, (_SERVER, _CLIENT))
         _make_directory(directory)
         server.write(directory, "server")
@@ -122,6 +138,8 @@ class Authorities:
                 f"{name!r} is used as a directory name, so it must not contain a slash or start with a dot"
             )
         directory = self._directory / name
+        if hosts and (directory / "peer.pem").exists():
+            raise TlsError(f"{directory} has a node's server certificate; choose another name")
         client = _sign(name, self._callers, life, (), (_CLIENT,))
         server = _sign(name, self._callers, life, hosts, (_SERVER,)) if hosts else None
         _make_directory(directory)
@@ -160,6 +178,7 @@ def _sign(
         .not_valid_before(now - _AGO)
         .not_valid_after(now + life)
         .add_extension(x509.BasicConstraints(ca=authority is None, path_length=None), critical=True)
+        .add_extension(_key_usage(is_authority=authority is None), critical=True)
         # Of two authorities of one name, the old one and the new one, these tell which has signed.
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .add_extension(
@@ -172,6 +191,21 @@ def _sign(
     if usages:
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
     return _Certified(builder.sign(signer, hashes.SHA256()), key)
+
+
+def _key_usage(*, is_authority: bool) -> x509.KeyUsage:
+    """Strict verification, the default from Python 3.13, rejects a CA without this extension."""
+    return x509.KeyUsage(
+        digital_signature=True,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=is_authority,
+        crl_sign=is_authority,
+        encipher_only=False,
+        decipher_only=False,
+    )
 
 
 def _alternative_name(host: str) -> x509.GeneralName:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ssl
+from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
 
@@ -28,6 +30,46 @@ def test_a_certificate_says_whose_it_is_and_how_long(tmp_path: Path) -> None:
     lines = "\n".join(describe(node / "peer.pem"))
     for part in ("CN=node 3", "CN=kvraft chat peers", "node3, ::1", "serverAuth, clientAuth", "29 days left"):
         assert part in lines
+
+
+def handshake(node: Path, port: str, name: str) -> None:
+    """Connects in memory with strict X.509 verification. Raises ssl.SSLError."""
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(node / f"{port}.pem", node / f"{port}-key.pem")
+    client = ssl.create_default_context(cafile=node / ("peer-ca.pem" if port == "peer" else "client-ca.pem"))
+    client.verify_flags |= ssl.VERIFY_X509_STRICT
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    calling = client.wrap_bio(down, up, server_hostname=name)
+    for side in (calling, server.wrap_bio(up, down, server_side=True)) * 2:
+        with suppress(ssl.SSLWantReadError):
+            side.do_handshake()
+    assert calling.getpeercert()
+
+
+def test_certificates_pass_strict_verification_and_only_client_ports_share_a_name(tmp_path: Path) -> None:
+    node = Authorities.create(tmp_path, "chat").certify_node(1, ["10.0.0.1"])
+    for port, name in (("server", "10.0.0.1"), ("peer", "10.0.0.1"), ("server", "kvraft.internal")):
+        handshake(node, port, name)
+    with pytest.raises(ssl.SSLCertVerificationError, match="Hostname mismatch"):
+        handshake(node, "peer", "kvraft.internal")
+
+
+def test_only_a_renewal_or_a_move_replaces_the_certificates_of_a_node(tmp_path: Path) -> None:
+    file = Authorities.create(tmp_path, "chat").certify_node(1, ["Old.example.org", "fd00::1"]) / "server.pem"
+
+    def replaces(command: str, *words: str, says: str = "") -> bool:
+        before = file.read_bytes()
+        result = CliRunner().invoke(main, ["certs", command, str(tmp_path), *words])
+        assert says in result.stderr
+        assert result.exit_code == (exit_codes.USAGE if file.read_bytes() == before else 0)
+        return result.exit_code == 0
+
+    assert not replaces("node", "--id=1", "--host=new", says="certificates for old.example.org, fd00::1")
+    assert not replaces("client", "node1", "--host=new", says="choose another name")
+    assert replaces("node", "--id=1", "--host=fd00:0::1", says="no longer name old.example.org")
+    assert replaces("node", "--id=1", "--host=fd00::1", "--host=new")
+    assert replaces("node", "--id=1", "--host=NEW")
+    assert replaces("node", "--id=1", "--host=other", "--replace")
 
 
 def test_what_the_command_prints_is_a_configuration(tmp_path: Path) -> None:
