@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
@@ -65,7 +66,9 @@ class _Shared:
 class Client:
     """An asyncio client for one cluster. It connects on the first call.
 
-    - `endpoints`: some or all of the nodes, as "host:port,host:port,..." or a list.
+    - `endpoints`: some or all of the nodes, as "host:port,host:port,..." or a list. If omitted, the client
+      reads `KVRAFT_ENDPOINTS`, and takes the defaults of `tls` and `token` from `KVRAFT_CA_FILE`,
+      `KVRAFT_CERT_FILE`, `KVRAFT_KEY_FILE` and `KVRAFT_TOKEN_FILE`.
     - `tls`: the CA certificate and, for mTLS, the client certificate and key. The default is plaintext.
     - `token`: a bearer token, or the Path of a token file, which is reloaded when it changes.
     - `timeout_s`: the timeout of each call in seconds, including retries. See also `with_timeout`.
@@ -87,7 +90,7 @@ class Client:
 
     def __init__(
         self,
-        endpoints: str | Sequence[str],
+        endpoints: str | Sequence[str] | None = None,
         *,
         tls: TlsFiles | None = None,
         token: str | Path | None = None,
@@ -98,6 +101,12 @@ class Client:
         direct_routing: bool = True,
         via: str = "",
     ) -> None:
+        if endpoints is None:
+            if not (endpoints := os.environ.get("KVRAFT_ENDPOINTS")):
+                raise ValueError("no endpoints were given, and KVRAFT_ENDPOINTS is not set")
+            tls = tls or TlsFiles.from_environment()
+            if token is None and (token_file := os.environ.get("KVRAFT_TOKEN_FILE")):
+                token = Path(token_file)
         self._failover = Failover(endpoints, timeout_s, tls, token, zone, via=via)
         self._shared = _Shared(self._failover)
         self._pipeline = Pipeline(

@@ -3,10 +3,11 @@ cluster: flags, and what they take."""
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, get_args
+from typing import TYPE_CHECKING, Any, get_args
 
 import click
 
@@ -14,12 +15,12 @@ from kvraft.api.addresses import is_loopback, parse_address
 from kvraft.api.units import parse_duration_ms
 from kvraft.process.logs import LogFormat, LogLevel, configure_logs
 from kvraft.process.usage import refuse
-from kvraft.tls.files import TlsFiles
+from kvraft.tls.files import TlsError, TlsFiles
 
 if TYPE_CHECKING:
     from starlette.requests import Request
 
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
+Command = Callable[..., Any]
 
 STOP_GRACE_S = 5
 """How long answers that are under way may take once the process is to end."""
@@ -44,7 +45,8 @@ _FLAGS = (
         envvar="KVRAFT_ENDPOINTS",
         required=True,
         metavar="HOST:PORT,...",
-        help="Comma-separated client addresses of the cluster's nodes. Default: $KVRAFT_ENDPOINTS.",
+        help="Comma-separated client addresses of the cluster's nodes. Default: $KVRAFT_ENDPOINTS, and then "
+        "$KVRAFT_CA_FILE, $KVRAFT_CERT_FILE and $KVRAFT_KEY_FILE unless a flag names one of these files.",
     ),
     click.option(
         "--ca-file",
@@ -143,10 +145,29 @@ class WebSettings:
         )
 
 
-def web_flags(listen: str) -> Callable[[CommandT], CommandT]:
+def _with_tls_from_environment(command: Command) -> Command:
+    """The variables describe one cluster together, so they do not apply to endpoints from another source."""
+
+    @functools.wraps(command)
+    def run(**flags: Any) -> Any:
+        names = ("ca_file", "cert_file", "key_file")
+        source = click.get_current_context().get_parameter_source("endpoints")
+        if source is click.core.ParameterSource.ENVIRONMENT and not any(flags[each] for each in names):
+            try:
+                tls = TlsFiles.from_environment() or TlsFiles()
+            except TlsError as error:
+                refuse(str(error))
+            flags |= {each: getattr(tls, each) for each in names}
+        return command(**flags)
+
+    return run
+
+
+def web_flags(listen: str) -> Callable[[Command], Command]:
     """Returns what gives these flags to a command, which serves at `listen` unless it is told otherwise."""
 
-    def decorate(command: CommandT) -> CommandT:
+    def decorate(command: Command) -> Command:
+        command = _with_tls_from_environment(command)
         for flag in reversed(_FLAGS):
             command = flag(command)
         where = click.option(

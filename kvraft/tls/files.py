@@ -36,6 +36,18 @@ class TlsFiles:
                 f"{self.cert_file or self.key_file}: a certificate and its key must be given together"
             )
 
+    @classmethod
+    def from_environment(cls) -> TlsFiles | None:
+        """Returns the files in `KVRAFT_CA_FILE`, `KVRAFT_CERT_FILE` and `KVRAFT_KEY_FILE`, or None if none is
+        set. Raises TlsError."""
+        ca_file, cert_file, key_file = (
+            Path(text) if (text := os.environ.get(f"KVRAFT_{name}_FILE")) else None
+            for name in ("CA", "CERT", "KEY")
+        )
+        if ca_file is cert_file is key_file is None:
+            return None
+        return cls(ca_file=ca_file, cert_file=cert_file, key_file=key_file)
+
     @property
     def exports(self) -> str:
         """A shell `export` command that configures kvctl with these files."""

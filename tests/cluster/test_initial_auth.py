@@ -25,6 +25,7 @@ class Deployment(ExitStack):
         super().__init__()
         self.directory = directory
         self.ports = free_ports(8)
+        self.flags = ["--gateway=127.0.0.1:1", f"--metrics-port={free_ports(4)[0]}"]
         self.endpoints = [f"127.0.0.1:{port}" for port in self.ports[::2]]
         self.nodes: list[subprocess.Popen[bytes]] = []
 
@@ -61,7 +62,7 @@ def test_at_the_first_start_after_a_crash_and_on_a_new_member(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     async def story(cluster: Deployment) -> None:
-        await run("kvraft", "init", str(cluster.directory), *cluster.endpoints[:3], "--gateway=127.0.0.1:1")
+        await run("kvraft", "init", str(cluster.directory), *cluster.endpoints[:3], *cluster.flags)
         seen: list[set[str]] = [set() for _ in cluster.endpoints]
 
         async def refuse_by_auth(count: int) -> bool:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from kvraft.local.ports import free_ports
 from tests.cluster.harness import PATIENCE_S, eventually
 from tests.docs.blocks import ROOT, blocks_of
 from tests.docs.messenger import NEEDS_CHROMIUM, Browser, expect
@@ -68,7 +69,7 @@ def localized(text: str, ports: dict[str, int]) -> str:
 async def deploy(workstation: Workstation, block: str) -> None:
     init, *others = block.splitlines()
     assert len(others) + len(["kvraft init", "sed", "python server.py", "python worker.py"]) <= COMMANDS_MAX
-    code, printed = await workstation.run(init)
+    code, printed = await workstation.run(f"{init} --metrics-port {free_ports(4)[0]}")
     assert code == 0, printed
     assert [each.strip() for each in printed.splitlines()[-len(others) :]] == others
     for line in others:

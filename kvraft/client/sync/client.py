@@ -39,7 +39,7 @@ class SyncClient:
 
     def __init__(
         self,
-        endpoints: str | Sequence[str],
+        endpoints: str | Sequence[str] | None = None,
         *,
         tls: TlsFiles | None = None,
         token: str | Path | None = None,

@@ -13,7 +13,16 @@ import click
 
 from kvraft.api import text_files
 from kvraft.api.limits import TOKEN_DAYS_MAX
-from kvraft.commands.init.deployment import BACKUP_KEY, Address, Deployment, assign_ports, is_one_machine
+from kvraft.commands.init.deployment import (
+    BACKUP_KEY,
+    PORT_MAX,
+    UNPRIVILEGED_PORT_MIN,
+    Address,
+    Deployment,
+    assign_metrics_ports,
+    assign_ports,
+    is_one_machine,
+)
 from kvraft.config.settings import flag
 from kvraft.config.values import KEYS, read_directory
 from kvraft.process.usage import refuse
@@ -23,6 +32,7 @@ if TYPE_CHECKING:
     from kvraft.commands.init.secrets import Secrets
 
 _ORIGIN = re.compile(r"\*|[a-z][a-z0-9+.-]*://[^\s/?#@]+")
+_USER_RATE = 100
 _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
 """By ProtectHome and PrivateTmp."""
 
@@ -62,6 +72,19 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
     "--jwks-file",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help="File with the issuer's public keys.",
+)
+@click.option(
+    "--operations-per-second",
+    type=click.IntRange(0, 1_000_000),
+    metavar="N",
+    help=f"Rate limit for each end user of the issuer on each node (default: {_USER_RATE}; 0: unlimited).",
+)
+@click.option(
+    "--metrics-port",
+    type=click.IntRange(0, PORT_MAX),
+    metavar="PORT",
+    help="First port for metrics and health probes on each machine (default: 9601, or 2600 above the first "
+    "client port; 0: disabled).",
 )
 @click.option(
     "--media-store",
@@ -165,6 +188,8 @@ def _deployment(directory: Path, flags: dict[str, Any]) -> Deployment:
                 "upload backups, set backup_command"
             )
         backups = _location("backup_directory", given, uses_systemd=uses_systemd)
+    if uses_systemd and 0 < (flags["metrics_port"] or 0) < UNPRIVILEGED_PORT_MIN:
+        raise ValueError(f"the systemd unit cannot bind port {flags['metrics_port']} (--metrics-port)")
     name = directory.name if flags["cluster_name"] is None else flags["cluster_name"]
     return Deployment(
         directory=directory,
@@ -175,17 +200,23 @@ def _deployment(directory: Path, flags: dict[str, Any]) -> Deployment:
         origins=flags["origins"],
         media_store=media_store,
         backup_directory=backups,
+        metrics_ports=assign_metrics_ports(nodes, gateway, flags["metrics_port"]),
     )
 
 
 def _issuer(cluster_name: str, flags: dict[str, Any]) -> dict[str, Any] | None:
     """Returns the fields of `kvraft.v1.Issuer`. Raises ValueError, OSError."""
     if flags["issuer"] is None:
-        if flags["audiences"] or flags["jwks_url"] is not None or flags["jwks_file"] is not None:
-            raise ValueError("--audience, --jwks-url and --jwks-file need --issuer")
+        if any(
+            flags[each] not in (None, ())
+            for each in ("audiences", "jwks_url", "jwks_file", "operations_per_second")
+        ):
+            raise ValueError("--audience, --jwks-url, --jwks-file and --operations-per-second need --issuer")
         return None
     audience, *others = flags["audiences"] or [cluster_name]
     issuer = {"name": flags["issuer"], "audience": audience, "additional_audiences": others}
+    rate = flags["operations_per_second"]
+    issuer["operations_per_second"] = _USER_RATE if rate is None else rate
     if flags["jwks_url"] is not None:
         issuer["jwks_url"] = flags["jwks_url"]
     if flags["jwks_file"] is not None:
@@ -200,6 +231,10 @@ def _summary(deployment: Deployment, secrets: Secrets, shown: Path) -> Iterator[
     yield f"Created {shown} for the cluster {deployment.cluster_name!r}. Keep it private: it has the CA keys."
     yield f"  Nodes:     {deployment.endpoints}"
     yield f"  Gateway:   {deployment.gateway_url}"
+    *ports, gateway_port = deployment.metrics_ports
+    if gateway_port:
+        targets = (str(Address(each.host, port)) for each, port in zip(deployment.nodes, ports, strict=True))
+        yield f"  Metrics:   {','.join(targets)}, and 127.0.0.1:{gateway_port} on the gateway"
     yield f"  Back end:  certificate and token in {shown / 'service'}"
     yield f"  Tokens:    expire on {secrets.expire_time:%Y-%m-%d}"
     if secrets.signing_key is not None:

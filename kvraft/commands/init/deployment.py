@@ -13,6 +13,9 @@ from kvraft.config.values import SOCKET_PATH_BYTES_MAX
 BACKUP_KEY = "backup.key"
 CLIENT_PORT = 7001
 HTTPS_PORT = 443
+METRICS_OFFSET = 2600
+"""From the client port to the default metrics port, so that deployments on one machine do not collide."""
+PORT_MAX = 65_535
 UNPRIVILEGED_PORT_MIN = 1024
 
 
@@ -58,6 +61,11 @@ class Address:
         return str(self) if self.is_loopback or _ip_of(self.host) else f"0.0.0.0:{self.port}"
 
     @property
+    def listen_http(self) -> str:
+        """Like `listen`, for HTTP servers. Unlike in gRPC, only this wildcard covers IPv4 and IPv6."""
+        return self.listen if self.listen == str(self) else f"[::]:{self.port}"
+
+    @property
     def names(self) -> list[str]:
         """The hosts of its certificate."""
         return ["localhost", "127.0.0.1"] if self.host in ("localhost", "127.0.0.1") else [self.host]
@@ -85,6 +93,8 @@ class Deployment:
     origins: Sequence[str]
     media_store: str
     backup_directory: str
+    metrics_ports: Sequence[int]
+    """Of the nodes, then the gateway. 0: no metrics."""
 
     @property
     def endpoints(self) -> str:
@@ -128,7 +138,7 @@ def assign_ports(
         used = [each.port for each in taken if machine(each) == machine(address)]
         first = address.port or max(used, default=CLIENT_PORT - 1) + 1
         for port in range(first, first + count):
-            if port in used or port > 65_535:
+            if port in used or port > PORT_MAX:
                 problem = "is used twice" if port in used else "is out of range"
                 raise ValueError(
                     f"port {port} of {address.host} {problem}; a node takes PORT for clients and PORT+1 for "
@@ -147,3 +157,23 @@ def assign_ports(
     # The gateway's host may be another name of a node's machine.
     default = HTTPS_PORT if uses_systemd else max(each.port for each in taken) + 1
     return nodes, take(Address(gateway.host, gateway.port or default), 1)
+
+
+def assign_metrics_ports(nodes: Sequence[Address], gateway: Address, first: int | None) -> list[int]:
+    """Returns the metrics ports of the nodes, then of the gateway: on each machine, the unused ports from
+    `first`, or none if that is 0. Raises ValueError."""
+    if first is None:
+        first = nodes[0].port + METRICS_OFFSET
+        first -= 2 * METRICS_OFFSET if first + len(nodes) > PORT_MAX else 0
+    if not first:
+        return [0] * (len(nodes) + 1)
+    taken = [gateway, *nodes, *(each.peer for each in nodes)]
+    ports = []
+    for address in (*nodes, None):  # the gateway's host may be another name of any node's machine
+        used = {each.port for each in taken if address is None or each.names == address.names}
+        port = next((each for each in range(first, PORT_MAX + 1) if each not in used), None)
+        if port is None:
+            raise ValueError(f"--metrics-port {first} leaves too few ports")
+        ports.append(port)
+        taken.append(Address((address or gateway).host, port))
+    return ports

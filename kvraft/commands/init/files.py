@@ -20,6 +20,13 @@ _CREDENTIALS = Path("/run/credentials/kvraft-gateway.service")
 _WRITABLE = {"backup_directory": "/mnt/backups", "media_store": "/mnt/media"}
 """The settings that name a directory outside `data_dir`, and their paths in the packaged unit."""
 _SEE = "# Written by `kvraft init`. `kvraft {} --help` lists all settings.\n"
+_POLICY = """\
+# Limits for each token at this gateway; see docs/clients/rest.md. SIGHUP reloads this file.
+streams_max = 100
+# The nodes limit each end user's rate. These two settings also restrict services, and refuse BatchCall:
+# requests_per_second = 500
+# methods = ["SendMessage", "PullMessages", "AcknowledgeMessages"]
+"""
 
 
 def write(deployment: Deployment, secrets: Secrets) -> None:
@@ -69,6 +76,8 @@ def _write_node(deployment: Deployment, directory: Path, node_id: int, address: 
     }
     if address.listen != str(address):
         own |= {"client_address": address.listen, "peer_address": address.peer.listen}
+    if port := deployment.metrics_ports[node_id - 1]:
+        own["ops_address"] = Address(address.host, port).listen_http
     settings = {
         "cluster_name": deployment.cluster_name,
         **({} if installed else own),
@@ -93,12 +102,16 @@ def _write_node(deployment: Deployment, directory: Path, node_id: int, address: 
 
 
 def _write_gateway(deployment: Deployment, directory: Path) -> None:
+    """Its host is public, so it serves metrics only on loopback."""
     tls = _CREDENTIALS if deployment.uses_systemd else directory
+    metrics_port = deployment.metrics_ports[-1]
     settings = {
-        "listen": deployment.gateway.listen,
+        "listen": deployment.gateway.listen_http,
         "endpoints": deployment.endpoints,
         "require_auth": True,
         "allow_origin": list(deployment.origins),
+        "policy_file": (_ETC if deployment.uses_systemd else directory) / "policy.toml",
+        "metrics_address": f"127.0.0.1:{metrics_port}" if metrics_port else None,
         "tls_cert_file": tls / "server.pem" if deployment.uses_https else None,
         "tls_key_file": tls / "server-key.pem" if deployment.uses_https else None,
         "ca_file": tls / "ca.pem",
@@ -107,6 +120,7 @@ def _write_gateway(deployment: Deployment, directory: Path) -> None:
         "log_format": "json" if deployment.uses_systemd else None,
     }
     _write(directory / "gateway.toml", _SEE.format("gateway") + _toml(settings))
+    _write(directory / "policy.toml", _POLICY)
     if deployment.uses_systemd:
         _write(directory / "gateway.env", f"FLAGS=--config {_ETC}/gateway.toml\n")
         _copy_installer(directory, "kvraft-gateway.service", {})

@@ -25,7 +25,7 @@ if [ -e kvraft.toml ]; then
   backups=$(sed -n 's/^backup_directory *= *"\([^"]*\)".*/\1/p' kvraft.toml)
   [ -z "$(ls -A /var/lib/kvraft 2> /dev/null)" ] || fail "/var/lib/kvraft already contains data"
 else
-  unit=kvraft-gateway.service tls=/etc/kvraft/gateway-tls owner=root files="gateway.toml gateway.env"
+  unit=kvraft-gateway.service tls=/etc/kvraft/gateway-tls owner=root files="gateway.toml gateway.env policy.toml"
 fi
 [ -x /opt/kvraft/bin/kvraft ] || fail "/opt/kvraft/bin/kvraft is missing: install kvraft on this machine first"
 targets="$tls /etc/systemd/system/$unit"
@@ -52,7 +52,7 @@ install -d -m 700 -o $owner $tls
 install -m 600 -o $owner ./*.pem $tls
 for file in $files; do
   # The gateway runs as a dynamic user, and its configuration contains no secret.
-  if [ "$file" = gateway.toml ]; then mode=644; else mode=600; fi
+  case $file in gateway.toml | policy.toml) mode=644 ;; *) mode=600 ;; esac
   install -m $mode -o $owner "$file" /etc/kvraft
 done
 if [ -n "${backups:-}" ]; then

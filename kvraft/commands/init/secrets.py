@@ -15,6 +15,8 @@ from kvraft.local.auth import ADMIN, SERVICE
 from kvraft.server.initial_auth import commands_of
 
 KEY_ID = "1"
+_USER_ADMIN = "user-admin"
+"""A back end also reads the change feed, and suspends, exports and erases users."""
 PRINCIPALS = {"admin": ADMIN, "service": SERVICE}
 """By built-in role, which also names the principal's directory and certificate. A certificate named like its
 principal would authenticate it without a token, and could not be revoked."""
@@ -44,7 +46,11 @@ def generate(lifetime: timedelta, issuer: dict[str, Any] | None) -> Secrets:
         key = signing.new_key()
         signing_key, issuer = signing.pem_of(key), {**issuer, "jwks": signing.jwks_of(key, KEY_ID)}
     initial_auth: dict[str, Any] = {
-        "principals": [{"name": name, "roles": [role]} for role, name in PRINCIPALS.items()],
+        "roles": [{"name": _USER_ADMIN, "grants": [{"access": "ACCESS_ADMIN", "users": ""}]}],
+        "principals": [
+            {"name": ADMIN, "roles": ["admin"]},
+            {"name": SERVICE, "roles": ["service", _USER_ADMIN]},
+        ],
         "tokens": [
             {
                 "principal": PRINCIPALS[role],

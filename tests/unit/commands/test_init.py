@@ -17,6 +17,7 @@ from kvraft.commands.main import main
 from kvraft.config.settings import load_config
 from kvraft.local import issuer
 from kvraft.process import exit_codes
+from kvraft.proxy.policy import read_policy
 from kvraft.server import initial_auth
 from kvraft.storage.data_directory import DataDirectory
 from tests.docs.systemd_hosts import Hosts
@@ -43,6 +44,35 @@ def test_nodes_on_one_machine_have_a_valid_secured_configuration(tmp_path: Path)
     assert config.tls_client_ca_file is not None
     gateway = tomllib.loads((directory / "gateway" / "gateway.toml").read_text("utf-8"))
     assert (gateway["listen"], gateway["require_auth"]) == ("localhost:7007", True)
+
+
+@pytest.mark.parametrize(
+    ("words", "addresses"),
+    [
+        ("localhost localhost", "localhost:9601 localhost:9602 127.0.0.1:9603"),
+        ("127.0.0.1:8001", "127.0.0.1:10601 127.0.0.1:10602"),
+        ("localhost --metrics-port=7002", "localhost:7004 127.0.0.1:7005"),
+        ("10.0.0.1 b --no-systemd", "10.0.0.1:9601 [::]:9601 127.0.0.1:9602"),
+        ("localhost --metrics-port=0", ""),
+    ],
+)
+def test_every_process_serves_metrics(tmp_path: Path, words: str, addresses: str) -> None:
+    init(tmp_path / "chat", *words.split())
+    *nodes, gateway = (
+        tomllib.loads(each.read_text())
+        for each in (*sorted(tmp_path.glob("chat/node*/*.toml")), tmp_path / "chat/gateway/gateway.toml")
+    )
+    found = [*(each.get("ops_address") for each in nodes), gateway.get("metrics_address")]
+    assert list(filter(None, found)) == addresses.split()
+
+
+def test_a_public_gateway_has_limits_and_listens_on_ipv6_too(tmp_path: Path) -> None:
+    init(tmp_path / "chat", "localhost", "--gateway=chat.example.org:8443", "--issuer=login")
+    gateway = tomllib.loads((tmp_path / "chat/gateway/gateway.toml").read_text())
+    policy = read_policy(Path(gateway["policy_file"]))
+    assert (gateway["listen"], policy.streams_max) == ("[::]:8443", 100)
+    *_, update, _ = initial_auth.read(tmp_path / "chat/node1/initial-auth.json")
+    assert update.update_issuer.issuer.operations_per_second == 100
 
 
 def test_a_missing_admin_socket_is_reported(tmp_path: Path) -> None:
@@ -173,6 +203,9 @@ def test_nothing_is_overwritten(tmp_path: Path) -> None:
         ("a --backup-directory=s3://backups", "set backup_command"),
         ("a:443 --gateway=b", "cannot bind port 443"),
         ("a --audience=web", "need --issuer"),
+        ("a --operations-per-second=0", "need --issuer"),
+        ("a --metrics-port=80", "cannot bind port 80"),
+        ("a --metrics-port=65535", "too few ports"),
         ("a --issuer=", "invalid issuer"),
         ("a --issuer=i --jwks-url=http://login/keys", "must use https"),
         (f"a --issuer=i --jwks-file={__file__}", "invalid issuer"),

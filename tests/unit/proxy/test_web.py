@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from kvraft.commands.main import main
 from kvraft.process import exit_codes
+from kvraft.proxy.web import web_flags
 
 
 @pytest.mark.parametrize("command", ["gateway", "console"])
@@ -24,6 +25,22 @@ from kvraft.process import exit_codes
 def test_what_is_not_safe_is_refused(command: str, flags: list[str], problem: str) -> None:
     result = CliRunner().invoke(main, [command, "--endpoints=127.0.0.1:1", *flags])
     assert (result.exit_code, problem in result.output) == (exit_codes.USAGE, True), result.output
+
+
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [([], "ca client key"), (["--endpoints=b:1"], ""), ([f"--ca-file={__file__}"], "test_web")],
+)
+def test_the_tls_variables_belong_to_the_endpoints_variable(words: list[str], expected: str) -> None:
+    @click.command()
+    @web_flags(listen="127.0.0.1:1")
+    def command(**flags: object) -> None:
+        click.echo(" ".join(flags[each].stem for each in ("ca_file", "cert_file", "key_file") if flags[each]))
+
+    files = {"KVRAFT_CA_FILE": "ca.pem", "KVRAFT_CERT_FILE": "client.pem", "KVRAFT_KEY_FILE": "key.pem"}
+    assert (
+        CliRunner().invoke(command, words, env={"KVRAFT_ENDPOINTS": "a:1", **files}).output == f"{expected}\n"
+    )
 
 
 def gateway_flags(path: Path, text: str, *words: str) -> dict[str, object]:
