@@ -10,6 +10,7 @@ from pathlib import Path
 
 import click
 
+from kvraft.api.shards import CELL_ID_MAX
 from kvraft.process import exit_codes
 from kvraft.tls.files import TlsError
 
@@ -59,6 +60,12 @@ def init(directory: Path, cluster: str) -> None:
 @_directory
 @click.option("--id", "node_id", type=click.IntRange(1), required=True, help="Member ID of the node.")
 @click.option(
+    "--cell",
+    type=click.IntRange(0, CELL_ID_MAX),
+    default=0,
+    help="Cell of the node. Cells other than 0 have a subdirectory, DIR/cellN.",
+)
+@click.option(
     "--host",
     "hosts",
     multiple=True,
@@ -67,23 +74,27 @@ def init(directory: Path, cluster: str) -> None:
 )
 @_days
 @click.option("--replace", is_flag=True, help="Replace certificates that name none of these hosts.")
-def node(*, directory: Path, node_id: int, hosts: tuple[str, ...], days: int, replace: bool) -> None:
+def node(
+    *, directory: Path, node_id: int, cell: int, hosts: tuple[str, ...], days: int, replace: bool
+) -> None:
     """Issue or renew a node's server and peer certificates.
 
     A renewal must keep at least one host of the present certificates. The server certificate also has the
     name kvraft.internal, so that one gRPC channel can verify all nodes.
     """
-    from kvraft.tls.authority import NODE_FILES, Authorities
+    from kvraft.tls.authority import NODE_FILES, Authorities, canonical_host, hosts_of, node_directory
 
     with _refusing():
         authorities = Authorities(directory)
-        kept, dropped = authorities.compare_hosts(node_id, hosts)
-        if dropped and not kept and not replace:
+        present = hosts_of(node_directory(directory, node_id, cell) / "peer.pem")
+        dropped = sorted(set(present) - set(map(canonical_host, hosts)), key=present.index)
+        if present and set(dropped) == set(present) and not replace:
             raise TlsError(
                 f"node {node_id} already has certificates for {', '.join(dropped)}; nothing was written. "
-                "For a new node, use another --id. To move this one, also give its present host, or --replace"
+                "For another node, use its --id and --cell. To move this one, also give its present host, "
+                "or --replace"
             )
-        made = authorities.certify_node(node_id, hosts, timedelta(days=days))
+        made = authorities.certify_node(node_id, hosts, timedelta(days=days), cell=cell)
     if dropped:
         click.echo(f"warning: the certificates no longer name {', '.join(dropped)}", err=True)
     click.echo(f"created {made}: copy it to the node and add these settings, adjusting the paths")

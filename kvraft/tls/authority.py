@@ -103,23 +103,12 @@ class Authorities:
             _sign(common_name, None, AUTHORITY_LIFE).write(directory, name)
         return cls(directory)
 
-    def compare_hosts(self, node_id: int, hosts: Sequence[str]) -> tuple[list[str], list[str]]:
-        """Returns the hosts of a node's present certificate that are among `hosts`, and those that are not.
-        Both are empty if it has no readable certificate. Raises TlsError."""
-        wanted = {str(_alternative_name(host).value).lower() for host in hosts}
-        try:
-            pem = text_files.read_pem(self._directory / f"node{node_id}" / "peer.pem")
-            extensions = x509.load_pem_x509_certificate(pem).extensions
-            names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        except (OSError, ValueError, x509.ExtensionNotFound):
-            return [], []
-        present = [str(name.value).lower() for name in names]
-        return [each for each in present if each in wanted], [each for each in present if each not in wanted]
-
-    def certify_node(self, node_id: int, hosts: Sequence[str], life: timedelta = LEAF_LIFE) -> Path:
+    def certify_node(
+        self, node_id: int, hosts: Sequence[str], life: timedelta = LEAF_LIFE, *, cell: int = 0
+    ) -> Path:
         """Makes what a node needs for both of its ports, and returns the directory with it. `hosts` are the
         names and addresses at which others reach it. Raises TlsError."""
-        directory = self._directory / f"node{node_id}"
+        directory = node_directory(self._directory, node_id, cell)
         name = f"node {node_id}"
         server = _sign(name, self._callers, life, list(dict.fromkeys([*hosts, SHARED_NAME])), (_SERVER,))
         peer = _sign(name, self._peers, life, hosts, (_SERVER, _CLIENT))
@@ -152,6 +141,26 @@ class Authorities:
             cert_file=directory / "client.pem",
             key_file=directory / "client-key.pem",
         )
+
+
+def node_directory(directory: Path, node_id: int, cell: int = 0) -> Path:
+    """Returns the place of a node's files in the directory of the CAs. Each cell has its own member IDs."""
+    return (directory / f"cell{cell}" if cell else directory) / f"node{node_id}"
+
+
+def hosts_of(file: Path) -> list[str]:
+    """Returns the hosts of a certificate in canonical form, or none if it cannot be read."""
+    try:
+        extensions = x509.load_pem_x509_certificate(text_files.read_pem(file)).extensions
+        names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except (OSError, ValueError, x509.ExtensionNotFound):
+        return []
+    return [str(name.value).lower() for name in names]
+
+
+def canonical_host(host: str) -> str:
+    """Returns a host as `hosts_of` would. Raises TlsError."""
+    return str(_alternative_name(host).value).lower()
 
 
 def _sign(

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 import shlex
 import sys
-from contextlib import chdir
+from contextlib import chdir, closing, suppress
 from datetime import UTC, datetime, timedelta
+from http.client import HTTPConnection
 from pathlib import Path
 
 import grpc
@@ -18,7 +21,7 @@ from kvraft.client import KvraftError, SyncClient
 from kvraft.commands.main import main
 from kvraft.local.ports import free_ports
 from kvraft.v1.kv_pb2 import GetRequest, PutRequest
-from tests.cluster.harness import PATIENCE_S, until
+from tests.cluster.harness import PATIENCE_S, run, until
 from tests.cluster.test_initial_auth import Deployment
 from tests.docs.blocks import ROOT, blocks_of
 
@@ -89,6 +92,47 @@ def test_a_deployment_serves_a_back_end_and_is_backed_up(
             file.seek(0)
             with pytest.raises(BackupError, match="encrypted"):
                 verify(file, None)
+
+
+def test_a_node_a_cell_and_a_gateway_are_added(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def follow(*words: str) -> None:
+        """Runs the commands that `kvraft init` prints, except those that move all shards."""
+        for line in init(cluster, *words).split("\n\n")[-1].splitlines()[1:]:
+            match shlex.split(line):
+                case ["kvraft", "serve", *flags, "&"]:
+                    cluster.start(*flags)
+                case ["kvraft", "gateway", *flags, "&"] if "--add=gateway" in words:
+                    cluster.start(*flags, command="gateway")
+                case [".", path]:
+                    source(Path(path), monkeypatch)
+                case ["kvctl", "health" | "cell" | "member" as command, *rest]:
+                    asyncio.run(run("kvctl", command, *rest))
+
+    def voters() -> list[int]:
+        return [each.id for each in admin.cluster.status().members if not each.learner]
+
+    def gateway_knows_cells() -> bool:
+        headers = {"Authorization": f"Bearer {(cluster.directory / 'admin/token').read_text()}"}
+        with closing(HTTPConnection(gateway, timeout=PATIENCE_S)) as connection, suppress(ConnectionError):
+            connection.request("GET", "/v1/cells", headers=headers)
+            return len(json.load(connection.getresponse()).get("cells", ())) == 2
+        return False
+
+    with Deployment(tmp_path / "chat") as cluster:
+        first, second, of_cell, gateway = cluster.endpoints
+        follow(first, "--gateway=127.0.0.1:1", f"--metrics-port={free_ports(5)[0]}")
+        admin = cluster.enter_context(SyncClient(timeout_s=PATIENCE_S))
+        until(lambda: has_auth(admin), "auth is enabled")
+
+        (cluster.directory / "node2").mkdir()
+        refused = CliRunner().invoke(main, ["init", str(cluster.directory), "--add=node", second])
+        assert (refused.exit_code, len(admin.cluster.status().members)) == (2, 1), refused.output
+        follow("--add=node", second)
+        until(lambda: voters() == [1, 3], "the new member votes")
+
+        follow("--add=cell", of_cell)
+        follow("--add=gateway", gateway)
+        until(gateway_knows_cells, "the new gateway serves")
 
 
 def has_auth(client: SyncClient) -> bool:

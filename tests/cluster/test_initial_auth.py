@@ -29,9 +29,9 @@ class Deployment(ExitStack):
         self.endpoints = [f"127.0.0.1:{port}" for port in self.ports[::2]]
         self.nodes: list[subprocess.Popen[bytes]] = []
 
-    def start(self, *flags: str) -> None:
-        command = [sys.executable, "-m", "kvraft", "serve", "--stop-at-eof", *flags]
-        self.nodes.append(self.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE)))
+    def start(self, *flags: str, command: str = "serve") -> None:
+        words = [sys.executable, "-m", "kvraft", command, "--stop-at-eof", *flags]
+        self.nodes.append(self.enter_context(subprocess.Popen(words, stdin=subprocess.PIPE)))
 
     def start_founders(self) -> None:
         for node_id in (1, 2, 3):

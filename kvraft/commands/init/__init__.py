@@ -2,8 +2,10 @@
 
 Modules:
 
-    command     flags, validation and the printed instructions
-    deployment  the addresses and paths of the nodes and the gateway
-    secrets     tokens, the backup and signing keys, and the contents of `initial_auth_file`
-    files       writes the directory
+    command       flags and validation
+    deployment    the addresses and paths of nodes and gateways
+    secrets       tokens, the backup and signing keys, and the contents of `initial_auth_file`
+    files         writes the directories
+    additions     reads an existing deployment, and adds a cell, a node or a gateway
+    instructions  the printed summary and commands
 """

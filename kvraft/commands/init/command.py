@@ -3,33 +3,28 @@
 from __future__ import annotations
 
 import re
-import shlex
-from collections.abc import Iterator
+from collections.abc import Sequence
 from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from kvraft.api import text_files
 from kvraft.api.limits import TOKEN_DAYS_MAX
+from kvraft.api.shards import CELL_ID_MAX
 from kvraft.commands.init.deployment import (
-    BACKUP_KEY,
     PORT_MAX,
-    UNPRIVILEGED_PORT_MIN,
     Address,
     Deployment,
-    assign_metrics_ports,
-    assign_ports,
+    Gateway,
+    Node,
+    Ports,
     is_one_machine,
 )
 from kvraft.config.settings import flag
 from kvraft.config.values import KEYS, read_directory
 from kvraft.process.usage import refuse
-from kvraft.tls.files import TlsError
-
-if TYPE_CHECKING:
-    from kvraft.commands.init.secrets import Secrets
 
 _ORIGIN = re.compile(r"\*|[a-z][a-z0-9+.-]*://[^\s/?#@]+")
 _USER_RATE = 100
@@ -40,6 +35,18 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
 @click.command()
 @click.argument("directory", metavar="DIR")
 @click.argument("hosts", metavar="HOST...", nargs=-1, required=True)
+@click.option(
+    "--add",
+    type=click.Choice(["cell", "node", "gateway"], case_sensitive=False),
+    help="Add a cell of these hosts, or one node or gateway, to the deployment in DIR. Adding a node needs "
+    "the running cluster.",
+)
+@click.option(
+    "--cell",
+    type=click.IntRange(0, CELL_ID_MAX),
+    metavar="ID",
+    help="With --add: the ID of the new cell (default: the next), or the cell of the new node (default: 0).",
+)
 @click.option("--cluster-name", metavar="NAME", help="Cluster name (default: the name of DIR).")
 @click.option(
     "--gateway",
@@ -111,8 +118,8 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
     help="Write files to install as systemd services, or files to run from DIR (default: systemd, unless "
     "the hosts are loopback addresses or all the same).",
 )
-def init(*, directory: str, token_days: int, **flags: Any) -> None:
-    """Create a secured deployment in a new directory.
+def init(*, directory: str, add: str | None, **flags: Any) -> None:
+    """Create a secured deployment, or add to one.
 
     Writes certificates for mTLS, the configuration of each node and a gateway, and admin and service tokens.
     The cluster requires authentication from its first request, and writes encrypted backups. Prints the
@@ -124,31 +131,59 @@ def init(*, directory: str, token_days: int, **flags: Any) -> None:
     \b
     kvraft init chat 10.0.0.1 10.0.0.2 10.0.0.3 --gateway chat.example.org
     kvraft init chat localhost localhost localhost
+    kvraft init chat --add cell 10.0.1.1 10.0.1.2 10.0.1.3
     """
-    from kvraft.commands.init import files, secrets  # they import the cryptography libraries
-
     try:
-        deployment = _deployment(_new_directory(directory), flags)
-        generated = secrets.generate(timedelta(days=token_days), _issuer(deployment.cluster_name, flags))
-        files.write(deployment, generated)
-    except (ValueError, OSError, TlsError) as error:
+        shown, hosts = _directory(directory), _hosts(flags.pop("hosts"))
+        click.echo(_create(shown, hosts, flags) if add is None else _add(add, shown, hosts, flags))
+    except (ValueError, OSError) as error:
         refuse(f"{error}; nothing was written")
-    shown = Path(directory).expanduser()
-    sections = (
-        _summary(deployment, generated, shown),
-        _backups(deployment, shown),
-        _next_steps(deployment, shown),
-    )
-    click.echo("\n\n".join(map("\n".join, sections)))
 
 
-def _new_directory(text: str) -> Path:
+def _create(shown: Path, hosts: list[Address], flags: dict[str, Any]) -> str:
+    from kvraft.commands.init import files, instructions, secrets  # they import the cryptography libraries
+
+    path = shown.resolve()
+    if flags["cell"] is not None:
+        raise ValueError("--cell needs --add cell or --add node")
+    if path.exists() and (not path.is_dir() or any(path.iterdir())):
+        raise ValueError(f"{shown} already exists and is not an empty directory (--add extends a deployment)")
+    deployment = _deployment(path, hosts, flags)
+    generated = secrets.generate(timedelta(days=flags["token_days"]), _issuer(deployment.cluster_name, flags))
+    files.write(deployment, generated)
+    return instructions.Instructions(shown).for_deployment(deployment, generated)
+
+
+def _add(kind: str, shown: Path, hosts: list[Address], flags: dict[str, Any]) -> str:
+    from kvraft.commands.init.additions import Existing
+    from kvraft.commands.init.instructions import Instructions
+
+    context, allowed = click.get_current_context(), {"metrics_port", *(() if kind == "gateway" else ["cell"])}
+    for option in context.command.params:
+        is_given = context.get_parameter_source(str(option.name)) is not click.core.ParameterSource.DEFAULT
+        if is_given and option.name in flags.keys() - allowed:
+            raise ValueError(
+                f"{option.opts[0]} cannot be used with --add {kind}, which copies the existing settings"
+            )
+    if kind != "cell" and len(hosts) > 1:
+        raise ValueError(f"--add {kind} takes one HOST")
+    existing, instructions = Existing(shown.resolve(), flags["metrics_port"]), Instructions(shown)
+    if kind == "cell":
+        return instructions.for_cell(existing.add_cell(hosts, flags["cell"]), existing.settings)
+    if kind == "node":
+        return instructions.for_node(existing.add_node(hosts[0], flags["cell"] or 0), existing.settings)
+    return instructions.for_gateway(existing.add_gateway(hosts[0]))
+
+
+def _directory(text: str) -> Path:
     if not text or not text.isprintable():
         raise ValueError(f"{text!r} is not a usable directory name")
-    path = read_directory(text).resolve()
-    if path.exists() and (not path.is_dir() or any(path.iterdir())):
-        raise ValueError(f"{text} already exists and is not an empty directory")
-    return path
+    read_directory(text)  # rejects an unknown ~user
+    return Path(text).expanduser()
+
+
+def _hosts(texts: Sequence[str]) -> list[Address]:
+    return [Address.parse(each) for text in texts for each in text_files.split_list(text) or [text]]
 
 
 def _setting(key: str, text: str, source: str) -> str:
@@ -168,12 +203,22 @@ def _location(key: str, given: str, *, uses_systemd: bool) -> str:
     return location
 
 
-def _deployment(directory: Path, flags: dict[str, Any]) -> Deployment:
+def _deployment(directory: Path, hosts: list[Address], flags: dict[str, Any]) -> Deployment:
     """Raises ValueError."""
-    hosts = [Address.parse(each) for text in flags["hosts"] for each in text_files.split_list(text) or [text]]
     gateway = Address(hosts[0].host, 0) if flags["gateway"] is None else Address.parse(flags["gateway"])
     uses_systemd = not is_one_machine(hosts) if flags["systemd"] is None else flags["systemd"]
-    nodes, gateway = assign_ports(hosts, gateway, uses_systemd=uses_systemd)
+    ports, first = Ports(uses_systemd=uses_systemd), flags["metrics_port"]
+    addresses, gateway = ports.for_nodes(hosts), ports.for_gateway(gateway)
+    nodes = [
+        Node(
+            directory=directory / f"node{number}",
+            address=each,
+            metrics_port=ports.for_metrics(first, each),
+            uses_systemd=uses_systemd,
+            id=number,
+        )
+        for number, each in enumerate(addresses, 1)
+    ]
     for origin in flags["origins"]:
         if _ORIGIN.fullmatch(origin) is None:
             raise ValueError(f"--allow-origin is {origin!r}; it must be SCHEME://HOST[:PORT], without a path")
@@ -188,19 +233,21 @@ def _deployment(directory: Path, flags: dict[str, Any]) -> Deployment:
                 "upload backups, set backup_command"
             )
         backups = _location("backup_directory", given, uses_systemd=uses_systemd)
-    if uses_systemd and 0 < (flags["metrics_port"] or 0) < UNPRIVILEGED_PORT_MIN:
-        raise ValueError(f"the systemd unit cannot bind port {flags['metrics_port']} (--metrics-port)")
     name = directory.name if flags["cluster_name"] is None else flags["cluster_name"]
     return Deployment(
         directory=directory,
         cluster_name=_setting("cluster_name", name, "the cluster name (--cluster-name)"),
         nodes=nodes,
-        gateway=gateway,
+        gateway=Gateway(
+            directory=directory / "gateway",
+            address=gateway,
+            metrics_port=ports.for_metrics(first),
+            uses_systemd=uses_systemd,
+        ),
         uses_systemd=uses_systemd,
         origins=flags["origins"],
         media_store=media_store,
         backup_directory=backups,
-        metrics_ports=assign_metrics_ports(nodes, gateway, flags["metrics_port"]),
     )
 
 
@@ -222,63 +269,3 @@ def _issuer(cluster_name: str, flags: dict[str, Any]) -> dict[str, Any] | None:
     if flags["jwks_file"] is not None:
         issuer["jwks"] = text_files.read_text(flags["jwks_file"])
     return issuer
-
-
-def _summary(deployment: Deployment, secrets: Secrets, shown: Path) -> Iterator[str]:
-    from kvraft.commands.init.secrets import KEY_ID
-
-    count = len(deployment.nodes)
-    yield f"Created {shown} for the cluster {deployment.cluster_name!r}. Keep it private: it has the CA keys."
-    yield f"  Nodes:     {deployment.endpoints}"
-    yield f"  Gateway:   {deployment.gateway_url}"
-    *ports, gateway_port = deployment.metrics_ports
-    if gateway_port:
-        targets = (str(Address(each.host, port)) for each, port in zip(deployment.nodes, ports, strict=True))
-        yield f"  Metrics:   {','.join(targets)}, and 127.0.0.1:{gateway_port} on the gateway"
-    yield f"  Back end:  certificate and token in {shown / 'service'}"
-    yield f"  Tokens:    expire on {secrets.expire_time:%Y-%m-%d}"
-    if secrets.signing_key is not None:
-        (issuer,) = secrets.initial_auth["issuers"]
-        claims = f"iss {issuer['name']!r}, aud {issuer['audience']!r}, kid {KEY_ID!r}"
-        yield f"  End users: sign JWTs with {shown / 'service' / 'issuer-key.pem'} (ES256, {claims})"
-    elif not secrets.initial_auth["issuers"]:
-        yield "  End users: cannot connect until you register a JWT issuer with `kvctl issuer set`"
-    if deployment.uses_https:
-        yield f"Browsers need a publicly trusted certificate: replace {shown / 'gateway'}/server*.pem."
-    if count > 1 and not deployment.media_store:
-        yield "Media uploads need a shared store: set media_store in each kvraft.toml."
-    if deployment.admin_socket(count) is None:
-        yield "The path is too long for admin sockets: set local_socket in each kvraft.toml."
-    if count % 2 == 0:
-        yield f"{count} nodes tolerate no more failures than {count - 1}; an odd number is recommended."
-
-
-def _backups(deployment: Deployment, shown: Path) -> Iterator[str]:
-    directory = deployment.backup_directory
-    yield f"The nodes write an encrypted backup to {directory} every day. To survive their loss:"
-    yield f"  Key:    copy {shown / BACKUP_KEY} to a password manager, away from the nodes and backups."
-    yield "          No backup can be restored without it."
-    if is_one_machine(deployment.nodes) and not deployment.uses_systemd:
-        yield f"  Files:  copy {directory} to another machine regularly, for example with backup_command."
-    else:
-        yield f"  Files:  mount separate storage at {directory} on all nodes. Otherwise copy that directory"
-        yield "          from every node to another site regularly, for example with backup_command."
-
-
-def _next_steps(deployment: Deployment, shown: Path) -> Iterator[str]:
-    def path(name: str) -> str:
-        return shlex.quote(str(shown / name))
-
-    nodes = {f"node{number}": each for number, each in enumerate(deployment.nodes, 1)}
-    if deployment.uses_systemd:
-        yield "Install kvraft in /opt/kvraft on each machine, then run:"
-        for name, address in {**nodes, "gateway": deployment.gateway}.items():
-            yield f"  {path(f'{name}/install.sh')} root@{address.host}"
-    else:
-        where = "" if is_one_machine(deployment.nodes) else " on its host, from the same path"
-        yield f"Start each process{where}, then check the cluster:"
-        for name in nodes:
-            yield f"  kvraft serve --config {path(f'{name}/kvraft.toml')} &"
-        yield f"  kvraft gateway --config {path('gateway/gateway.toml')} &"
-    yield f"  . {path('admin/env')}"
-    yield "  kvctl health --timeout 60"

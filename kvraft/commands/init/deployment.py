@@ -1,4 +1,4 @@
-"""The addresses and paths of a new deployment."""
+"""The addresses and paths of nodes and gateways."""
 
 from __future__ import annotations
 
@@ -79,44 +79,78 @@ def _ip_of(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Deployment:
-    """What `kvraft init` writes, except for the secrets."""
+class Process:
+    """A node or a gateway."""
 
     directory: Path
     """Absolute."""
-    cluster_name: str
-    nodes: Sequence[Address]
-    """The client addresses of the nodes 1 to N."""
-    gateway: Address
+    address: Address
+    """For clients."""
+    metrics_port: int
+    """0: no metrics."""
     uses_systemd: bool
     """Whether the files are installed in /etc/kvraft. Otherwise they are used where they are."""
-    origins: Sequence[str]
-    media_store: str
-    backup_directory: str
-    metrics_ports: Sequence[int]
-    """Of the nodes, then the gateway. 0: no metrics."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Node(Process):
+    """A member of a cell."""
+
+    id: int
+    cell: int = 0
 
     @property
-    def endpoints(self) -> str:
-        """The value of KVRAFT_ENDPOINTS."""
-        return ",".join(map(str, self.nodes))
+    def metrics(self) -> Address:
+        """The address to scrape."""
+        return Address(self.address.host, self.metrics_port)
 
-    def admin_socket(self, node_id: int) -> Path | None:
-        """Returns a node's `local_socket`, or None if the path is too long for a Unix socket."""
-        path = Path("/run/kvraft" if self.uses_systemd else self.directory / f"node{node_id}", "admin.sock")
+    @property
+    def admin_socket(self) -> Path | None:
+        """Its `local_socket`, or None if the path is too long for a Unix socket."""
+        path = Path("/run/kvraft" if self.uses_systemd else self.directory, "admin.sock")
         return path if len(bytes(path)) <= SOCKET_PATH_BYTES_MAX else None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Gateway(Process):
+    """A gateway."""
+
+    @property
+    def metrics(self) -> Address:
+        """On loopback, because its host is public."""
+        return Address("127.0.0.1", self.metrics_port)
 
     @property
     def uses_https(self) -> bool:
         """Browsers trust plain HTTP on loopback, but not a private CA."""
-        return self.uses_systemd or not self.gateway.is_loopback
+        return self.uses_systemd or not self.address.is_loopback
 
     @property
-    def gateway_url(self) -> str:
+    def url(self) -> str:
         """The base URL for browsers and devices."""
         if not self.uses_https:
-            return f"http://{self.gateway}"
-        return f"https://{self.gateway}".removesuffix(f":{HTTPS_PORT}")
+            return f"http://{self.address}"
+        return f"https://{self.address}".removesuffix(f":{HTTPS_PORT}")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Deployment:
+    """A new deployment, except for the secrets."""
+
+    directory: Path
+    """Absolute."""
+    cluster_name: str
+    nodes: Sequence[Node]
+    gateway: Gateway
+    uses_systemd: bool
+    origins: Sequence[str]
+    media_store: str
+    backup_directory: str
+
+
+def endpoints_of(nodes: Sequence[Node]) -> str:
+    """Returns the value of KVRAFT_ENDPOINTS."""
+    return ",".join(str(each.address) for each in nodes)
 
 
 def is_one_machine(nodes: Sequence[Address]) -> bool:
@@ -124,56 +158,87 @@ def is_one_machine(nodes: Sequence[Address]) -> bool:
     return all(each.is_loopback for each in nodes) or len(nodes) > len({each.host for each in nodes}) == 1
 
 
-def assign_ports(
-    hosts: Sequence[Address], gateway: Address, *, uses_systemd: bool
-) -> tuple[list[Address], Address]:
-    """Returns the addresses of the nodes and the gateway. An omitted port follows the ports that are already
-    assigned on that host. Raises ValueError."""
-    taken: list[Address] = []
+class Ports:
+    """Assigns ports to new processes. An omitted port follows those that are already assigned on that host.
+    A gateway's host may be another name of any node's machine. All methods raise ValueError."""
 
-    def machine(address: Address) -> str:
-        return address.names[0]
+    def __init__(
+        self, *, uses_systemd: bool, nodes: Sequence[Node] = (), gateways: Sequence[Gateway] = ()
+    ) -> None:
+        """`nodes` and `gateways` exist already."""
+        self._uses_systemd = uses_systemd
+        self._nodes = [each.address for each in nodes]
+        self._gateways = [each.address for each in gateways]
+        self._node_metrics = [each.metrics for each in nodes]
+        self._gateway_metrics = [each.metrics for each in gateways]
 
-    def take(address: Address, count: int) -> Address:
-        used = [each.port for each in taken if machine(each) == machine(address)]
-        first = address.port or max(used, default=CLIENT_PORT - 1) + 1
+    def for_nodes(self, hosts: Sequence[Address]) -> list[Address]:
+        """Returns the client addresses of nodes."""
+        everyone = [*self._nodes, *hosts]
+        if len({each.is_loopback for each in everyone}) > 1:
+            raise ValueError(
+                "other machines cannot reach a loopback address; use one for all nodes or for none"
+            )
+        if self._uses_systemd and len({each.names[0] for each in everyone}) < len(everyone):
+            hint = "delete the directory of a removed member" if self._nodes else "--no-systemd"
+            raise ValueError(f"the systemd unit runs one node per machine; use distinct hosts, or {hint}")
+        for host in hosts:
+            used = _ports(self._served, host)
+            used |= _ports(self._gateways) if used and not self._uses_systemd else set()
+            self._nodes.append(self._take(host, 2, max(used, default=CLIENT_PORT - 1) + 1))
+            self._check_unprivileged(self._nodes[-1].port)
+        return self._nodes[-len(hosts) :]
+
+    def for_gateway(self, host: Address) -> Address:
+        """Returns the address of a gateway."""
+        default = HTTPS_PORT if self._uses_systemd else max(_ports(self._served)) + 1
+        self._gateways.append(self._take(host, 1, default))
+        return self._gateways[-1]
+
+    def for_metrics(self, first: int | None, node: Address | None = None) -> int:
+        """Returns the first unused port from `first`, or 0 if that is 0, for a node or else a gateway."""
+        if first is None:
+            first = self._nodes[0].port + METRICS_OFFSET
+            first -= 2 * METRICS_OFFSET if first + len(self._nodes) > PORT_MAX else 0
+        if not first:
+            return 0
+        self._check_unprivileged(first)
+        used = _ports([*self._served, *self._node_metrics], node)
+        used |= _ports([*self._gateways, *self._gateway_metrics])
+        port = next((each for each in range(first, PORT_MAX + 1) if each not in used), None)
+        if port is None:
+            raise ValueError(f"--metrics-port {first} leaves too few ports")
+        if node is None:
+            self._gateway_metrics.append(Address("127.0.0.1", port))
+        else:
+            self._node_metrics.append(Address(node.host, port))
+        return port
+
+    @property
+    def _served(self) -> list[Address]:
+        return [*self._nodes, *(each.peer for each in self._nodes), *self._gateways]
+
+    def _take(self, host: Address, count: int, default: int) -> Address:
+        used = _ports([*self._served, *self._node_metrics, *self._gateway_metrics], host)
+        first = host.port or default
+        while not host.port and not self._uses_systemd and not used.isdisjoint(range(first, first + count)):
+            first += 1
         for port in range(first, first + count):
             if port in used or port > PORT_MAX:
                 problem = "is used twice" if port in used else "is out of range"
                 raise ValueError(
-                    f"port {port} of {address.host} {problem}; a node takes PORT for clients and PORT+1 for "
+                    f"port {port} of {host.host} {problem}; a node takes PORT for clients and PORT+1 for "
                     "peers"
                 )
-            taken.append(Address(address.host, port))
-        return Address(address.host, first)
+        return Address(host.host, first)
 
-    if len({each.is_loopback for each in hosts}) > 1:
-        raise ValueError("other machines cannot reach a loopback address; use one for all nodes or for none")
-    if uses_systemd and len({machine(each) for each in hosts}) < len(hosts):
-        raise ValueError("the systemd unit runs one node per machine; use distinct hosts, or --no-systemd")
-    nodes = [take(each, 2) for each in hosts]
-    if uses_systemd and (lowest := min(each.port for each in nodes)) < UNPRIVILEGED_PORT_MIN:
-        raise ValueError(f"the systemd unit cannot bind port {lowest}; use {UNPRIVILEGED_PORT_MIN} or higher")
-    # The gateway's host may be another name of a node's machine.
-    default = HTTPS_PORT if uses_systemd else max(each.port for each in taken) + 1
-    return nodes, take(Address(gateway.host, gateway.port or default), 1)
+    def _check_unprivileged(self, port: int) -> None:
+        if self._uses_systemd and port < UNPRIVILEGED_PORT_MIN:
+            raise ValueError(
+                f"the systemd unit cannot bind port {port}; use {UNPRIVILEGED_PORT_MIN} or higher"
+            )
 
 
-def assign_metrics_ports(nodes: Sequence[Address], gateway: Address, first: int | None) -> list[int]:
-    """Returns the metrics ports of the nodes, then of the gateway: on each machine, the unused ports from
-    `first`, or none if that is 0. Raises ValueError."""
-    if first is None:
-        first = nodes[0].port + METRICS_OFFSET
-        first -= 2 * METRICS_OFFSET if first + len(nodes) > PORT_MAX else 0
-    if not first:
-        return [0] * (len(nodes) + 1)
-    taken = [gateway, *nodes, *(each.peer for each in nodes)]
-    ports = []
-    for address in (*nodes, None):  # the gateway's host may be another name of any node's machine
-        used = {each.port for each in taken if address is None or each.names == address.names}
-        port = next((each for each in range(first, PORT_MAX + 1) if each not in used), None)
-        if port is None:
-            raise ValueError(f"--metrics-port {first} leaves too few ports")
-        ports.append(port)
-        taken.append(Address((address or gateway).host, port))
-    return ports
+def _ports(addresses: Sequence[Address], machine: Address | None = None) -> set[int]:
+    """Returns the ports on one machine, or on all."""
+    return {each.port for each in addresses if machine is None or each.names == machine.names}

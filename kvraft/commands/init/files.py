@@ -1,19 +1,21 @@
-"""Writes the directory of a new deployment. `kvraft certs` can renew its certificates in place."""
+"""Writes the directories of a deployment. `kvraft certs` can renew their certificates in place."""
 
 from __future__ import annotations
 
 import json
 import shlex
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from importlib import resources
 from pathlib import Path
 
-from kvraft.commands.init.deployment import BACKUP_KEY, Address, Deployment
+from kvraft.commands.init.deployment import BACKUP_KEY, Deployment, Gateway, Node, endpoints_of
 from kvraft.commands.init.secrets import Secrets
 from kvraft.config.settings import environment_variable
 from kvraft.tls.authority import NODE_FILES, Authorities
 
+POLICY = "policy.toml"
+_INITIAL_AUTH = "initial-auth.json"
 _ETC = Path("/etc/kvraft")
 _CREDENTIALS = Path("/run/credentials/kvraft-gateway.service")
 """Where the gateway's unit copies its PEM files."""
@@ -31,26 +33,32 @@ streams_max = 100
 
 def write(deployment: Deployment, secrets: Secrets) -> None:
     """Fills a missing or empty directory, and leaves it empty on failure. Raises OSError, TlsError."""
-    directory = deployment.directory
+    directory, endpoints = deployment.directory, endpoints_of(deployment.nodes)
+    shared = {"require_auth": True, "log_format": "json" if deployment.uses_systemd else None}
+    settings: dict[str, object] = {
+        "cluster_name": deployment.cluster_name,
+        **shared,
+        "media_store": deployment.media_store or None,
+        "backup_directory": deployment.backup_directory,
+    }
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     (directory / "admin").mkdir(mode=0o700)  # fails if another run has begun here
     try:
         authorities = Authorities.create(directory, deployment.cluster_name)
         _write(directory / BACKUP_KEY, secrets.backup_key)
-        for node_id, address in enumerate(deployment.nodes, 1):
-            _write_node(deployment, authorities.certify_node(node_id, address.names), node_id, address)
-            _write(directory / f"node{node_id}" / BACKUP_KEY, secrets.backup_key)
-            _write(
-                directory / f"node{node_id}/initial-auth.json",
-                json.dumps(secrets.initial_auth, indent=2) + "\n",
-            )
-        authorities.certify_caller("gateway", hosts=deployment.gateway.names if deployment.uses_https else ())
-        _write_gateway(deployment, directory / "gateway")
+        copies = {
+            BACKUP_KEY: secrets.backup_key.encode(),
+            _INITIAL_AUTH: f"{json.dumps(secrets.initial_auth, indent=2)}\n".encode(),
+        }
+        for node in deployment.nodes:
+            write_node(authorities, node, settings, copies, founders=deployment.nodes)
+        settings = {"endpoints": endpoints, **shared, "allow_origin": list(deployment.origins)}
+        write_gateway(authorities, deployment.gateway, settings, {POLICY: _POLICY.encode()})
         for role, token in secrets.tokens.items():
             tls, token_file = authorities.certify_caller(role), directory / role / "token"
             _write(token_file, token)
             variables = {
-                "endpoints": deployment.endpoints,
+                "endpoints": endpoints,
                 "ca_file": tls.ca_file,
                 "cert_file": tls.cert_file,
                 "key_file": tls.key_file,
@@ -58,7 +66,7 @@ def write(deployment: Deployment, secrets: Secrets) -> None:
             }
             _write(directory / role / "env", _environment(variables, "export "))
         if secrets.signing_key is not None:
-            _write(directory / "service" / "issuer-key.pem", secrets.signing_key.decode())
+            _write(directory / "service" / "issuer-key.pem", secrets.signing_key)
         if not deployment.uses_systemd:
             Path(deployment.backup_directory).mkdir(mode=0o700, parents=True, exist_ok=True)
     except BaseException:
@@ -67,61 +75,81 @@ def write(deployment: Deployment, secrets: Secrets) -> None:
         raise
 
 
-def _write_node(deployment: Deployment, directory: Path, node_id: int, address: Address) -> None:
-    """With systemd, all nodes have the same kvraft.toml, so that a node that joins later can copy it."""
-    installed = deployment.uses_systemd
-    own: dict[str, object] = {
-        "node_id": node_id,
-        "initial_auth_file": (_ETC if installed else directory) / "initial-auth.json",
+def write_node(
+    authorities: Authorities,
+    node: Node,
+    shared: Mapping[str, object],
+    copies: Mapping[str, bytes],
+    *,
+    founders: Sequence[Node] = (),
+    invitation: str | None = None,
+) -> None:
+    """Writes the directory of one of the `founders` of a cell, or of a node with an `invitation`.
+
+    Its own settings override the `shared` ones. With systemd they are in node.env, so that all founders have
+    the same kvraft.toml. `copies` are further files, by name. Raises OSError, TlsError.
+    """
+    directory = authorities.certify_node(node.id, node.address.names, cell=node.cell)
+    installed, address = node.uses_systemd, node.address
+    home, is_wildcard = _ETC if installed else directory, address.listen != str(address)
+    own = {
+        "node_id": None if invitation else node.id,
+        "join": invitation,
+        "initial_auth_file": home / _INITIAL_AUTH if _INITIAL_AUTH in copies else None,
+        "client_address": address.listen if is_wildcard else None,
+        "peer_address": address.peer.listen if is_wildcard else None,
+        "ops_address": node.metrics.listen_http if node.metrics_port else None,
     }
-    if address.listen != str(address):
-        own |= {"client_address": address.listen, "peer_address": address.peer.listen}
-    if port := deployment.metrics_ports[node_id - 1]:
-        own["ops_address"] = Address(address.host, port).listen_http
     settings = {
-        "cluster_name": deployment.cluster_name,
-        **({} if installed else own),
+        **shared,
+        **(dict.fromkeys(own) if installed else own),
+        "cell": node.cell or None,
         "data_dir": "/var/lib/kvraft" if installed else directory / "data",
-        "require_auth": True,
-        "local_socket": deployment.admin_socket(node_id),
+        "local_socket": node.admin_socket,
+        **({"backup_key_file": home / BACKUP_KEY} if BACKUP_KEY in copies else {}),
         **{key: (_ETC / "tls" if installed else directory) / name for key, name in NODE_FILES.items()},
-        "media_store": deployment.media_store or None,
-        "backup_directory": deployment.backup_directory,
-        "backup_key_file": (_ETC if installed else directory) / BACKUP_KEY,
-        "log_format": "json" if installed else None,
+        "initial_members": None,
     }
     members = "".join(
-        f'  {{ id = {number}, client_address = "{each}", peer_address = "{each.peer}" }},\n'
-        for number, each in enumerate(deployment.nodes, 1)
+        f'  {{ id = {each.id}, client_address = "{each.address}", peer_address = "{each.address.peer}" }},\n'
+        for each in founders
     )
-    text = f"{_SEE.format('serve')}{_toml(settings)}initial_members = [\n{members}]\n"
+    text = _SEE.format("serve") + _toml(settings) + (f"initial_members = [\n{members}]\n" if members else "")
     _write(directory / "kvraft.toml", text)
+    for name, data in copies.items():
+        _write(directory / name, data)
     if installed:
         _write(directory / "node.env", _environment(own))
         _copy_installer(directory, "kvraft.service", settings)
 
 
-def _write_gateway(deployment: Deployment, directory: Path) -> None:
-    """Its host is public, so it serves metrics only on loopback."""
-    tls = _CREDENTIALS if deployment.uses_systemd else directory
-    metrics_port = deployment.metrics_ports[-1]
+def write_gateway(
+    authorities: Authorities,
+    gateway: Gateway,
+    shared: Mapping[str, object],
+    copies: Mapping[str, bytes],
+    other_hosts: Sequence[str] = (),
+) -> None:
+    """Like `write_node`. Its certificate also names `other_hosts`."""
+    directory, installed = gateway.directory, gateway.uses_systemd
+    hosts = list(dict.fromkeys([*gateway.address.names, *other_hosts])) if gateway.uses_https else []
+    authorities.certify_caller(directory.name, hosts=hosts)
+    tls = _CREDENTIALS if installed else directory
     settings = {
-        "listen": deployment.gateway.listen_http,
-        "endpoints": deployment.endpoints,
-        "require_auth": True,
-        "allow_origin": list(deployment.origins),
-        "policy_file": (_ETC if deployment.uses_systemd else directory) / "policy.toml",
-        "metrics_address": f"127.0.0.1:{metrics_port}" if metrics_port else None,
-        "tls_cert_file": tls / "server.pem" if deployment.uses_https else None,
-        "tls_key_file": tls / "server-key.pem" if deployment.uses_https else None,
+        **shared,
+        "listen": gateway.address.listen_http,
+        "metrics_address": gateway.metrics if gateway.metrics_port else None,
+        **({"policy_file": (_ETC if installed else directory) / POLICY} if POLICY in copies else {}),
+        "tls_cert_file": tls / "server.pem" if gateway.uses_https else None,
+        "tls_key_file": tls / "server-key.pem" if gateway.uses_https else None,
         "ca_file": tls / "ca.pem",
         "cert_file": tls / "client.pem",
         "key_file": tls / "client-key.pem",
-        "log_format": "json" if deployment.uses_systemd else None,
     }
     _write(directory / "gateway.toml", _SEE.format("gateway") + _toml(settings))
-    _write(directory / "policy.toml", _POLICY)
-    if deployment.uses_systemd:
+    for name, data in copies.items():
+        _write(directory / name, data)
+    if installed:
         _write(directory / "gateway.env", f"FLAGS=--config {_ETC}/gateway.toml\n")
         _copy_installer(directory, "kvraft-gateway.service", {})
 
@@ -148,10 +176,12 @@ def _toml(settings: Mapping[str, object]) -> str:
 
 def _environment(settings: Mapping[str, object], prefix: str = "") -> str:
     return "".join(
-        f"{prefix}{environment_variable(key)}={shlex.quote(str(value))}\n" for key, value in settings.items()
+        f"{prefix}{environment_variable(key)}={shlex.quote(str(value))}\n"
+        for key, value in settings.items()
+        if value is not None
     )
 
 
-def _write(path: Path, text: str, mode: int = 0o600) -> None:
+def _write(path: Path, data: str | bytes, mode: int = 0o600) -> None:
     path.touch(mode, exist_ok=False)
-    path.write_text(text, "utf-8")
+    path.write_bytes(data.encode() if isinstance(data, str) else data)

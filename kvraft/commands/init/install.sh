@@ -21,12 +21,15 @@ fail() {
 }
 
 if [ -e kvraft.toml ]; then
-  unit=kvraft.service tls=/etc/kvraft/tls owner=kvraft files="kvraft.toml node.env initial-auth.json backup.key"
+  unit=kvraft.service tls=/etc/kvraft/tls owner=kvraft files="kvraft.toml node.env" optional="initial-auth.json backup.key"
   backups=$(sed -n 's/^backup_directory *= *"\([^"]*\)".*/\1/p' kvraft.toml)
   [ -z "$(ls -A /var/lib/kvraft 2> /dev/null)" ] || fail "/var/lib/kvraft already contains data"
 else
-  unit=kvraft-gateway.service tls=/etc/kvraft/gateway-tls owner=root files="gateway.toml gateway.env policy.toml"
+  unit=kvraft-gateway.service tls=/etc/kvraft/gateway-tls owner=root files="gateway.toml gateway.env" optional=policy.toml
 fi
+for file in $optional; do
+  [ ! -e "$file" ] || files="$files $file"
+done
 [ -x /opt/kvraft/bin/kvraft ] || fail "/opt/kvraft/bin/kvraft is missing: install kvraft on this machine first"
 targets="$tls /etc/systemd/system/$unit"
 for file in $files; do

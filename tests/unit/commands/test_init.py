@@ -20,6 +20,7 @@ from kvraft.process import exit_codes
 from kvraft.proxy.policy import read_policy
 from kvraft.server import initial_auth
 from kvraft.storage.data_directory import DataDirectory
+from kvraft.tls.authority import hosts_of
 from tests.docs.systemd_hosts import Hosts
 
 LOCAL = ("localhost",) * 3
@@ -163,6 +164,87 @@ def test_a_failed_installation_can_be_retried_and_a_complete_one_is_kept(tmp_pat
     assert list(temporary.iterdir()) == []
 
 
+def test_a_cell_and_a_gateway_get_the_edited_settings_and_unused_ports(tmp_path: Path) -> None:
+    directory = tmp_path / "chat"
+    init(directory, "localhost", "--gateway=chat.example.org", "--allow-origin=https://app")
+    with (directory / "node1/kvraft.toml").open("a") as file:
+        file.write('STATE_QUOTA_BYTES = "1GiB"\n')
+    (directory / "gateway/policy.toml").write_text("streams_max = 7\n")
+    before = contents(directory)
+    assert (
+        "kvctl cell add 1 localhost:7005 localhost:7007" in init(directory, "--add=cell", *LOCAL[:2]).output
+    )
+    assert "https://other.example.org:7008" in init(directory, "--add=gateway", "other.example.org").output
+    assert "kvctl cell add 2 localhost:7010" in init(directory, "--add=cell", "localhost").output
+    assert before.items() <= contents(directory).items()
+
+    own = directory / "cell1/node2"
+    config, _ = load_config(file=own / "kvraft.toml", environment={}, flags={})
+    assert (config.cell, config.node_id, config.ops_address) == (1, 2, "localhost:9604")
+    assert (config.data_dir, config.tls_cert_file) == (own / "data", own / "server.pem")
+    assert (config.state_quota_bytes, config.require_auth, config.initial_auth_file) == (1 << 30, True, None)
+    assert (config.backup_directory, config.backup_key_file) == (directory / "backups", own / "backup.key")
+    assert config.backup_key_file.read_bytes() == before[directory / "backup.key"]
+    gateway = tomllib.loads((directory / "gateway2/gateway.toml").read_text())
+    assert gateway["endpoints"] == "localhost:7001,localhost:7004,localhost:7006"
+    assert (gateway["allow_origin"], read_policy(Path(gateway["policy_file"])).streams_max) == (
+        ["https://app"],
+        7,
+    )
+    assert hosts_of(Path(gateway["tls_cert_file"])) == ["other.example.org", "chat.example.org"]
+
+    certificate = (own / "server.pem").read_bytes()
+    CliRunner().invoke(main, ["certs", "node", str(directory), "--cell=1", "--id=2", "--host=localhost"])
+    assert (own / "server.pem").read_bytes() != certificate
+
+
+@pytest.mark.needs("tar")
+def test_an_added_cell_and_gateway_can_be_installed(tmp_path: Path) -> None:
+    directory, hosts = tmp_path / "chat", Hosts(tmp_path / "hosts")
+    init(directory, "10.0.0.1")
+    environment = os.environ | {"PATH": f"{hosts.programs}:{os.environ['PATH']}"}
+    for kind, host in (("cell", "10.0.1.1"), ("gateway", "10.0.2.2")):
+        (line,) = (
+            each for each in init(directory, "--add", kind, host).output.splitlines() if "root@" in each
+        )
+        subprocess.run(line.split(), env=environment, check=True)
+    etc = tmp_path / "hosts/10.0.1.1/etc/kvraft"
+    variables = dict(each.split("=") for each in (etc / "node.env").read_text().split())
+    config, _ = load_config(file=etc / "kvraft.toml", environment=variables, flags={})
+    assert (config.cell, config.client_address, config.ops_address) == (1, "10.0.1.1:7001", "10.0.1.1:9601")
+    assert stat.S_IMODE((tmp_path / "hosts/10.0.2.2/etc/kvraft/policy.toml").stat().st_mode) == 0o644
+
+
+@pytest.mark.parametrize(
+    ("words", "problem"),
+    [
+        ("--add=cell b a", "one node per machine"),
+        ("--add=node a", "delete the directory of a removed member"),
+        ("--add=node localhost", "cannot reach a loopback address"),
+        ("--add=node b c", "takes one HOST"),
+        ("--add=node b --cell=1", "no node of cell 1"),
+        ("--add=cell b --cell=0", "cell 0 already exists"),
+        ("--add=cell b --issuer=login", "--issuer cannot be used with --add"),
+        ("--add=gateway b --cell=1", "--cell cannot be used with --add"),
+        ("--add=gateway a", "port 443 of a is used twice"),
+        ("b --cell=1", "--cell needs --add"),
+    ],
+)
+def test_a_bad_addition_writes_nothing(tmp_path: Path, words: str, problem: str) -> None:
+    init(tmp_path / "chat", "a")
+    before = sorted(tmp_path.rglob("*"))
+    result = init(tmp_path / "chat", *words.split())
+    assert (result.exit_code, problem in result.output) == (exit_codes.USAGE, True), result.output
+    assert sorted(tmp_path.rglob("*")) == before
+
+
+def test_an_addition_names_a_missing_or_damaged_deployment(tmp_path: Path) -> None:
+    assert "is not a deployment" in init(tmp_path / "chat", "--add=cell", "b").output
+    init(tmp_path / "chat", "a")
+    (tmp_path / "chat/node1/node.env").write_text("")
+    assert "node1/kvraft.toml lacks 'node_id'" in init(tmp_path / "chat", "--add=cell", "b").output
+
+
 def test_only_a_new_node_needs_the_initial_auth_file(tmp_path: Path) -> None:
     init(tmp_path / "chat", "localhost")
     (tmp_path / "chat/node1/initial-auth.json").unlink()
@@ -222,7 +304,7 @@ def test_a_failed_write_can_be_retried(tmp_path: Path, monkeypatch: pytest.Monke
         raise OSError("No space left on device")
 
     with monkeypatch.context() as patch:
-        patch.setattr(files, "_write_gateway", fail)
+        patch.setattr(files, "write_gateway", fail)
         assert "No space left" in init(tmp_path / "chat", "localhost").output
     assert init(tmp_path / "chat", "localhost").exit_code == 0
 

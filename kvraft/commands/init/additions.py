@@ -1,0 +1,215 @@
+"""`kvraft init --add`: a further cell, node or gateway.
+
+The directory is the only record of a deployment. A new process gets the settings of an existing one, so that
+an operator's edits carry over. No existing file changes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+import shutil
+import tomllib
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+from kvraft.api import text_files
+from kvraft.api.addresses import parse_address
+from kvraft.api.invitation import Invitation
+from kvraft.api.shards import CELL_ID_MAX
+from kvraft.client import Client, KvraftError
+from kvraft.commands.init import files
+from kvraft.commands.init.deployment import BACKUP_KEY, Address, Gateway, Node, Ports, endpoints_of
+from kvraft.config.values import FORMER_KEYS
+from kvraft.tls.authority import Authorities, hosts_of, node_directory
+from kvraft.tls.files import TlsFiles
+
+_TIMEOUT_S = 30.0
+
+
+class Existing:
+    """The directory of a deployment. After a ValueError or OSError from any method, it is unchanged."""
+
+    def __init__(self, directory: Path, metrics_port: int | None) -> None:
+        """`metrics_port` is the first one for new processes; None: as for the existing nodes."""
+        self._directory = directory
+        found = (*directory.glob("node*/kvraft.toml"), *directory.glob("cell*/node*/kvraft.toml"))
+        self._nodes = sorted(map(_read_node, found), key=lambda each: (each.cell, each.id))
+        if not self._nodes:
+            raise ValueError(
+                f"{directory} is not a deployment from `kvraft init`: it has no nodeN/kvraft.toml"
+            )
+        self._gateways = [_read_gateway(each) for each in sorted(directory.glob("gateway*/gateway.toml"))]
+        self._authorities = Authorities(directory)
+        self._uses_systemd = self._nodes[0].uses_systemd
+        self._ports = Ports(uses_systemd=self._uses_systemd, nodes=self._nodes, gateways=self._gateways)
+        lowest = min(filter(None, (each.metrics_port for each in self._nodes)), default=0)
+        self._metrics_port = lowest if metrics_port is None else metrics_port
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        """Those of the first node, which a new cell copies."""
+        return _read_toml(self._nodes[0].directory / "kvraft.toml")
+
+    def add_cell(self, hosts: Sequence[Address], cell: int | None) -> list[Node]:
+        """Writes the founders of a cell, by default the next one."""
+        cell = self._nodes[-1].cell + 1 if cell is None else cell
+        if self._of_cell(cell) or not 0 < cell <= CELL_ID_MAX:
+            raise ValueError(f"cell {cell} already exists or is out of range; choose another with --cell")
+        nodes = [
+            self._node(number, each, cell) for number, each in enumerate(self._ports.for_nodes(hosts), 1)
+        ]
+        copies = _copies(self._nodes[0].directory, BACKUP_KEY)
+        with _creating(nodes[0].directory.parent):
+            for node in nodes:
+                files.write_node(self._authorities, node, self.settings, copies, founders=nodes)
+        return nodes
+
+    def add_node(self, host: Address, cell: int) -> Node:
+        """Adds a member to the running cell, which assigns its ID, and writes its directory."""
+        if not (members := self._of_cell(cell)):
+            raise ValueError(f"{self._directory} has no node of cell {cell}")
+        (address,) = self._ports.for_nodes([host])
+        return asyncio.run(self._invite(self._node(0, address, cell), members))
+
+    def add_gateway(self, host: Address) -> Gateway:
+        """Writes a gateway. It also lists the nodes of a second cell, to start while cell 0 is down."""
+        if not self._gateways:
+            raise ValueError(f"{self._directory} has no gateway/gateway.toml to copy")
+        model = self._gateways[0].directory
+        directories = (self._directory / f"gateway{number}" for number in count(2))
+        gateway = Gateway(
+            directory=next(each for each in directories if not each.exists()),
+            address=self._ports.for_gateway(host),
+            metrics_port=self._ports.for_metrics(self._metrics_port),
+            uses_systemd=self._uses_systemd,
+        )
+        cells = sorted({each.cell for each in self._nodes})[:2]
+        endpoints = endpoints_of([each for each in self._nodes if each.cell in cells])
+        settings = _read_toml(model / "gateway.toml") | {"endpoints": endpoints}
+        copies, hosts = _copies(model, files.POLICY), hosts_of(model / "server.pem")
+        with _creating(gateway.directory):
+            files.write_gateway(self._authorities, gateway, settings, copies, hosts)
+        return gateway
+
+    async def _invite(self, node: Node, members: Sequence[Node]) -> Node:
+        model, admin = members[0].directory, self._directory / "admin"
+        settings, copies = _read_toml(model / "kvraft.toml"), _copies(model, BACKUP_KEY)
+        tls = TlsFiles(
+            ca_file=admin / "ca.pem", cert_file=admin / "client.pem", key_file=admin / "client-key.pem"
+        )
+        async with Client(
+            endpoints_of(members), tls=tls, token=admin / "token", timeout_s=_TIMEOUT_S
+        ) as client:
+            try:
+                added = await client.cluster.add_member(str(node.address), str(node.address.peer))
+            except KvraftError as error:
+                raise ValueError(
+                    f"cannot add the member with the credentials in {admin}: {error}. If `kvctl member list` "
+                    "shows it, remove it before you retry"
+                ) from None
+            member_id = added.member.id
+            node = replace(
+                node, id=member_id, directory=node_directory(self._directory, member_id, node.cell)
+            )
+            try:
+                with _creating(node.directory):
+                    files.write_node(self._authorities, node, settings, copies, invitation=added.invitation)
+            except (ValueError, OSError) as error:
+                try:
+                    await client.cluster.remove_member(member_id)
+                except KvraftError:
+                    raise ValueError(f"{error}. Run `kvctl member remove {member_id}`") from None
+                raise
+        return node
+
+    def _of_cell(self, cell: int) -> list[Node]:
+        return [each for each in self._nodes if each.cell == cell]
+
+    def _node(self, node_id: int, address: Address, cell: int) -> Node:
+        return Node(
+            directory=node_directory(self._directory, node_id, cell),
+            address=address,
+            metrics_port=self._ports.for_metrics(self._metrics_port, address),
+            uses_systemd=self._uses_systemd,
+            id=node_id,
+            cell=cell,
+        )
+
+
+@contextmanager
+def _creating(directory: Path) -> Iterator[None]:
+    """Creates a directory that must not exist, and removes it on failure."""
+    directory.mkdir(mode=0o700)
+    try:
+        yield
+    except BaseException:
+        shutil.rmtree(directory)
+        raise
+
+
+def _copies(directory: Path, name: str) -> dict[str, bytes]:
+    """Returns a file that deployments of earlier releases lack."""
+    return {name: (directory / name).read_bytes()} if (directory / name).exists() else {}
+
+
+@contextmanager
+def _reading(file: Path) -> Iterator[None]:
+    try:
+        yield
+    except KeyError as error:
+        raise ValueError(f"{file} lacks {error}") from None
+    except (ValueError, TypeError) as error:
+        raise ValueError(f"{file}: {error}") from None
+
+
+def _read_toml(file: Path) -> dict[str, Any]:
+    with _reading(file):
+        table = tomllib.loads(text_files.read_text(file))
+    return {FORMER_KEYS.get(key.lower(), key.lower()): value for key, value in table.items()}
+
+
+def _read_node(file: Path) -> Node:
+    settings, variables = _read_toml(file), file.with_name("node.env")
+    with _reading(file):
+        for word in shlex.split(text_files.read_text(variables), comments=True) if variables.exists() else ():
+            name, _, value = word.partition("=")
+            settings[name.removeprefix("KVRAFT_").lower()] = value
+        if "join" in settings:
+            invitation = Invitation.decode(str(settings["join"]))
+            node_id, address = invitation.node_id, invitation.client_address
+        else:
+            node_id = int(settings["node_id"])
+            members = {each["id"]: each["client_address"] for each in settings["initial_members"]}
+            if (address := members.get(node_id, "")) == "":
+                raise ValueError(f"node {node_id} is not in initial_members")
+        return Node(
+            directory=file.parent,
+            address=Address.parse(str(address)),
+            metrics_port=_port(settings.get("ops_address")),
+            uses_systemd=variables.exists(),
+            id=node_id,
+            cell=int(settings.get("cell", 0)),
+        )
+
+
+def _read_gateway(file: Path) -> Gateway:
+    settings = _read_toml(file)
+    with _reading(file):
+        host, port = parse_address(settings["listen"])
+        if host in ("::", "0.0.0.0"):  # noqa: S104 - only its certificate has its name
+            host = next(iter(hosts_of(file.with_name("server.pem"))), host)
+        return Gateway(
+            directory=file.parent,
+            address=Address(host, port),
+            metrics_port=_port(settings.get("metrics_address")),
+            uses_systemd=file.with_name("gateway.env").exists(),
+        )
+
+
+def _port(address: str | None) -> int:
+    return 0 if address is None else parse_address(address)[1]

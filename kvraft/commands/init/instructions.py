@@ -1,0 +1,160 @@
+"""The output of `kvraft init`: a summary, and the commands to run next."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+
+from kvraft.commands.init.deployment import (
+    BACKUP_KEY,
+    Deployment,
+    Gateway,
+    Node,
+    endpoints_of,
+    is_one_machine,
+)
+from kvraft.commands.init.secrets import KEY_ID, Secrets
+
+_NO_MEDIA_STORE = "Media uploads need a shared store: set media_store in each kvraft.toml."
+
+
+class Instructions:
+    """Shows paths in the directory as the user has spelled it."""
+
+    def __init__(self, shown: Path) -> None:
+        self._shown = shown
+
+    def for_deployment(self, deployment: Deployment, secrets: Secrets) -> str:
+        """Returns the text for a new deployment."""
+        steps = [*self._start([*deployment.nodes, deployment.gateway]), *self._kvctl("health --timeout 60")]
+        return _text(self._summary(deployment, secrets), self._backups(deployment), steps)
+
+    def for_cell(self, nodes: Sequence[Node], settings: Mapping[str, object]) -> str:
+        """Returns the text for a new cell, whose nodes have these settings."""
+        cell, peers = nodes[0].cell, " ".join(shlex.quote(str(each.address.peer)) for each in nodes)
+        summary = [
+            f"Created {self._path(nodes[0].directory.parent)} for cell {cell}.",
+            f"  Nodes:     {endpoints_of(nodes)}",
+            *_metrics(nodes),
+            *_node_warnings(nodes),
+            *_shared_storage(settings),
+        ]
+        commands = f"cell add {cell} {peers} --timeout 60", "shard plan -f plan.json", "shard apply plan.json"
+        return _text(summary, [*self._start(nodes), *self._kvctl(*commands)])
+
+    def for_node(self, node: Node, settings: Mapping[str, object]) -> str:
+        """Returns the text for a new member."""
+        summary = [
+            f"Added node {node.id} to cell {node.cell}, and created {self._path(node.directory)}.",
+            f"  Node:      {node.address}",
+            *_metrics([node]),
+            *_node_warnings([node]),
+            *_shared_storage(settings),
+            "It votes once it has caught up.",
+        ]
+        if not node.cell:
+            summary.append(
+                "Then add it to the endpoints of your services and gateways, and in the env files."
+            )
+        check = f"member list --endpoints {shlex.quote(str(node.address))} --timeout 60"
+        return _text(summary, [*self._start([node]), *self._kvctl(check)])
+
+    def for_gateway(self, gateway: Gateway) -> str:
+        """Returns the text for a further gateway."""
+        summary = [
+            f"Created {self._path(gateway.directory)}.",
+            f"  Gateway:   {gateway.url}",
+            *_metrics([gateway]),
+            *self._certificate(gateway),
+            "When it runs, add it to your load balancer or to the DNS name of the gateways.",
+        ]
+        return _text(summary, self._start([gateway]))
+
+    def _summary(self, deployment: Deployment, secrets: Secrets) -> Iterator[str]:
+        shown, name, count = self._shown, deployment.cluster_name, len(deployment.nodes)
+        yield f"Created {shown} for the cluster {name!r}. Keep it private: it has the CA keys."
+        yield f"  Nodes:     {endpoints_of(deployment.nodes)}"
+        yield f"  Gateway:   {deployment.gateway.url}"
+        yield from _metrics([*deployment.nodes, deployment.gateway])
+        yield f"  Back end:  certificate and token in {shown / 'service'}"
+        yield f"  Tokens:    expire on {secrets.expire_time:%Y-%m-%d}"
+        if secrets.signing_key is not None:
+            (issuer,) = secrets.initial_auth["issuers"]
+            claims = f"iss {issuer['name']!r}, aud {issuer['audience']!r}, kid {KEY_ID!r}"
+            yield f"  End users: sign JWTs with {shown / 'service' / 'issuer-key.pem'} (ES256, {claims})"
+        elif not secrets.initial_auth["issuers"]:
+            yield "  End users: cannot connect until you register a JWT issuer with `kvctl issuer set`"
+        yield from self._certificate(deployment.gateway)
+        if count > 1 and not deployment.media_store:
+            yield _NO_MEDIA_STORE
+        yield from _node_warnings(deployment.nodes)
+
+    def _certificate(self, gateway: Gateway) -> Iterator[str]:
+        if gateway.uses_https:
+            shown = self._path(gateway.directory)
+            yield f"Browsers need a publicly trusted certificate: replace {shown}/server*.pem."
+
+    def _backups(self, deployment: Deployment) -> Iterator[str]:
+        directory, key = deployment.backup_directory, self._shown / BACKUP_KEY
+        yield f"The nodes write an encrypted backup to {directory} every day. To survive their loss:"
+        yield f"  Key:    copy {key} to a password manager, away from the nodes and backups."
+        yield "          No backup can be restored without it."
+        if is_one_machine([each.address for each in deployment.nodes]) and not deployment.uses_systemd:
+            yield f"  Files:  copy {directory} to another machine regularly, for example with backup_command."
+        else:
+            yield f"  Files:  mount separate storage at {directory} on all nodes. Otherwise copy it from"
+            yield "          every node to another site regularly, for example with backup_command."
+
+    def _start(self, processes: Sequence[Node | Gateway]) -> Iterator[str]:
+        def path(process: Node | Gateway, name: str) -> str:
+            return shlex.quote(str(self._path(process.directory) / name))
+
+        if processes[0].uses_systemd:
+            yield "Install kvraft in /opt/kvraft on each machine, then run:"
+            yield from (f"  {path(each, 'install.sh')} root@{each.address.host}" for each in processes)
+            return
+        hosts = [each.address for each in processes if isinstance(each, Node)] or [processes[0].address]
+        yield f"Start each process{'' if is_one_machine(hosts) else ' on its host, from the same path'}:"
+        for each in processes:
+            if isinstance(each, Node):
+                yield f"  kvraft serve --config {path(each, 'kvraft.toml')} &"
+            else:
+                yield f"  kvraft gateway --config {path(each, 'gateway.toml')} &"
+
+    def _kvctl(self, *commands: str) -> list[str]:
+        return [
+            f"  . {shlex.quote(str(self._shown / 'admin/env'))}",
+            *(f"  kvctl {each}" for each in commands),
+        ]
+
+    def _path(self, directory: Path) -> Path:
+        return self._shown / directory.relative_to(self._shown.resolve())
+
+
+def _text(*sections: Iterable[str]) -> str:
+    return "\n\n".join(map("\n".join, sections))
+
+
+def _metrics(processes: Sequence[Node | Gateway]) -> Iterator[str]:
+    if processes[0].metrics_port:
+        targets = (
+            f"{each.metrics}{'' if isinstance(each, Node) else ' on the gateway'}" for each in processes
+        )
+        yield f"  Metrics:   {', '.join(targets)}"
+
+
+def _node_warnings(nodes: Sequence[Node]) -> Iterator[str]:
+    if nodes[-1].admin_socket is None:
+        yield "The path is too long for admin sockets: set local_socket in each kvraft.toml."
+    if (count := len(nodes)) % 2 == 0:
+        yield f"{count} nodes tolerate no more failures than {count - 1}; an odd number is recommended."
+
+
+def _shared_storage(settings: Mapping[str, object]) -> Iterator[str]:
+    if "backup_directory" in settings:
+        yield f"Mount or copy {settings['backup_directory']} as on the other nodes: it receives backups."
+    else:
+        yield "No backups are scheduled: set backup_directory and backup_key_file in each kvraft.toml."
+    if "media_store" not in settings:
+        yield _NO_MEDIA_STORE
