@@ -7,6 +7,9 @@ configured. Until then, `require_auth` keeps every node from serving clients.
 from __future__ import annotations
 
 import asyncio
+import base64
+import bisect
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -16,17 +19,20 @@ from google.protobuf import json_format
 from kvraft.api import text_files
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import DAY_MS, TOKEN_DAYS_MAX
+from kvraft.api.reasons import Reason
 from kvraft.config.settings import ServerConfig
 from kvraft.config.values import ConfigError
-from kvraft.internal.v1.command_pb2 import Command
+from kvraft.internal.v1.command_pb2 import Command, CommandBatch
 from kvraft.machine import features
 from kvraft.machine.caller import Caller
+from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Failed, ListResult
 from kvraft.machine.users.auth.rbac import BUILT_IN
 from kvraft.machine.users.core import keys
 from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
 from kvraft.node.sharing import CALLER
+from kvraft.rpc import jwks
 from kvraft.rpc.users.user_requests import check_command
 from kvraft.storage.data_directory import has_format
 from kvraft.v1.user_data_pb2 import UserDataCommand
@@ -79,7 +85,10 @@ def commands_of(document: Any) -> list[UserDataCommand]:
             raise ValueError(f"{section} must be a list")
         commands += [_command(section, entry) for entry in entries]
     _check_references(commands)
-    return [*commands, UserDataCommand(enable_auth={})]
+    _check_repeats(commands)
+    commands.append(UserDataCommand(enable_auth={}))
+    _rehearse(commands)
+    return commands
 
 
 def _command(section: str, entry: object) -> UserDataCommand:
@@ -106,12 +115,106 @@ def _check_references(commands: list[UserDataCommand]) -> None:
         raise ValueError("no token belongs to a principal with the role admin")
 
 
+def _subject(command: UserDataCommand) -> str:
+    """Returns what a command creates, in words. It is unique within a file."""
+    match command.WhichOneof(command.DESCRIPTOR.oneofs[0].name):
+        case "update_role":
+            return f"the role {command.update_role.role.name!r}"
+        case "update_principal":
+            return f"the principal {command.update_principal.principal.name!r}"
+        case "update_issuer":
+            return f"the issuer {command.update_issuer.issuer.name!r}"
+        case "create_token":
+            return f"the token with the sha256 {base64.b64encode(command.create_token.sha256).decode()}"
+        case _:
+            return "enabling auth"
+
+
+def _check_repeats(commands: list[UserDataCommand]) -> None:
+    """Only one of two different definitions would take effect."""
+    firsts: dict[str, UserDataCommand] = {}
+    for command in commands:
+        if firsts.setdefault(_subject(command), command) != command:
+            raise ValueError(f"{_subject(command)} occurs twice with different values")
+
+
+def _rehearse(commands: list[UserDataCommand]) -> None:
+    """Applies the entry to an empty state in memory, so that every limit of the state machine is checked.
+    The time is just before the first token expires; `apply` checks the real time."""
+    tokens = [each.create_token for each in commands if each.HasField("create_token")]
+    time_ms = max(0, min(each.expire_time.ToMilliseconds() for each in tokens) - 1)
+    batch = CommandBatch(version=BATCH_VERSION, time_ms=time_ms, groups=[{"commands": [_entry(commands)]}])
+    (group,) = filter(None, Machine(_Rows()).apply(batch.SerializeToString(), 1))
+    result = group.answers[0].result
+    assert isinstance(result, ListResult)
+    for done, (command, answer) in enumerate(zip(commands, result.answers, strict=True)):
+        if not isinstance(failed := answer.result, Failed):
+            continue
+        if failed.reason is Reason.TOO_MUCH_WORK:
+            raise ValueError(
+                f"it is too large for one log entry: only about {done:,} of its {len(commands) - 1:,} "
+                "items fit. Remove some tokens, and add them with `kvctl token add` when the cluster runs"
+            )
+        owner = f" of {command.create_token.principal!r}" if command.HasField("create_token") else ""
+        problem = str(request_error(failed))
+        if failed.reason is Reason.TIME_NOT_AHEAD:
+            problem = f"all tokens must expire within the next {TOKEN_DAYS_MAX} days"
+        raise ValueError(f"{_subject(command)}{owner} would be refused: {problem}")
+
+
+class _Rows:
+    """A `StateTransaction` in memory."""
+
+    def __init__(self) -> None:
+        self._rows: dict[bytes, bytes] = {}
+        self._keys: list[bytes] = []
+
+    def get(self, key: bytes) -> bytes | None:
+        return self._rows.get(key)
+
+    def scan(
+        self, start: bytes, end: bytes | None, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        last = None if end is None else bisect.bisect_left(self._keys, end)
+        found = self._keys[bisect.bisect_left(self._keys, start) : last]
+        return ((key, self._rows[key]) for key in (reversed(found) if reverse else found))
+
+    def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
+        if previous is None:
+            bisect.insort(self._keys, key)
+        self._rows[key] = value
+
+    def delete(self, key: bytes, previous: bytes) -> None:  # noqa: ARG002 - the protocol names it
+        del self._rows[key]
+        self._keys.remove(key)
+
+
+def _entry(commands: list[UserDataCommand]) -> bytes:
+    return Command(list={"commands": [Command(user_data=each) for each in commands]}).SerializeToString()
+
+
+def _level_of(commands: list[UserDataCommand]) -> int:
+    """Returns the feature level that the commands need. `_ANONYMOUS` relies on the lower one."""
+    issuers = [each.update_issuer.issuer for each in commands if each.HasField("update_issuer")]
+    if any(each.additional_audiences or jwks.is_large(jwks.stored_keys(each.jwks)) for each in issuers):
+        return features.LARGE_KEY_SETS
+    return features.DURABLE_REVOCATION
+
+
 async def apply(node: Serving, commands: list[UserDataCommand]) -> None:
     """Returns once auth has been configured, by any node or administrator, or the commands have failed."""
     CALLER.set(_ANONYMOUS)
-    entry = Command(list={"commands": [Command(user_data=each) for each in commands]}).SerializeToString()
+    entry, level, has_warned = _entry(commands), _level_of(commands), False
     while node.state.get(keys.AUTH) is None:
-        if node.knows_all_committed and node.members.level >= features.LATEST:
+        if 0 < node.members.level < level and not has_warned:
+            has_warned = True
+            _log.warning(
+                "initial_auth_file is not applied yet",
+                error=f"it needs feature level {level}, and the cluster is at {node.members.level}. "
+                "Clients are refused until you run `kvctl upgrade finalize` over local_socket, or restart "
+                "without initial_auth_file and require_auth",
+            )
+        if node.knows_all_committed and node.members.level >= level:
             if problem := _expiry_problem(commands, node.time_ms()):
                 _log.error("initial_auth_file was not applied", problem=problem)
                 return

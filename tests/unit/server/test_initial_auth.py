@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import time
 from dataclasses import replace
 from datetime import timedelta
@@ -23,10 +24,10 @@ SECRETS = generate(timedelta(days=1), None)
 COMMANDS = initial_auth.commands_of(SECRETS.initial_auth)
 
 
-def new_leader(*, days_later: int = 0) -> LaggingNode:
+def new_leader(*, days_later: int = 0, level: int = features.LATEST) -> LaggingNode:
     node = LaggingNode()
-    node.wall_ms, node.told.feature_level = int(time.time() + days_later * 86_400) * 1_000, features.LATEST
-    node.roster.configuration = replace(node.members, level=features.LATEST)
+    node.wall_ms, node.told.feature_level = int(time.time() + days_later * 86_400) * 1_000, level
+    node.roster.configuration = replace(node.members, level=level)
     node.lead()
     return node
 
@@ -53,5 +54,68 @@ def test_a_file_with_expired_tokens_can_still_be_corrected() -> None:
             await initial_auth.apply(node, COMMANDS)
         assert "the token of root expires at" in lines[-1]["problem"]
         assert node.state.get(keys.AUTH) is None
+
+    asyncio.run(story())
+
+
+def token(principal: str, number: int, **fields: str) -> dict[str, str]:
+    digest = base64.b64encode(number.to_bytes(32, "little")).decode()
+    return SECRETS.initial_auth["tokens"][0] | {"principal": principal, "sha256": digest, **fields}
+
+
+def services(count: int) -> dict[str, list]:
+    return {
+        "principals": [{"name": f"s{each}", "roles": ["service"]} for each in range(count)],
+        "tokens": [token(f"s{each}", each) for each in range(count)],
+    }
+
+
+def extended(**sections: list) -> dict[str, list]:
+    return {name: [*entries, *sections.get(name, ())] for name, entries in SECRETS.initial_auth.items()}
+
+
+@pytest.mark.parametrize(
+    ("sections", "problem"),
+    [
+        (services(350), "too large for one log entry"),
+        ({"tokens": [token("root", each) for each in range(4)]}, "of 'root' would be refused: .*limit of 4"),
+        ({"tokens": [token("root", 1), token("chat-service", 1)]}, "sha256 AQA.* occurs twice"),
+        ({"tokens": [token("root", 1, expire_time="2999-01-01T00:00:00Z")]}, "within the next 366 days"),
+        ({"principals": [{"name": "chat-service", "roles": ["viewer"]}]}, "'chat-service' occurs twice"),
+        (
+            {"roles": [SECRETS.initial_auth["roles"][0] | {"name": f"r{each}"} for each in range(100)]},
+            "'r99' would be refused: .*limit of 100",
+        ),
+    ],
+)
+def test_a_file_that_would_be_applied_in_part_is_refused(sections: dict[str, list], problem: str) -> None:
+    with pytest.raises(ValueError, match=problem):
+        initial_auth.commands_of(extended(**sections))
+
+
+@pytest.mark.parametrize("level", [2, 3, features.LATEST])
+def test_a_large_file_is_applied_whole_without_finalizing_an_upgrade(level: int) -> None:
+    async def story() -> None:
+        node = new_leader(level=level)
+        await asyncio.wait_for(
+            initial_auth.apply(node, initial_auth.commands_of(extended(**services(250)))), 60
+        )
+        assert (rbac.is_enabled(node.state), len(list(node.state.scan(*keys.TOKENS)))) == (True, 252)
+
+    asyncio.run(story())
+
+
+def test_waiting_for_a_feature_level_is_logged() -> None:
+    async def story() -> None:
+        node, issuer = new_leader(level=2), {"name": "login", "audience": "a", "additional_audiences": ["b"]}
+        commands = initial_auth.commands_of(generate(timedelta(days=1), issuer).initial_auth)
+        with capture_logs() as lines:
+            applying = asyncio.create_task(initial_auth.apply(node, commands))
+            await asyncio.sleep(0)
+        assert "needs feature level 3, and the cluster is at 2" in lines[-1]["error"]
+        assert node.state.get(keys.AUTH) is None
+        node.roster.configuration = replace(node.members, level=3)
+        await applying
+        assert rbac.is_enabled(node.state)
 
     asyncio.run(story())
