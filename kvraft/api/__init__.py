@@ -12,6 +12,7 @@ Modules:
     authorization  request metadata that carries credentials
     relay          calls from the admin socket to other nodes
     addresses      parsing and checking network addresses
+    origins        web origins as browsers spell them
     invitation     the value with which a new node joins a cluster
     media_uris     the URIs of media files
     receipts       the event that replaces missed read receipts

@@ -10,7 +10,16 @@ MILLISECONDS = {"w": 604_800_000, "d": 86_400_000, "h": 3_600_000, "m": 60_000, 
 SIZE_PREFIXES = "KMGT"
 
 _NUMBER = r"[0-9]{1,20}(?:\.[0-9]{1,9})?"
-_DURATION_PART = re.compile(rf"({_NUMBER}) ?(ms|[wdhms])")
+_DURATION_PART = re.compile(rf"({_NUMBER}) ?([A-Za-z]+) *")
+_UNIT_NAMES = {
+    "w": "w wk wks week weeks",
+    "d": "d day days",
+    "h": "h hr hrs hour hours",
+    "m": "m min mins minute minutes",
+    "s": "s sec secs second seconds",
+    "ms": "ms msec msecs millisecond milliseconds",
+}
+_UNITS = {name: MILLISECONDS[unit] for unit, names in _UNIT_NAMES.items() for name in names.split()}
 _SIZE = re.compile(rf"({_NUMBER}) ?(?:([kmgt])(i?))?b?", re.IGNORECASE | re.ASCII)
 
 
@@ -26,11 +35,13 @@ def parse_size(text: str) -> Decimal:
 
 
 def parse_duration_ms(text: str, *, default_unit: str) -> Decimal:
-    """Returns the milliseconds of a duration such as `90m` or `1d12h`, or of a plain number of
-    `default_unit`. Raises ValueError."""
-    parts = text + default_unit if re.fullmatch(_NUMBER, text) else text
-    if not parts or _DURATION_PART.sub("", parts):
+    """Returns the milliseconds of a duration such as `90m`, `1d12h`, `1H 30M` or `2 days`, or of a plain
+    number of `default_unit`. Raises ValueError."""
+    spelled = text + default_unit if re.fullmatch(_NUMBER, text) else text
+    parts = _DURATION_PART.findall(spelled)
+    units = [unit for _, unit in parts]
+    if not parts or _DURATION_PART.sub("", spelled) or any(unit.lower() not in _UNITS for unit in units):
         raise ValueError(f"{text!r} is not a duration such as 30s, 15m, 12h, 7d or 2w")
-    return Decimal(
-        sum(Decimal(number) * MILLISECONDS[unit] for number, unit in _DURATION_PART.findall(parts))
-    )
+    if "M" in units and all(_UNITS[each.lower()] != _UNITS["h"] for each in units[: units.index("M")]):
+        raise ValueError(f"{text!r} is not a duration: M could mean months, so write m for minutes, or use d")
+    return Decimal(sum(Decimal(number) * _UNITS[unit.lower()] for number, unit in parts))

@@ -4,18 +4,33 @@ from __future__ import annotations
 
 import math
 import sys
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
+import structlog
 
+from kvraft.api import origins
 from kvraft.api.addresses import AddressError, listen
 from kvraft.gateway.config_file import config_option
 from kvraft.process import exit_codes, signals
 from kvraft.process.usage import refuse
 from kvraft.proxy.web import begin, web_flags
 from kvraft.tls.files import TlsError, WatchedFiles
+
+
+def allowed_origins(texts: Sequence[str]) -> tuple[str, ...]:
+    """Returns the origins as browsers send them. An invalid one is logged but does not stop the gateway,
+    because earlier releases started with it."""
+    allowed = []
+    for text in origins.split(texts):
+        try:
+            allowed.append(origins.normalize(text))
+        except ValueError as error:
+            structlog.get_logger(__name__).error("--allow-origin is ignored", problem=str(error))
+    return tuple(allowed)
 
 
 @click.command()
@@ -96,6 +111,7 @@ def gateway(*, workers: int, stop_at_eof: bool, **flags: Any) -> None:
     flags["connections_max"] = math.ceil(flags["connections_max"] / workers)
     settings = GatewaySettings(**flags)
     begin(settings)
+    settings = replace(settings, origins=allowed_origins(settings.origins))
     try:
         WatchedFiles(settings.shown)  # the parent checks everything, so that an error is printed once
         app = application(settings)

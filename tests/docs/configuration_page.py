@@ -27,7 +27,8 @@ names the file; unknown keys in it are rejected. In `KVRAFT_INITIAL_MEMBERS`, se
 
 Sizes take the units `KB`, `MB`, `GB`, `TB`, `KiB`, `MiB`, `GiB` and `TiB`, and durations `ms`, `s`, `m`, `h`,
 `d` and `w`: `state_quota_bytes = "200GiB"`, `--backup-interval-ms 1d12h`. A plain number has the unit in the
-setting's name.
+setting's name. Units of time may be in upper case or spelled out, as in `24H` and `1h 30min`. A lone `M` is
+refused as ambiguous.
 
 SIGHUP reloads the settings marked *reloadable*; the others need a restart.
 [Operating a node](../operating/operations.md#configuration) has an example file and describes validation.

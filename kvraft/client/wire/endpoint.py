@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
+from pathlib import Path
 from typing import TypeVar
 
 import grpc
@@ -37,7 +39,8 @@ def parse_endpoints(given: str | Sequence[str], *, encrypted: bool = False) -> t
         why = "TLS is configured" if encrypted else "no CA certificate is configured (tls, --ca-file)"
         raise ValueError(f"{text!r}: cannot use {other} because {why}")
     endpoints = tuple(
-        part.strip().removeprefix(scheme).removesuffix("/") for part in text_files.split_list(text) or [""]
+        absolute(part.strip().removeprefix(scheme).removesuffix("/"))
+        for part in text_files.split_list(text) or [""]
     )
     for endpoint in endpoints:
         if is_local(endpoint):
@@ -48,6 +51,14 @@ def parse_endpoints(given: str | Sequence[str], *, encrypted: bool = False) -> t
         if ":" in host and not (host.startswith("[") and host.endswith("]")):
             raise ValueError(f"{endpoint!r} is not an endpoint: write an IPv6 address as [address]:port")
     return endpoints
+
+
+def absolute(endpoint: str) -> str:
+    """Resolves `~` and a relative path in `unix:PATH`. `unix:7001` is a port of the host `unix`."""
+    scheme, _, path = endpoint.partition(":")
+    if scheme != "unix" or not path or path.startswith("/") or path.isdigit():
+        return endpoint
+    return f"unix:{Path(os.path.expanduser(path)).absolute()}"
 
 
 def is_local(endpoint: str) -> bool:

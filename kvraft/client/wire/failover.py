@@ -15,7 +15,7 @@ from kvraft.api.addresses import is_loopback
 from kvraft.api.authorization import ANONYMOUS
 from kvraft.client.errors import Unavailable
 from kvraft.client.wire.attempts import Attempts, Route
-from kvraft.client.wire.endpoint import Endpoint, is_local, parse_endpoints
+from kvraft.client.wire.endpoint import Endpoint, absolute, is_local, parse_endpoints
 from kvraft.client.wire.links import Links
 from kvraft.client.wire.method import Method, ResponseT
 from kvraft.client.wire.near import Near
@@ -69,6 +69,7 @@ class Failover:
     ) -> None:
         """`number`, `via`: see `Links`; each number begins at another endpoint. Raises ValueError;
         RuntimeError in a process that can have no client."""
+        via = absolute(via)
         if via and not is_local(via):
             raise ValueError(f"via is {via!r}: expected the admin socket of a node, as unix:/PATH")
         self.links = Links(tls, token, number, via)

@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from kvraft.api import text_files
+from kvraft.api import origins, text_files
 from kvraft.api.limits import TOKEN_DAYS_MAX
 from kvraft.api.shards import CELL_ID_MAX
 from kvraft.commands.init.deployment import (
@@ -26,7 +26,6 @@ from kvraft.config.settings import flag
 from kvraft.config.values import KEYS, read_directory
 from kvraft.process.usage import refuse
 
-_ORIGIN = re.compile(r"\*|[a-z][a-z0-9+.-]*://[^\s/?#@]+")
 _USER_RATE = 100
 _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
 """By ProtectHome and PrivateTmp."""
@@ -219,9 +218,6 @@ def _deployment(directory: Path, hosts: list[Address], flags: dict[str, Any]) ->
         )
         for number, each in enumerate(addresses, 1)
     ]
-    for origin in flags["origins"]:
-        if _ORIGIN.fullmatch(origin) is None:
-            raise ValueError(f"--allow-origin is {origin!r}; it must be SCHEME://HOST[:PORT], without a path")
     media_store = str(directory / "media") if is_one_machine(hosts) and not uses_systemd else ""
     if (given := flags["media_store"]) is not None:
         media_store = _location("media_store", given, uses_systemd=uses_systemd)
@@ -245,7 +241,7 @@ def _deployment(directory: Path, hosts: list[Address], flags: dict[str, Any]) ->
             uses_systemd=uses_systemd,
         ),
         uses_systemd=uses_systemd,
-        origins=flags["origins"],
+        origins=[origins.normalize(each) for each in origins.split(flags["origins"])],
         media_store=media_store,
         backup_directory=backups,
     )
@@ -267,5 +263,19 @@ def _issuer(cluster_name: str, flags: dict[str, Any]) -> dict[str, Any] | None:
     if flags["jwks_url"] is not None:
         issuer["jwks_url"] = flags["jwks_url"]
     if flags["jwks_file"] is not None:
-        issuer["jwks"] = text_files.read_text(flags["jwks_file"])
+        issuer["jwks"] = _key_set(flags["jwks_file"])
     return issuer
+
+
+def _key_set(path: Path) -> str:
+    """Raises ValueError, OSError."""
+    from kvraft.rpc import jwks
+
+    text = text_files.read_text(path)
+    try:
+        if "-----BEGIN" in text and not text.lstrip().startswith("{"):
+            raise ValueError('it is PEM, not a JSON Web Key Set: {"keys": [...]}')
+        text_files.parse_json(text)
+        return jwks.normalize(text)
+    except ValueError as error:
+        raise ValueError(f"invalid issuer keys in {path}: {error}") from None

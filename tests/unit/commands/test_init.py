@@ -109,6 +109,19 @@ def test_an_existing_issuer_is_registered(tmp_path: Path) -> None:
     assert not (tmp_path / "chat/service/issuer-key.pem").exists()
 
 
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ('{"keys": [\n{"kid": "1"},\n]}', "line 2, column 13: invalid JSON: trailing comma"),
+        ("-----BEGIN PUBLIC KEY-----", "it is PEM"),
+        ('{"keys": [{"kty": "EC"}]}', "has no usable signing key; the first is a key without a kid"),
+    ],
+)
+def test_a_mistake_in_the_key_set_is_named(tmp_path: Path, text: str, problem: str) -> None:
+    (file := tmp_path / "jwks.json").write_text(text)
+    assert f"{file}: {problem}" in init(tmp_path / "chat", "a", "--issuer=i", f"--jwks-file={file}").output
+
+
 def test_a_gateway_under_another_name_takes_no_port_of_a_node(tmp_path: Path) -> None:
     assert (
         "https://chat.example.org:7007"
@@ -276,7 +289,8 @@ def test_nothing_is_overwritten(tmp_path: Path) -> None:
         ("localhost b c", "cannot reach a loopback address"),
         ("a b b", "one node per machine"),
         ("a --cluster-name=a/b", "cluster name"),
-        ("a --allow-origin=https://app/", "without a path"),
+        ("a --allow-origin=https://app/chat", "without a path"),
+        ("a --allow-origin=https://a.org,b.org", "'b.org' is not an origin"),
         ("a --media-store=media", "absolute path"),
         ("a --media-store=ftp://media", "--media-store is"),
         ("a --media-store=/var/tmp/media", "the systemd unit hides it"),

@@ -7,8 +7,10 @@ from pathlib import Path
 import click
 import pytest
 from click.testing import CliRunner
+from structlog.testing import capture_logs
 
 from kvraft.commands.main import main
+from kvraft.gateway.commands import allowed_origins
 from kvraft.process import exit_codes
 from kvraft.proxy.web import web_flags
 
@@ -56,6 +58,41 @@ def test_flags_override_the_gateways_file(tmp_path: Path) -> None:
     assert gateway_flags(tmp_path / "gateway.toml", "insecure = false", "--timeout=0.5")["insecure"] is False
 
 
+def test_paths_in_the_gateways_file_may_start_at_home(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / "file").touch()
+    flags = gateway_flags(
+        tmp_path / "gateway.toml", 'ca_file = "~/file"\npolicy_file = "~/file"\ncache = "~/"'
+    )
+    assert [flags[each] for each in ("ca_file", "policy_file", "cached")] == [
+        *[tmp_path / "file"] * 2,
+        ("~/",),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("text", "allowed", "ignored"),
+    [
+        ("HTTPS://App.Example.org:443/", "https://app.example.org", 0),
+        ("http://a:80, http://a:443 http://[0:0::1]:08000", "http://a http://a:443 http://[::1]:8000", 0),
+        (
+            "https://Bücher.example,https://straße.example",
+            "https://xn--bcher-kva.example https://xn--strae-oqa.example",
+            0,
+        ),
+        ("* null file:// capacitor://Localhost", "* null file:// capacitor://Localhost", 0),
+        ("https://a.org,b.org", "https://a.org", 1),
+        ("https://*.a.org https://a.org/chat https://a.org:99999 https://[1]", "", 4),
+    ],
+)
+def test_origins_are_spelled_as_browsers_send_them(text: str, allowed: str, ignored: int) -> None:
+    with capture_logs() as lines:
+        assert allowed_origins([text]) == tuple(allowed.split())
+    assert ["is not an origin" in each["problem"] for each in lines] == [True] * ignored
+
+
 def test_endpoints_may_be_a_list(tmp_path: Path) -> None:
     (path := tmp_path / "gateway.toml").write_text('endpoints = ["a:1", "b:1"]')
     assert (
@@ -72,6 +109,8 @@ def test_endpoints_may_be_a_list(tmp_path: Path) -> None:
         ("workers = 2.5", "not a valid integer"),
         ('timeout = "1h"', "not in the range"),
         ('timeout = "5GiB"', "not a duration"),
+        ('require_auth = ""', "must be true or false"),
+        ('sse_online = " "', "must be true or false"),
         ("workers", "Expected '='"),
     ],
 )

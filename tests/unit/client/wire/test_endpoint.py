@@ -22,6 +22,13 @@ def test_a_list_of_endpoints() -> None:
     assert parse_endpoints("a:1, 10.0.0.2:7001,[::1]:65535") == ("a:1", "10.0.0.2:7001", "[::1]:65535")
 
 
+def test_the_path_of_a_socket_may_be_relative(tmp_path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", "/srv/ann")
+    found = parse_endpoints("unix:admin.sock,unix:~/admin.sock,unix:7001")
+    assert found == (f"unix:{tmp_path}/admin.sock", "unix:/srv/ann/admin.sock", "unix:7001")
+
+
 @pytest.mark.parametrize("text", ["", "a", "a:", ":1", "a:0", "a:65536", "a:x", ",", "::1:7001", "a:²"])
 def test_what_is_not_an_endpoint_is_named(text: str) -> None:
     with pytest.raises(ValueError, match=r"is not an endpoint: (expected|write)"):
