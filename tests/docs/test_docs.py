@@ -55,6 +55,8 @@ NOT_RUN = {
     "recovery.md: tests/cluster/test_cell_restore.py does",
     "recovery.md: tests/cluster/test_point_in_time.py does",
     "sharding.md: tests/cluster/test_partial_backups.py does",
+    "deploying.md: tests/cluster/test_init.py does",
+    "languages.md: tests/cluster/test_init.py does",
     "README.md: each has a test of its own",
     "backups.md: needs another machine",
     "backups.md: tests/cluster/test_backup.py does",
