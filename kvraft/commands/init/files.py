@@ -40,6 +40,7 @@ def write(deployment: Deployment, secrets: Secrets) -> None:
         **shared,
         "media_store": deployment.media_store or None,
         "backup_directory": deployment.backup_directory,
+        "backup_archive_interval_ms": "10s",
     }
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     (directory / "admin").mkdir(mode=0o700)  # fails if another run has begun here

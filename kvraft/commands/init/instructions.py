@@ -97,14 +97,14 @@ class Instructions:
 
     def _backups(self, deployment: Deployment) -> Iterator[str]:
         directory, key = deployment.backup_directory, self._shown / BACKUP_KEY
-        yield f"The nodes write an encrypted backup to {directory} every day. To survive their loss:"
+        yield f"The nodes write encrypted backups and a log archive to {directory}. To survive their loss:"
         yield f"  Key:    copy {key} to a password manager, away from the nodes and backups."
         yield "          No backup can be restored without it."
         if is_one_machine([each.address for each in deployment.nodes]) and not deployment.uses_systemd:
-            yield f"  Files:  copy {directory} to another machine regularly, for example with backup_command."
+            yield f"  Files:  copy {directory} to another machine regularly, for example with rclone."
         else:
             yield f"  Files:  mount separate storage at {directory} on all nodes. Otherwise copy it from"
-            yield "          every node to another site regularly, for example with backup_command."
+            yield "          every node to another site regularly, for example with rclone."
 
     def _start(self, processes: Sequence[Node | Gateway]) -> Iterator[str]:
         def path(process: Node | Gateway, name: str) -> str:

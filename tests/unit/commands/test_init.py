@@ -141,6 +141,10 @@ def test_all_nodes_encrypt_their_backups_with_one_key(tmp_path: Path) -> None:
     for node in ("node1", "node2", "node3"):
         config, _ = load_config(file=directory / node / "kvraft.toml", environment={}, flags={})
         assert (config.backup_directory, config.backup_key_file.read_bytes()) == (directory / "backups", key)
+        assert (config.archive_location, config.backup_archive_interval_ms) == (
+            f"{directory}/backups",
+            10_000,
+        )
     assert (len(bytes.fromhex(key.decode())), (directory / "backups").is_dir()) == (32, True)
     assert f"copy {directory}/backup.key to" in output
     assert f"copy {directory}/backups to another machine" in output
