@@ -24,8 +24,8 @@ def cell_alarms(statuses: Sequence[CellStatus], duration_s: float) -> list[tuple
     if timed and (skew_s := (timed[-1].time - timed[0].time).total_seconds()) > duration_s + SKEW_S_MAX:
         ahead, behind = timed[-1].cell.cell_id, timed[0].cell.cell_id
         message = (
-            f"the time of cell {ahead} is {skew_s:,.1f} s ahead of that of cell {behind}, which prevents "
-            "moves to that cell; synchronize the clocks"
+            f"the time of cell {ahead} is {skew_s:,.1f} s ahead of that of cell {behind}, which can "
+            "prevent moves; synchronize the clocks, and see docs/operating/clocks.md"
         )
         found.append((ahead, Alarm(AlarmKind.CLOCK_SKEW, 0, message, now)))
     return found

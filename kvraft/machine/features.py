@@ -88,3 +88,5 @@ RESTORED_COPIES = 4
 """After a cell is restored, deletions reach every copy, logouts stay in effect and timelines reload."""
 QUEUED_DELETION = 4
 """The application can delete a direct message without history while its recipient has a queued copy."""
+CALENDAR_TIME = 4
+"""A batch can correct the time by which tokens, logouts, suspensions and moves are judged."""

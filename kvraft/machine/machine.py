@@ -65,7 +65,7 @@ from kvraft.machine.space import KvSpace
 from kvraft.machine.users import commands as user_data
 from kvraft.machine.users import due
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import policy, quotas
+from kvraft.machine.users.core import calendar_time, policy, quotas
 from kvraft.machine.users.core.registry import Steps
 from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.machine.users.messages import acknowledgements, read_markers, sends
@@ -180,7 +180,16 @@ class Machine:
             raise UnknownCommandError(
                 f"a batch has format version {batch.version}, but this node supports only {BATCH_VERSION}"
             )
+        before_ms = self.clock_ms
         self.clock_ms = max(self.clock_ms, min(batch.time_ms, TIME_MS_MAX))
+        if level >= features.CALENDAR_TIME and batch.HasField("correction"):
+            self.touched.revocations = calendar_time.correct(
+                self._state,
+                batch.correction,
+                batch.time_ms,
+                (before_ms, self.clock_ms),
+                self.shards is not None,
+            )
         if self.shards is not None:
             self.load.advance(self.clock_ms)
         for group in batch.groups:

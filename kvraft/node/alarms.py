@@ -170,7 +170,7 @@ def _clocks(replica: Replica, now_ms: int) -> Iterator[cluster_pb2.Alarm]:
             member_id=replica.node_id,
             message=f"replicated time is {ahead_ms / 1000:,.0f} s ahead of the voters' clocks, because an "
             "earlier leader's clock was fast or the clocks were set back; it never decreases, so "
-            "TTLs keep their duration but absolute deadlines are reached early",
+            "TTLs keep their duration but absolute deadlines are reached early; see docs/operating/clocks.md",
         )
 
 

@@ -13,14 +13,21 @@ of the two in the middle. So as long as most clocks are right, replicated time i
 earlier is believed, because what ended too early cannot be had back. Until a majority of the voters, this
 node included, is heard in the term, a leader stamps nothing, and what is to be proposed waits for the first
 answers. A cluster of one node has one clock, and most clocks together are believed whatever they say.
+
+When such clocks are set right, replicated time stays as it is. The leader records the difference with its
+batches instead (`machine.users.core.calendar_time`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
+from kvraft.internal.v1.command_pb2 import ClockCorrection
+from kvraft.machine import shards
+from kvraft.machine.users.core import calendar_time
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import NodeId, Term
+from kvraft.storage.interfaces import StateReader
 
 SKEW_MS_MAX = 5_000
 """A clock that is further from the middle one needs an operator's eye."""
@@ -37,6 +44,8 @@ class LeaderClock:
         "_replicated_ahead_ms",
         "_replicated_ms",
         "_term",
+        "is_reviewed",
+        "pending",
     )
 
     def __init__(self, node_id: NodeId, *, replicated_ms: int, now_ms: int) -> None:
@@ -49,6 +58,10 @@ class LeaderClock:
         """How far the clock that stamps is ahead of the monotonic one."""
         self._replicated_ms = replicated_ms
         self._replicated_ahead_ms = replicated_ms - now_ms
+        self.pending: ClockCorrection | None = None
+        """The `correction` that the batches carry."""
+        self.is_reviewed = False
+        """Whether `pending` is current. It is determined for each term and each look for expiries."""
 
     def follow(self, replicated_ms: int, now_ms: int) -> None:
         """Notes the highest stamp that is applied, in milliseconds since the Unix epoch. The newest one
@@ -73,7 +86,7 @@ class LeaderClock:
             voters = self._voters_ahead_ms(configuration, wall_ms - now_ms)
             if not configuration.has_quorum(voters):
                 return None
-            self._term = term
+            self._term, self.pending, self.is_reviewed = term, None, False
             self._ahead_ms = _middle(voters.values())
         # Not only at the beginning: what earlier leaders stamped may be applied a little later.
         self._ahead_ms = max(self._ahead_ms, self._replicated_ahead_ms)
@@ -106,6 +119,26 @@ class LeaderClock:
     def replicated_ahead_ms(self, configuration: Configuration, *, now_ms: int, wall_ms: int) -> int:
         """Returns by how much replicated time is ahead of the middle clock. Of a node that leads."""
         return self._ahead_ms - _middle(self._voters_ahead_ms(configuration, wall_ms - now_ms).values())
+
+    def correction(
+        self, configuration: Configuration, state: StateReader, *, now_ms: int, wall_ms: int
+    ) -> ClockCorrection | None:
+        """Returns what the batches must record for calendar time to be right, if anything. Call it after a
+        successful `read`."""
+        calendar, own_ms = calendar_time.read(state), wall_ms - now_ms
+        middle_ms = _middle(self._voters_ahead_ms(configuration, own_ms).values())
+        # A late answer makes a clock seem slow, so the own clock must confirm a small difference.
+        low_ms, high_ms = sorted((middle_ms, own_ms if abs(own_ms - middle_ms) <= SKEW_MS_MAX else middle_ms))
+        recorded_ms = self._ahead_ms - calendar.lead_ms
+        right_ms = max(low_ms, min(high_ms, recorded_ms))
+        is_exact = calendar.lead_ms or state.get(shards.TABLE) is not None  # moves need close agreement
+        is_wrong = abs(right_ms - recorded_ms) > (calendar_time.TOLERANCE_MS if is_exact else SKEW_MS_MAX)
+        leap_ms = self._ahead_ms - self._replicated_ahead_ms if self.leaps else 0
+        restored_in_ms = calendar_time.restore_time_ms(state, calendar) - (now_ms + recorded_ms)
+        if not is_wrong and max(leap_ms, restored_in_ms) <= calendar_time.STEP_MS:
+            return None
+        lead_ms = self._ahead_ms - right_ms if is_wrong else calendar.lead_ms
+        return ClockCorrection(lead_ms=lead_ms, leap_ms=leap_ms)
 
     def _voters_ahead_ms(self, configuration: Configuration, own_ahead_ms: int) -> dict[NodeId, int]:
         everyone = {**self._others, self._node_id: own_ahead_ms}

@@ -79,10 +79,12 @@ class Leading:
         self._tickets += 1
         return self._tickets
 
-    def propose(self, now_ms: int, stamp_ms: int) -> None:
+    def propose(self, now_ms: int, stamp_ms: int, correction: command_pb2.ClockCorrection | None) -> None:
         """Turns everything that waits into as few entries as the limits let."""
         replica = self._replica
         batch = _Batch(stamp_ms)
+        if correction is not None:
+            batch.message.correction.CopyFrom(correction)
         full_voter = replica.growth.full_voter()
         while self._forwarded:
             follower, request = self._forwarded.popleft()

@@ -16,6 +16,7 @@ from functools import partial
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.machine import features
 from kvraft.machine.machine import Machine
 from kvraft.node import levels
 from kvraft.node.applying import Applying
@@ -343,12 +344,14 @@ class Replica:
         if now_ms >= raft.deadline_ms:
             raft.step(TimePassed(), now_ms)
         if now_ms >= self._expiry.due_ms:
+            self._clock.pending, self._clock.is_reviewed = None, False
             stamp_ms = self._stamp_ms(now_ms, wall_ms) if self.leads else None
             self._expiry.look(
                 self,
                 now_ms,
                 stamp_ms or 0,
                 leaps=self._clock.leaps,
+                corrects=self._clock.pending is not None,
                 answers_before=self.upkeep.erasures.unanswered(self.state, self.time_ms(now_ms)),
                 level=self.store.applied.configuration.level,
             )
@@ -373,7 +376,7 @@ class Replica:
         if self.leads:
             stamp_ms = self._stamp_ms(now_ms, wall_ms)
             if stamp_ms is not None:
-                self._leading.propose(now_ms, stamp_ms)
+                self._leading.propose(now_ms, stamp_ms, self._clock.pending)
                 self._leading.ask_own_reads(now_ms)
             return
         self._leading.refuse_forwarded()
@@ -381,7 +384,13 @@ class Replica:
             self._leading.pass_on(self.raft.leader_id, now_ms)
 
     def _stamp_ms(self, now_ms: int, wall_ms: int) -> int | None:
-        return self._clock.read(self.raft.term, self.raft.configuration, now_ms=now_ms, wall_ms=wall_ms)
+        clock, configuration = self._clock, self.raft.configuration
+        stamp_ms = clock.read(self.raft.term, configuration, now_ms=now_ms, wall_ms=wall_ms)
+        if stamp_ms is not None and not clock.is_reviewed:
+            clock.is_reviewed = True
+            if self.store.applied.configuration.level >= features.CALENDAR_TIME:
+                clock.pending = clock.correction(configuration, self.state, now_ms=now_ms, wall_ms=wall_ms)
+        return stamp_ms
 
     def _note_followers(self, now_ms: int) -> None:
         for answer in self._heard:
@@ -405,7 +414,7 @@ class Replica:
     def time_ahead_ms(self, now_ms: int) -> int:
         """Returns by how much replicated time is ahead of the voters' clocks; on a leader that has heard
         them."""
-        if not self.leads or self._stamp_ms(now_ms, self._wall_ms) is None:
+        if not self.leads or self._stamp_ms(self.now_ms, self._wall_ms) is None:
             return 0
         return self._clock.replicated_ahead_ms(self.raft.configuration, now_ms=now_ms, wall_ms=self._wall_ms)
 

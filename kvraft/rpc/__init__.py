@@ -19,7 +19,7 @@ checks as unary calls. An RPC that maps to a single log command needs no handler
     write_quota              how much an end user can write per day
     jwks, jwks_download, jwks_refresh   issuers' public keys
     auth_alarms              alarms for disabled auth, expiring tokens and failing key refreshes
-    token_clock              the time used for token expiry
+    token_clock              the time against which tokens are checked
     logout                   the delay of a revocation's response
     auditing                 audit records of administrative calls
     registry                 maps RPCs to handlers

@@ -52,7 +52,7 @@ class AuthAlarms:
     def next_expiry_ms(self) -> int | None:
         """Returns when the next valid token expires."""
         self._refresh()
-        now_ms = self._node.time_ms()
+        now_ms = self._authority.clock.now_ms()
         return next((each.expire_ms for each in self._tokens if each.expire_ms > now_ms), None)
 
     def find(self) -> Iterator[cluster_pb2.Alarm]:
@@ -60,7 +60,7 @@ class AuthAlarms:
         self._refresh()
         if (message := self._disabled()) is not None:
             yield cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_AUTH_DISABLED, message=message)
-        now_ms = self._node.time_ms()
+        now_ms = self._authority.clock.now_ms()
         if expiring := [each.description for each in self._tokens if each.warn_ms <= now_ms < each.expire_ms]:
             more = len(expiring) - TOKENS_NAMED_MAX
             named = ", ".join(expiring[:TOKENS_NAMED_MAX]) + (f", and {more:,} more soon" if more > 0 else "")

@@ -42,7 +42,7 @@ from kvraft.rpc.calls import Call
 from kvraft.rpc.end_users import EndUser
 from kvraft.rpc.jwks_refresh import JwksRefresher
 from kvraft.rpc.rights import Rights
-from kvraft.rpc.token_clock import expiry_time_ms
+from kvraft.rpc.token_clock import TokenClock
 from kvraft.v1 import auth_pb2, operation_pb2
 from kvraft.wire.pace import Pace
 
@@ -65,6 +65,7 @@ class Authority:
     def __init__(self, node: Serving, *, is_required: bool = False, expects_auth: bool = False) -> None:
         """`is_required`: the setting `require_auth`."""
         self._node = node
+        self.clock = TokenClock(node)
         self.is_required = is_required
         self.expects_auth = expects_auth
         """Whether the node's first auth rows are still to come, so that `is_required` covers status too."""
@@ -158,7 +159,7 @@ class Authority:
         """Returns the version of all credentials and the time for their expiry. Until the next await, they
         let `Call.is_lapsed_at` check many calls cheaply."""
         self._refresh()
-        return self._version(), expiry_time_ms(self._node.time_ms())
+        return self._version(), self.clock.expiry_time_ms()
 
     def _is_throttled(self, credentials: Credentials) -> bool:
         """Failures are counted per token, because behind a gateway all users share a host and connection."""
@@ -219,7 +220,7 @@ class Authority:
             if self._jwts is None:
                 from kvraft.rpc.jwt_cache import JwtCache
 
-                self._jwts = JwtCache(self._node)
+                self._jwts = JwtCache(self._node, self.clock)
                 self._jwts.configure(self._revision)
             return self._jwts.authenticate(credentials.token, before if isinstance(before, EndUser) else None)
         known = self._known.get(credentials)
@@ -231,7 +232,7 @@ class Authority:
         return Refused(Reason.CREDENTIALS_INVALID, EXPIRED) if self._has_expired(known) else known
 
     def _has_expired(self, judgement: Judgement) -> bool:
-        return 0 < judgement.expire_ms <= expiry_time_ms(self._node.time_ms())
+        return 0 < judgement.expire_ms <= self.clock.expiry_time_ms()
 
     def _recheck(self, call: Call) -> Refused | None:
         """Returns why a call may not continue. Reads the state only if it changed since the last check."""
@@ -274,7 +275,7 @@ class Authority:
 
     def _affected(self, calls: Iterable[Call]) -> list[Call]:
         """Selects the calls that need a check, without reading the state for each."""
-        node, now_ms = self._node, expiry_time_ms(self._node.time_ms())
+        node, now_ms = self._node, self.clock.expiry_time_ms()
         (revision, clock_ms), self._looked = self._looked, (node.revision, node.clock_ms)
         revoked = (
             set(revocations.changed_since(node.state, clock_ms))

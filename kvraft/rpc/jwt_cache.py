@@ -8,14 +8,15 @@ from hashlib import sha256
 from weakref import WeakValueDictionary
 
 from kvraft.api.reasons import Reason
+from kvraft.machine import features
 from kvraft.machine.caller import Caller
 from kvraft.machine.users.auth import rbac, revocations
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import calendar_time, keys
 from kvraft.node.serving import Serving
 from kvraft.rpc import token_clock
 from kvraft.rpc.callers import EXPIRED, Refused
 from kvraft.rpc.end_users import EndUser
-from kvraft.rpc.jwt_verifier import InvalidTokenError, JwtVerifier, UnknownKeyError
+from kvraft.rpc.jwt_verifier import CLOCK_SKEW_MS, InvalidTokenError, JwtVerifier, UnknownKeyError
 from kvraft.rpc.write_quota import WriteQuota
 from kvraft.v1 import auth_pb2
 from kvraft.wire.pace import Pace
@@ -27,8 +28,9 @@ TOKENS_MAX = 50_000
 class JwtCache:
     """The end users of one node."""
 
-    def __init__(self, node: Serving) -> None:
+    def __init__(self, node: Serving, clock: token_clock.TokenClock) -> None:
         self._node = node
+        self._clock = clock
         self._verifier = JwtVerifier()
         self._auth_revision = 0
         self._users: OrderedDict[bytes, EndUser] = OrderedDict()
@@ -43,25 +45,42 @@ class JwtCache:
 
     def authenticate(self, token: str, known: EndUser | None = None) -> EndUser | Refused:
         """Returns the user of a token. `known`: an earlier result for the same token."""
-        now_ms = self._node.time_ms()
+        node, now_ms = self._node, self._clock.now_ms()
         try:
             user = known if known is not None and known.is_trusted else self._find(token, now_ms)
         except UnknownKeyError as error:
             return Refused(Reason.CREDENTIALS_INVALID, str(error), may_be_new=True, issuer=error.issuer)
         except InvalidTokenError as error:
             return Refused(Reason.CREDENTIALS_INVALID, str(error))
-        if user.expire_ms <= token_clock.expiry_time_ms(now_ms):
+        if user.expire_ms <= self._clock.expiry_time_ms():
             return Refused(Reason.CREDENTIALS_INVALID, EXPIRED)
-        cutoff_ms, revision = revocations.cutoff(self._node.state, user.user_id, user.device_id)
+        is_corrected = node.feature_level >= features.CALENDAR_TIME
+        cutoff_ms, revision = revocations.cutoff(
+            node.state, user.user_id, user.device_id, now_ms if is_corrected else 0
+        )
         if user.issue_ms <= cutoff_ms:
             return Refused(Reason.SESSION_REVOKED)
-        if user.issue_ms <= revocations.restore_time_ms(self._node.state):
-            return Refused(Reason.CREDENTIALS_INVALID, "the token was issued before the cluster was restored")
-        if revision and (end_ms := revocations.suspension_end_ms(self._node.state, user.user_id, now_ms)):
+        if cause := self._needs_refresh(user.issue_ms, cutoff_ms, now_ms):
+            return Refused(Reason.CREDENTIALS_INVALID, cause)
+        if revision and (end_ms := revocations.suspension_end_ms(node.state, user.user_id, node.time_ms())):
             end = datetime.fromtimestamp(end_ms // 1_000, UTC).isoformat(timespec="seconds")
             return Refused(Reason.USER_SUSPENDED, f"the user is suspended until {end}")
         user.caller = Caller(user.caller.name, rights_revision=max(revision, self._auth_revision))
         return user
+
+    def _needs_refresh(self, issue_ms: int, cutoff_ms: int, now_ms: int) -> str:
+        """Returns why the cell cannot know whether a token was revoked, if it cannot."""
+        calendar = self._clock.calendar()
+        if issue_ms <= calendar_time.restore_time_ms(self._node.state, calendar):
+            return "the token was issued before the cluster was restored"
+        if not calendar.step_ms:
+            return ""
+        if calendar.floor_ms and issue_ms > max(now_ms, token_clock.wall_clock_ms()) + CLOCK_SKEW_MS:
+            return "the token's `iat` is in the future"  # it was verified by a fast clock
+        is_in_doubt = cutoff_ms > 0 and issue_ms <= calendar.doubt_ms
+        if is_in_doubt or issue_ms <= calendar.floor_ms:
+            return "the token was issued before a jump of the cluster's clock"
+        return ""
 
     def _find(self, token: str, now_ms: int) -> EndUser:
         digest = sha256(token.encode()).digest()
@@ -74,8 +93,10 @@ class JwtCache:
         return user
 
     def _verify(self, token: str, now_ms: int) -> EndUser:
-        # Replicated time is behind on a node that has just started or is catching up.
-        now_ms = max(now_ms, token_clock.wall_clock_ms()) if not self._node.knows_all_committed else now_ms
+        # Calendar time is behind on a node that has just started or is catching up. With a lead, that
+        # includes a leader, until it has recorded how long the cell was down.
+        if not self._node.knows_all_committed or self._clock.calendar().lead_ms:
+            now_ms = max(now_ms, token_clock.wall_clock_ms())
         claims = self._verifier.verify(token, now_ms)
         rate = claims.key.issuer.operations_per_second
         return EndUser(

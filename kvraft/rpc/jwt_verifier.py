@@ -14,7 +14,7 @@ import jwt
 
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import KEYS_PER_KID_MAX
-from kvraft.machine.users.auth.revocations import TOKEN_LIFETIME_MS_MAX
+from kvraft.machine.users.core.calendar_time import TOKEN_LIFETIME_MS_MAX
 from kvraft.rpc import jwks
 from kvraft.rpc.callers import EXPIRED, TOKEN_CHARACTERS_MAX
 from kvraft.rpc.users.checks import check_device_id, check_user_id

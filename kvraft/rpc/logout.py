@@ -12,6 +12,7 @@ from collections.abc import Iterable
 
 from kvraft.machine.results import Answer, UserDataResult
 from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import calendar_time
 from kvraft.node.serving import Serving
 from kvraft.v1 import admin_pb2, session_pb2
 
@@ -30,11 +31,13 @@ async def wait_for_reissue(node: Serving, answers: Iterable[Answer]) -> None:
         if type(result := answer.result) is UserDataResult and result.kind in COMMANDS
     ]
     if times_ms and revocations.has_issuers(node.state):
-        left_ms = min(1_000, revocations.reissue_time_ms(max(times_ms)) - node.time_ms())
+        left_ms = min(
+            1_000, revocations.reissue_time_ms(max(times_ms)) - calendar_time.at(node.state, node.time_ms())
+        )
         await asyncio.sleep(max(0, left_ms + MARGIN_MS) / 1_000)
 
 
 def _revoke_ms(node: Serving, result: UserDataResult) -> int:
     if isinstance(result.response, (session_pb2.RevokeSessionsResponse, admin_pb2.EraseUserResponse)):
         return result.response.revoke_time.ToMilliseconds()
-    return node.time_ms()  # a removal does not report its time, which is no later than this
+    return calendar_time.at(node.state, node.time_ms())  # a removal reports none; it is no later than this

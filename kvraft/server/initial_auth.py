@@ -28,7 +28,7 @@ from kvraft.machine.caller import Caller
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Failed, ListResult
 from kvraft.machine.users.auth.rbac import BUILT_IN
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import calendar_time, keys
 from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
 from kvraft.node.sharing import CALLER
@@ -215,7 +215,7 @@ async def apply(node: Serving, commands: list[UserDataCommand]) -> None:
                 "without initial_auth_file and require_auth",
             )
         if node.knows_all_committed and node.members.level >= level:
-            if problem := _expiry_problem(commands, node.time_ms()):
+            if problem := _expiry_problem(commands, calendar_time.at(node.state, node.time_ms())):
                 _log.error("initial_auth_file was not applied", problem=problem)
                 return
             try:

@@ -355,7 +355,7 @@ class ShardCommand(_message.Message):
         message: bytes
         def __init__(self, body_id: _Optional[int] = ..., digest: _Optional[bytes] = ..., message: _Optional[bytes] = ...) -> None: ...
     class Seal(_message.Message):
-        __slots__ = ("rows", "digest", "revision", "clock_ms", "sequence_floor", "clean_notice_revision", "has_traces")
+        __slots__ = ("rows", "digest", "revision", "clock_ms", "sequence_floor", "clean_notice_revision", "has_traces", "lead_ms")
         ROWS_FIELD_NUMBER: _ClassVar[int]
         DIGEST_FIELD_NUMBER: _ClassVar[int]
         REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -363,6 +363,7 @@ class ShardCommand(_message.Message):
         SEQUENCE_FLOOR_FIELD_NUMBER: _ClassVar[int]
         CLEAN_NOTICE_REVISION_FIELD_NUMBER: _ClassVar[int]
         HAS_TRACES_FIELD_NUMBER: _ClassVar[int]
+        LEAD_MS_FIELD_NUMBER: _ClassVar[int]
         rows: int
         digest: int
         revision: int
@@ -370,7 +371,8 @@ class ShardCommand(_message.Message):
         sequence_floor: int
         clean_notice_revision: int
         has_traces: bool
-        def __init__(self, rows: _Optional[int] = ..., digest: _Optional[int] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., sequence_floor: _Optional[int] = ..., clean_notice_revision: _Optional[int] = ..., has_traces: _Optional[bool] = ...) -> None: ...
+        lead_ms: int
+        def __init__(self, rows: _Optional[int] = ..., digest: _Optional[int] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., sequence_floor: _Optional[int] = ..., clean_notice_revision: _Optional[int] = ..., has_traces: _Optional[bool] = ..., lead_ms: _Optional[int] = ...) -> None: ...
     MOVE_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]

@@ -9,14 +9,24 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CommandBatch(_message.Message):
-    __slots__ = ("version", "time_ms", "groups")
+    __slots__ = ("version", "time_ms", "groups", "correction")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
+    CORRECTION_FIELD_NUMBER: _ClassVar[int]
     version: int
     time_ms: int
     groups: _containers.RepeatedCompositeFieldContainer[CommandGroup]
-    def __init__(self, version: _Optional[int] = ..., time_ms: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[CommandGroup, _Mapping]]] = ...) -> None: ...
+    correction: ClockCorrection
+    def __init__(self, version: _Optional[int] = ..., time_ms: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[CommandGroup, _Mapping]]] = ..., correction: _Optional[_Union[ClockCorrection, _Mapping]] = ...) -> None: ...
+
+class ClockCorrection(_message.Message):
+    __slots__ = ("lead_ms", "leap_ms")
+    LEAD_MS_FIELD_NUMBER: _ClassVar[int]
+    LEAP_MS_FIELD_NUMBER: _ClassVar[int]
+    lead_ms: int
+    leap_ms: int
+    def __init__(self, lead_ms: _Optional[int] = ..., leap_ms: _Optional[int] = ...) -> None: ...
 
 class CommandGroup(_message.Message):
     __slots__ = ("origin_id", "group_id", "commands")

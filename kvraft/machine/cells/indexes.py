@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvraft.machine import shards
-from kvraft.machine.users.core import keys, row_kinds
+from kvraft.machine.users.core import keys, row_kinds, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import due_index
 
@@ -29,6 +29,14 @@ def write(space: UserSpace, row_key: bytes, row: bytes | None, previous: bytes |
         _index_lease(space, index, keys.session_of_lease_row(row_key)[0], keys.slot_of_row(row_key))
     if (kind := row_kinds.of_row(row_key)) is not None and kind.on_move:
         kind.on_move(space, row_key, row, previous)
+
+
+def is_due(row_key: bytes, row: bytes, clock_ms: int) -> bool:
+    """Returns whether a deadline of a row, or of the queue that it lists, has passed at this time."""
+    if row_key.startswith(shards.DUE):
+        return keys.queue_of_due_row(row_key)[0] <= clock_ms
+    index_keys = row_kinds.index_keys(row_key, row)
+    return any(timers.parts(each)[0] <= clock_ms for each in index_keys if each.startswith(timers.ALL[0]))
 
 
 def _index_lease(space: UserSpace, index: keys.SessionIndex, lease_id: int, slot: int) -> None:

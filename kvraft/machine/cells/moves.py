@@ -26,7 +26,7 @@ from kvraft.machine.cells.move_digest import MoveDigest, body_hash
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import gateway_leases
-from kvraft.machine.users.core import rewrites, traces
+from kvraft.machine.users.core import calendar_time, rewrites, traces
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import bodies
 from kvraft.machine.work import PAGE_BYTES
@@ -75,11 +75,19 @@ def has_begun(state: StateReader, move: ShardMove) -> bool:
     return any(int.from_bytes(last) >= move.move_id for last in last_moves)
 
 
+def clock_lag_ms(behind_ms: int, source_lead_ms: int, destination_lead_ms: int) -> int:
+    """Returns how long a destination must wait whose replicated time is `behind_ms` behind the source's.
+
+    Its time never jumps ahead for a move, which would expire its own data early. It need not catch up with
+    the lead of a corrected clock, which it never would: the shards' deadlines are then reached later."""
+    return behind_ms - max(0, source_lead_ms - destination_lead_ms)
+
+
 def apply(space: UserSpace, command: ShardCommand) -> Failed | None:
     """Applies a step, or returns why it is refused."""
     row = find(space.state, command.move)
-    if (lag_ms := command.seal.clock_ms - space.clock_ms) > 0:
-        # Replicated time never goes back for a shard, and never jumps ahead for the others.
+    leads_ms = command.seal.lead_ms, calendar_time.read(space.state).lead_ms
+    if (lag_ms := clock_lag_ms(command.seal.clock_ms - space.clock_ms, *leads_ms)) > 0:
         cause = f"this cell's clock is {lag_ms} ms behind the source's"
         return Failed(Reason.CELL_CHANGE_REFUSED, metadata=(("cause", cause), ("behind", str(lag_ms))))
     outcome: str | Failed

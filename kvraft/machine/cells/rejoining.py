@@ -18,6 +18,7 @@ from kvraft.machine.results import Failed
 from kvraft.machine.users import erasure
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import recording
+from kvraft.machine.users.core import calendar_time
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.push import push_tokens
@@ -102,7 +103,7 @@ def logged_out_devices(state: StateReader, user_id: str) -> list[str]:
     """Returns a user's devices whose push tokens are from before a logout in the lost time."""
     if not revocations.revision_of(state, user_id):
         return []
-    state_ms = restores.own(state).state_ms
+    state_ms = calendar_time.at(state, restores.own(state).state_ms)
     device_ids = [device_id for device_id, _ in push_feed.of_user(state, user_id)]
     return [each for each in device_ids if revocations.cutoff(state, user_id, each)[0] > state_ms]
 

@@ -99,7 +99,7 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     space.touched.visibility[user_id] = None
     response = admin_pb2.EraseUserResponse(existed=True, erasure_id=space.revision, removed_rows=removed_rows)
     if is_logout:
-        response.revoke_time.FromMilliseconds(space.clock_ms)
+        response.revoke_time.FromMilliseconds(revocations.now_ms(space))
     return response
 
 
@@ -107,7 +107,7 @@ def _revoke(space: UserSpace, user_id: str, user: row_pb2.UserRow) -> bool:
     """Writes the revocation record. Returns whether it revokes all of the user's tokens."""
     revoked_ms = {device.device_id: device.revoke_time.ToMilliseconds() for device in user.devices}
     is_logout = space.level >= features.REMOVAL_REVOKES and revocations.has_issuers(space.state)
-    revoked_ms[""] = space.clock_ms if is_logout else user.revoke_time_ms
+    revoked_ms[""] = revocations.now_ms(space) if is_logout else user.revoke_time_ms
     revocations.record(space, user_id, revoked_ms)
     if revocations.suspension_end_ms(space.state, user_id, space.clock_ms):
         revocations.suspend(space, user_id, 0)  # the next owner of the ID inherits nothing

@@ -18,7 +18,7 @@ from kvraft.internal.v1.cell_peer_pb2 import (
 from kvraft.machine import shards
 from kvraft.machine.cells import moves
 from kvraft.machine.results import Answer
-from kvraft.machine.users.core import outbox
+from kvraft.machine.users.core import calendar_time, outbox
 from kvraft.node.cells import remote_rows
 from kvraft.node.cells.host import Proposed
 from kvraft.node.cells.local_node import LocalNode
@@ -125,6 +125,7 @@ class Endpoint:
         status.leader_id, status.revision = node.leader_id or 0, node.revision
         status.feature_level = node.feature_level
         status.time.FromMilliseconds(node.time_ms())
+        response.lead_ms = calendar_time.read(state).lead_ms
         channels = (outbox.find(state, *each) for each in islice(outbox.waiting(state), CHANNELS_COUNTED_MAX))
         status.outbox_entries = sum(each.count() for each in channels)
         for row in moves.scan(state):

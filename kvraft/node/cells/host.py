@@ -9,7 +9,12 @@ from typing import NamedTuple, Protocol, TypeVar
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
-from kvraft.internal.v1.cell_peer_pb2 import ProposeAllRequest, ReadRowsRequest, ReadRowsResponse
+from kvraft.internal.v1.cell_peer_pb2 import (
+    DescribeResponse,
+    ProposeAllRequest,
+    ReadRowsRequest,
+    ReadRowsResponse,
+)
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import keys, shards
 from kvraft.machine.cells import copies
@@ -68,6 +73,10 @@ class Host(Protocol):
 
     async def describe(self, cell_id: int) -> CellStatus:
         """Returns a cell's status."""
+        ...
+
+    async def examine(self, cell_id: int) -> DescribeResponse:
+        """Returns a cell's status with the internal details."""
         ...
 
     async def optional(self, cell_id: int, attempt: Callable[[], Awaitable[T]]) -> T | None:

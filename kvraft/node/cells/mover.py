@@ -22,15 +22,16 @@ from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import CellCommand, MoveRow, ShardCommand, StateRow
 from kvraft.machine import features, shards
-from kvraft.machine.cells import directory, moves, residue
+from kvraft.machine.cells import directory, indexes, moves, residue
 from kvraft.machine.cells.move_digest import MoveDigest, body_hash
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import read_memory
-from kvraft.machine.users.core import rewrites
+from kvraft.machine.users.core import calendar_time, rewrites
 from kvraft.machine.users.queues import bodies, sequences
 from kvraft.node.cells.host import Host, apply, read_map
 from kvraft.node.cells.replicator import Traces
 from kvraft.node.erasures import cleanable_revision
+from kvraft.node.leader_clock import SKEW_MS_MAX
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import MOVE_PHASE_CLEANING, MOVE_PHASE_VERIFIED, ShardMove
 
@@ -114,14 +115,17 @@ async def clean_up(host: Host) -> bool:
 async def _attempt(host: Host, move: ShardMove) -> None:
     try:
         await apply(host, move.destination, _step(move, ShardCommand.STEP_OPEN))
-        level = min([(await host.describe(each)).feature_level for each in (move.source, move.destination)])
+        source, destination = [await host.describe(each) for each in (move.source, move.destination)]
     except RequestError:
         # Another move of this cell may have a healthy destination, and this one may have ended there.
         await apply(host, 0, CellCommand(change_map={"retry": move.move_id}))
         raise
     await apply(host, host.cell_id, _step(move, ShardCommand.STEP_LEAVE))
     view, tracker = await host.track(directory.shards_of(move))
-    copy = _Copy(host, move, tracker, level)
+    level = min(source.feature_level, destination.feature_level)
+    arrival_ms = destination.time.ToMilliseconds()
+    is_ahead = level >= features.CALENDAR_TIME and arrival_ms > source.time.ToMilliseconds() + SKEW_MS_MAX
+    copy = _Copy(host, move, tracker, level, arrival_ms if is_ahead else 0)
     try:
         with closing(view):
             await copy.send_snapshot(view)
@@ -160,8 +164,10 @@ class _Chunk:
 class _Copy:
     """The transfer of one attempt. Every method raises RequestError."""
 
-    def __init__(self, host: Host, move: ShardMove, tracker: Tracker, level: int) -> None:
-        """`level` is the lower feature level of the two cells."""
+    def __init__(self, host: Host, move: ShardMove, tracker: Tracker, level: int, arrival_ms: int) -> None:
+        """`level` is the lower feature level of the two cells. `arrival_ms` is the destination's replicated
+        time if that is far ahead, and otherwise 0."""
+        self._arrival_ms = arrival_ms
         self._host = host
         self._move = move
         self._tracker = tracker
@@ -189,6 +195,9 @@ class _Copy:
     async def _send(self, view: StateReader, rows: Iterable[_Row]) -> None:
         chunk = _Chunk()
         for key, row in rows:
+            if self._arrival_ms and row is not None and indexes.is_due(key, row, self._arrival_ms):
+                cause = "the destination's replicated time is ahead, and data would expire on arrival"
+                raise RequestError.of(Reason.CELL_CHANGE_REFUSED, cause)
             entry = bodies.shared_entry(key, row) if row else None
             if entry and self._level < features.MOVED_BODIES:
                 chunk.localized.append(StateRow(key=key))  # it then comes again as changed
@@ -258,6 +267,9 @@ class _Copy:
             raise RequestError.of(Reason.CELL_CHANGE_REFUSED, "the destination has a lower feature level")
         lag_ms = clock_ms - destination.time.ToMilliseconds()
         if lag_ms > CLOCK_LAG_MS_MAX:
+            lead_ms = (await self._host.examine(self._move.destination)).lead_ms
+            lag_ms = moves.clock_lag_ms(lag_ms, calendar_time.read(self._host.state).lead_ms, lead_ms)
+        if lag_ms > CLOCK_LAG_MS_MAX:
             raise RequestError.of(
                 Reason.CELL_CHANGE_REFUSED, f"the destination's clock is {lag_ms} ms behind"
             )
@@ -270,6 +282,7 @@ class _Copy:
         while tracker.changed:
             await self._send_changes()
         seal.revision, seal.clock_ms = read_memory(host.state)
+        seal.lead_ms = calendar_time.read(host.state).lead_ms
         if self._clean_at > rewrites.latest(host.state)[0]:
             seal.clean_notice_revision = residue.notice(host.state).revision
         seal.rows += tracker.digest.rows

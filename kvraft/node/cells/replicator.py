@@ -8,13 +8,14 @@ from itertools import islice
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_pb2 import CellCommand, StateRow
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
+from kvraft.internal.v1.row_pb2 import RevocationRow
 from kvraft.machine import keys as machine_keys
 from kvraft.machine import leases, shards
 from kvraft.machine.cells import copies, directory, earlier_keys, residue
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import keys, traces
+from kvraft.machine.users.core import calendar_time, keys, traces
 from kvraft.node.cells.host import Host, apply
 from kvraft.storage.interfaces import StateReader
 
@@ -86,7 +87,7 @@ class Revocations:
         """Returns whether there was anything to send. Raises RequestError."""
         state, records, backlog = self._host.state, dict[bytes, bytes](), []
         clock_ms = read_memory(state)[1]
-        if self._sent_ms is None or clock_ms - self._sent_ms > revocations.RETENTION_MS // 2:
+        if self._sent_ms is None or clock_ms - self._sent_ms > calendar_time.RETENTION_MS // 2:
             # Records that were never sent may have left the index.
             self._backlog = [each for each in self._backlog if each[0] != _KEPT[0]] + [_KEPT]
         for start, end in ((self._start, prefix_end(keys.REVOCATION_INDEX)), *self._backlog):
@@ -99,7 +100,10 @@ class Revocations:
                     records[key] = row
         if records:
             now_key = keys.REVOCATION_INDEX + clock_ms.to_bytes(8)
-            rows = [StateRow(key=key[-_DIGEST_BYTES:], value=row) for key, row in records.items()]
+            rows = [
+                StateRow(key=key[-_DIGEST_BYTES:], value=_corrected(state, row))
+                for key, row in records.items()
+            ]
             await apply(self._host, self._cell_id, CellCommand(merge_revocations={"rows": rows}))
             self._start = now_key
             self._sent = {
@@ -107,6 +111,13 @@ class Revocations:
             }
         self._backlog, self._sent_ms = backlog, clock_ms
         return bool(records)
+
+
+def _corrected(state: StateReader, row: bytes) -> bytes:
+    """Returns a record without the times of a fast clock, which would log its user out again."""
+    if not calendar_time.read(state).step_ms:
+        return row
+    return revocations.corrected(state, RevocationRow.FromString(row)).SerializeToString(deterministic=True)
 
 
 class Traces:

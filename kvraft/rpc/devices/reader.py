@@ -8,6 +8,7 @@ from kvraft.api.addresses import READER_ADDRESS
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import DEVICE_READERS_MAX
 from kvraft.api.reasons import Reason
+from kvraft.machine.users.core import calendar_time
 from kvraft.node.leader_clock import SKEW_MS_MAX
 from kvraft.rpc.devices import sessions
 from kvraft.rpc.devices.device import Carrier, Device
@@ -52,7 +53,8 @@ class Reader(Device):
     def _is_token_expiring(self) -> bool:
         """The node that serves the stream may see the expiry before this one."""
         expire_ms = 0 if self.call.judgement is None else self.call.judgement.expire_ms
-        return 0 < expire_ms <= self.carrier.host.node.time_ms() + SKEW_MS_MAX
+        node = self.carrier.host.node
+        return 0 < expire_ms <= calendar_time.at(node.state, node.time_ms()) + SKEW_MS_MAX
 
     async def _ensure_session(self, *, is_fresh: bool) -> None:
         """Opens a session, or moves the readers' session here from a gateway that has none of them left."""

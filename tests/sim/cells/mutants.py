@@ -180,9 +180,7 @@ MUTANTS = (
         "revision not raised at delivery",
         _edit(inbox._advance, "space.advance_to(effect.revision + 1)", "pass"),
     ),
-    _mutant(
-        "a shard's clock goes back", _edit(moves.apply, "space.clock_ms) > 0", "space.clock_ms) > 10**9")
-    ),
+    _mutant("a shard's clock goes back", _edit(moves.apply, "leads_ms)) > 0", "leads_ms)) > 10**9")),
     _mutant(
         "the clock jumps forward at a move",
         _edit(

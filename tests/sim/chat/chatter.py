@@ -108,6 +108,8 @@ def _replay(machine: Machine, journal: Journal):
             single = command_pb2.CommandBatch(
                 version=batch.version, time_ms=batch.time_ms, groups=[{"commands": [data]}]
             )
+            if batch.HasField("correction"):
+                single.correction.CopyFrom(batch.correction)
             before = machine.revision
             applied = [each for each in machine.apply(single.SerializeToString(), entry.term, level) if each]
             if machine.revision > before or b"chat" in data or _expires(data, entry.term):

@@ -97,7 +97,7 @@ def remove(space: UserSpace, request: session_pb2.RemoveDeviceRequest) -> Steps:
     prekeys.remove(space, user_id, device_id)
     # A revocation from before `DURABLE_REVOCATION` exists only in the user's row.
     is_logout = space.level >= features.REMOVAL_REVOKES and revocations.has_issuers(space.state)
-    revoke_ms = space.clock_ms if is_logout else device.revoke_time.ToMilliseconds()
+    revoke_ms = revocations.now_ms(space) if is_logout else device.revoke_time.ToMilliseconds()
     revocations.record(space, user_id, {device_id: revoke_ms})
     _unregister(space, user_id, device_id)
     return session_pb2.RemoveDeviceResponse(purged_messages=purged, device_set_revision=space.revision)

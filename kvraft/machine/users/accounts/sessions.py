@@ -171,19 +171,20 @@ def revoke_sessions(
     found = find_user(space.state, user_id)
     revoked = find_device(found[0], device_id) if found is not None and device_id else None
     response = session_pb2.RevokeSessionsResponse()
-    response.revoke_time.FromMilliseconds(space.clock_ms)
+    revoke_ms = revocations.now_ms(space)
+    response.revoke_time.FromMilliseconds(revoke_ms)
     if found is None or (device_id and revoked is None):
         if space.level >= features.DURABLE_REVOCATION and revocations.has_issuers(space.state):
             # A token may exist for a device that is not registered yet, or not any more.
-            revocations.record(space, user_id, {device_id: space.clock_ms})
+            revocations.record(space, user_id, {device_id: revoke_ms})
             return response
         if found is None:
             return Failed(Reason.USER_NOT_FOUND, name=user_id)
         return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
     user, previous = found
-    revocations.record(space, user_id, {device_id: space.clock_ms})
+    revocations.record(space, user_id, {device_id: revoke_ms})
     if revoked is None:
-        user.revoke_time_ms = space.clock_ms
+        user.revoke_time_ms = revoke_ms
     else:
         revoked.revoke_time.CopyFrom(response.revoke_time)
     put_user(space, user_id, user, previous)

@@ -23,7 +23,7 @@ def suspend(
     response, end_ms, subject = admin_pb2.SuspendUserResponse(), 0, "ended"
     if request.HasField("end_time"):
         end_ms, subject = request.end_time.ToMilliseconds(), f"until {request.end_time.ToJsonString()}"
-        if end_ms <= space.clock_ms:
+        if end_ms <= revocations.now_ms(space):
             return Failed(Reason.TIME_NOT_AHEAD)
         for device in found[0].devices:
             response.closed_sessions += sessions.end(

@@ -217,7 +217,11 @@ def create_token(
     if space.get(keys.principal_key(request.principal)) is None:
         return Failed(Reason.PRINCIPAL_NOT_FOUND, name=request.principal)
     if space.get(keys.token_key(request.sha256)) is None:
-        if not 0 < request.expire_time.ToMilliseconds() - space.clock_ms <= TOKEN_DAYS_MAX * DAY_MS:
+        if (
+            not 0
+            < request.expire_time.ToMilliseconds() - revocations.now_ms(space)
+            <= TOKEN_DAYS_MAX * DAY_MS
+        ):
             return Failed(Reason.TIME_NOT_AHEAD)
         tokens = _counted_rows(space, keys.TOKENS, auth_pb2.Token)
         if sum(each.principal == request.principal for each in tokens) >= TOKENS_MAX:
@@ -228,7 +232,7 @@ def create_token(
             expire_time=request.expire_time,
             note=request.note,
         )
-        token.create_time.FromMilliseconds(space.clock_ms)
+        token.create_time.FromMilliseconds(revocations.now_ms(space))
         space.put(keys.token_key(request.sha256), token.SerializeToString(deterministic=True), None)
         record_change(space, _Action.ACTION_CREATE_TOKEN, token_id)
     return auth_pb2.CreateTokenResponse(token_id=token_id)
@@ -386,7 +390,9 @@ def _has_administrator(space: UserSpace, state: StateReader) -> bool:
     """Returns whether a principal with a valid token can administer auth in `state`."""
     for token in rows(state, keys.TOKENS, auth_pb2.Token):
         space.looked_at += ROW_WORK
-        if token.expire_time.ToMilliseconds() > space.clock_ms and _may_administer(state, token.principal):
+        if token.expire_time.ToMilliseconds() > revocations.now_ms(space) and _may_administer(
+            state, token.principal
+        ):
             return True
     return False
 

@@ -4,6 +4,9 @@ A record is stored apart from the user's rows, so it survives device removal and
 instead of IDs and is deleted once every token that it covers has expired and no suspension is left. Below the
 feature level `DURABLE_REVOCATION`, revocation times exist only in the user's row.
 
+Revocations and suspensions are in calendar time. A revocation cannot be later than the write of its record,
+so a later time comes from a fast clock, and the time of the write replaces it.
+
 Because every cell has a copy, the record also holds the time of the user's last erasure, which separates
 their messages from those of the next owner of the ID.
 
@@ -20,21 +23,19 @@ from hashlib import blake2b
 from itertools import islice
 
 from kvraft.api import binary
-from kvraft.api.limits import AHEAD_MS_MAX, DAY_MS
+from kvraft.api.limits import AHEAD_MS_MAX
 from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.cell_pb2 import RowsCommand
 from kvraft.machine import features
 from kvraft.machine.caller import END_USER, Caller
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.users.core import effects, keys
+from kvraft.machine.users.core import calendar_time, effects, keys
+from kvraft.machine.users.core.calendar_time import RETENTION_MS, STEP_MS
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_device, find_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
-TOKEN_LIFETIME_MS_MAX = DAY_MS
-RETENTION_MS = TOKEN_LIFETIME_MS_MAX + 600_000
-"""The longest token lifetime plus a margin for clock skew."""
 ERASURE_RETENTION_MS = 2 * AHEAD_MS_MAX
 """The longest time for which a message can be scheduled and then queued."""
 DEVICES_MAX = 100
@@ -88,14 +89,14 @@ def suspension_end_ms(state: StateReader, user_id: str, clock_ms: int) -> int:
     """Returns when a user's suspension ends, or 0 if they are not suspended."""
     row = state.get(_key(user_id))
     end_ms = 0 if row is None else row_pb2.RevocationRow.FromString(row).suspension_end_ms
-    return end_ms if end_ms > clock_ms else 0
+    return end_ms if end_ms and end_ms > calendar_time.at(state, clock_ms) else 0
 
 
 def suspend(space: UserSpace, user_id: str, end_ms: int) -> None:
     """Sets the end of a user's suspension; 0 ends it now."""
     old = find(space.state, user_id)
     given = row_pb2.RevocationRow(revision=space.revision, suspension_end_ms=end_ms, keep_until_ms=end_ms)
-    given.suspension_change_ms = max(space.clock_ms, old.suspension_change_ms + 1)
+    given.suspension_change_ms = max(now_ms(space), old.suspension_change_ms + 1)
     _store(space, digest(user_id), _merged(space, old, given))
 
 
@@ -127,23 +128,59 @@ def _erasure(stored: row_pb2.RevocationRow) -> tuple[int, int]:
     return stored.erase_time_ms, stored.erase_revision
 
 
-def cutoff(state: StateReader, user_id: str, device_id: str) -> tuple[int, int]:
-    """Returns the issue time (ms) up to which tokens are revoked, and the revision of the user's record."""
+def now_ms(space: UserSpace) -> int:
+    """Returns the time of a revocation by this command."""
+    return calendar_time.at(space.state, space.clock_ms)
+
+
+def cutoff(state: StateReader, user_id: str, device_id: str, calendar_ms: int = 0) -> tuple[int, int]:
+    """Returns the issue time (ms) up to which tokens are revoked, and the revision of the user's record.
+    Given the calendar time, it corrects what fast clocks have written."""
     stored = find(state, user_id)
+    if calendar_ms and stored.revision:
+        stored = corrected(state, stored)
+        if stored.write_time_ms:  # the user's row has no later revocation than the record
+            calendar_ms = calendar_time.at(state, stored.write_time_ms)
     times_ms = [stored.user_time_ms]
     if stored.devices:
         wanted = digest(user_id, device_id)
         times_ms += (each.time_ms for each in stored.devices if each.digest == wanted)
     if (found := find_user(state, user_id)) is not None:
-        times_ms.append(found[0].revoke_time_ms)
+        row_times_ms = [found[0].revoke_time_ms]
         if (device := find_device(found[0], device_id)) is not None and device.HasField("revoke_time"):
-            times_ms.append(device.revoke_time.ToMilliseconds())
+            row_times_ms.append(device.revoke_time.ToMilliseconds())
+        times_ms += [each for each in row_times_ms if not calendar_ms or each <= calendar_ms + STEP_MS]
     return max(times_ms), stored.revision
 
 
-def restore_time_ms(state: StateReader) -> int:
-    """Returns the time of the last restore, which invalidates all earlier tokens; 0 if there was none."""
-    return int.from_bytes(state.get(keys.RESTORE_TIME) or b"")
+def corrected(state: StateReader, stored: row_pb2.RevocationRow) -> row_pb2.RevocationRow:
+    """Returns a stored record without the times of a fast clock."""
+    calendar = calendar_time.read(state)
+    if not (stored.write_time_ms or calendar.step_ms):
+        return stored
+    written_ms = max(0, stored.write_time_ms - calendar.lead_ms)
+    # A record from before the clocks went wrong only seems to be later than its write.
+    return _limited(stored, max(written_ms + STEP_MS, calendar.step_ms - calendar.lead_ms), written_ms)
+
+
+def _limited(row: row_pb2.RevocationRow, limit_ms: int, time_ms: int) -> row_pb2.RevocationRow:
+    """Returns a record in which `time_ms` replaces the revocation times after `limit_ms`."""
+    if max([row.user_time_ms] + [each.time_ms for each in row.devices]) <= limit_ms:
+        return row
+    limited = row_pb2.RevocationRow()
+    limited.CopyFrom(row)
+    if limited.user_time_ms > limit_ms:
+        limited.user_time_ms = time_ms
+    for device in limited.devices:
+        if device.time_ms > limit_ms:
+            device.time_ms = time_ms
+    return limited
+
+
+def _oldest_ms(state: StateReader, clock_ms: int) -> int:
+    """Returns the time up to which revocations cover only expired tokens."""
+    calendar = calendar_time.read(state)
+    return 0 if calendar.is_unsettled(clock_ms) else max(0, clock_ms - calendar.lead_ms - RETENTION_MS)
 
 
 def changed_since(state: StateReader, clock_ms: int) -> Iterator[bytes]:
@@ -174,8 +211,7 @@ def record(space: UserSpace, user_id: str, times_ms: Mapping[str, int]) -> None:
     Does nothing in a cluster where auth was never configured."""
     if space.level < features.DURABLE_REVOCATION or space.get(keys.AUTH) is None:
         return
-    oldest_ms = max(0, space.clock_ms - RETENTION_MS)
-    if max(times_ms.values()) <= oldest_ms:
+    if max(times_ms.values()) <= _oldest_ms(space.state, space.clock_ms):
         return
     given = row_pb2.RevocationRow(revision=space.revision, user_time_ms=times_ms.get("", 0))
     for device_id, time_ms in times_ms.items():
@@ -198,7 +234,7 @@ def merge(space: UserSpace, user: bytes, given: row_pb2.RevocationRow) -> None:
     old = row_pb2.RevocationRow.FromString(space.get(keys.REVOCATION + user) or b"")
     new = _merged(space, old, given)
     last_ms = max(new.user_time_ms, new.keep_until_ms, *(each.time_ms for each in new.devices))
-    is_current = max(last_ms, new.suspension_change_ms) > space.clock_ms - RETENTION_MS
+    is_current = max(last_ms, new.suspension_change_ms) > _oldest_ms(space.state, space.clock_ms)
     old.write_time_ms = new.write_time_ms
     if is_current and new != old:
         space.advance_to(new.revision)
@@ -208,7 +244,10 @@ def merge(space: UserSpace, user: bytes, given: row_pb2.RevocationRow) -> None:
 def _merged(
     space: UserSpace, old: row_pb2.RevocationRow, given: row_pb2.RevocationRow
 ) -> row_pb2.RevocationRow:
-    oldest_ms, user_ms = max(0, space.clock_ms - RETENTION_MS), max(old.user_time_ms, given.user_time_ms)
+    if space.level >= features.CALENDAR_TIME:
+        calendar_ms = now_ms(space)
+        old, given = corrected(space.state, old), _limited(given, calendar_ms + STEP_MS, calendar_ms)
+    oldest_ms, user_ms = _oldest_ms(space.state, space.clock_ms), max(old.user_time_ms, given.user_time_ms)
     merged: dict[bytes, int] = {}
     for each in (*old.devices, *given.devices):
         merged[each.digest] = max(each.time_ms, merged.get(each.digest, 0))
@@ -246,6 +285,7 @@ def after_restore(space: UserSpace) -> None:
     """Revokes every token issued so far: restored state may lack the latest revocations."""
     space.touched.revocations = True
     space.put(keys.RESTORE_TIME, _U64.pack(space.clock_ms), space.get(keys.RESTORE_TIME))
+    calendar_time.after_restore(space.state)
 
 
 def has_expired(state: StateReader, clock_ms: int) -> bool:
@@ -258,7 +298,9 @@ def sweep(space: UserSpace) -> None:
     for index_key, row in list(islice(_expired(space.state, space.clock_ms), SWEEP_RECORDS_MAX)):
         user = index_key[-_DIGEST_BYTES:]
         stored = space.get(keys.REVOCATION + user)
-        if (kept := row_pb2.RevocationRow.FromString(stored or b"")).keep_until_ms > space.clock_ms:
+        if (kept := row_pb2.RevocationRow.FromString(stored or b"")).keep_until_ms > now_ms(space):
+            if space.level >= features.CALENDAR_TIME:
+                kept = corrected(space.state, kept)
             kept.write_time_ms = 0
             _write(space, user, kept)
             continue
@@ -268,9 +310,9 @@ def sweep(space: UserSpace) -> None:
 
 
 def _expired(state: StateReader, clock_ms: int) -> Iterator[tuple[bytes, bytes]]:
-    oldest = _U64.pack(max(0, clock_ms - RETENTION_MS))
-    for index in (keys.REVOCATION_INDEX, KEPT_INDEX):
-        yield from state.scan(index, index + oldest)
+    if oldest_ms := _oldest_ms(state, clock_ms):
+        yield from state.scan(keys.REVOCATION_INDEX, _index_key(max(0, clock_ms - RETENTION_MS)))
+        yield from state.scan(KEPT_INDEX, KEPT_INDEX + _U64.pack(oldest_ms))
 
 
 def _index_key_of(stored: row_pb2.RevocationRow, user: bytes) -> bytes:

@@ -13,6 +13,7 @@ policy                   whether the cluster keeps the lifetimes of feature leve
 quotas                   the cluster's limits on queue shares and history
 rewrites                 deletions that require a rewrite of the files
 traces                   the users of whom this cell's files may hold bytes
+calendar_time            replicated time without the error of wrong clocks
 timers                   an index of rows by deadline
 invariants               the findings of invariant checks
 """

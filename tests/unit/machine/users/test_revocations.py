@@ -12,7 +12,7 @@ from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users import due
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import calendar_time, keys
 from tests.unit.machine.users.user_store import START_MS, TERM, UserStore
 
 PHONE = {"user_id": "cynthia", "device_id": "phone"}
@@ -88,7 +88,7 @@ def test_a_record_is_swept_after_its_last_token_has_expired() -> None:
     store = Store()
     for store.now_ms in (START_MS, START_MS + 5):
         store.run(revoke_sessions=PHONE)
-    store.now_ms += revocations.RETENTION_MS
+    store.now_ms += calendar_time.RETENTION_MS
     assert not due.exists(store.state, store.now_ms)
     store.now_ms += 1
     assert due.exists(store.state, store.now_ms)
@@ -99,7 +99,7 @@ def test_a_record_is_swept_after_its_last_token_has_expired() -> None:
 def test_keeping_the_record_of_an_erasure_makes_no_call_authenticate_again() -> None:
     store = Store()
     store.run(erase_user=USER)
-    store.now_ms += revocations.RETENTION_MS + 1
+    store.now_ms += calendar_time.RETENTION_MS + 1
     store.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
     assert store.records()
     assert not due.exists(store.state, store.now_ms)

@@ -1,0 +1,62 @@
+"""Corrections of calendar time, where the simulator's clock jumps do not reach."""
+
+from __future__ import annotations
+
+import pytest
+
+from kvraft.api.limits import DAY_MS
+from kvraft.internal.v1.command_pb2 import CommandBatch
+from kvraft.machine import features
+from kvraft.machine.machine import BATCH_VERSION, Machine
+from kvraft.machine.new_beginning import begin_anew
+from kvraft.machine.users.core import calendar_time
+from kvraft.node.leader_clock import LeaderClock
+from kvraft.raft.configuration import Configuration
+from tests.unit.machine.plain_state import PlainState
+
+NOW_MS = 1_800_000_000_000
+VOTERS = Configuration.of((1, 2, 3))
+
+
+def stamp(state: PlainState, time_ms: int, correction=None, level: int = features.LATEST) -> None:
+    batch = CommandBatch(version=BATCH_VERSION, time_ms=time_ms, correction=correction)
+    list(Machine(state).apply(batch.SerializeToString(), 1, level))
+
+
+def correction_of(state: PlainState, replicated_ms: int, walls_ms: tuple[int, int, int]):
+    """Returns the correction of a new leader, whose own clock is the first."""
+    clock = LeaderClock(1, replicated_ms=replicated_ms, now_ms=0)
+    for peer in (2, 3):
+        clock.told(peer, walls_ms[peer - 1], 0)
+    clock.read(1, VOTERS, now_ms=0, wall_ms=walls_ms[0])
+    return clock.correction(VOTERS, state, now_ms=0, wall_ms=walls_ms[0])
+
+
+@pytest.mark.parametrize("error_ms", [DAY_MS, -DAY_MS])
+@pytest.mark.parametrize("wrong", range(3))
+def test_one_wrong_clock_of_three_corrects_nothing(wrong: int, error_ms: int) -> None:
+    walls_ms = tuple(NOW_MS + error_ms * (each == wrong) for each in range(3))
+    assert correction_of(PlainState(), NOW_MS, walls_ms) is None
+
+
+def test_a_correction_needs_its_feature_level() -> None:
+    state = PlainState()
+    stamp(state, NOW_MS, {"lead_ms": DAY_MS}, features.CALENDAR_TIME - 1)
+    assert calendar_time.at(state, NOW_MS) == NOW_MS
+
+
+def test_a_clock_that_began_in_1970_is_corrected() -> None:
+    state = PlainState()
+    stamp(state, 5_000, {"lead_ms": 5_000 - NOW_MS})
+    assert calendar_time.at(state, 5_000) == NOW_MS
+
+
+def test_a_restore_under_a_fast_clock_refuses_only_the_tokens_from_before_the_start() -> None:
+    state = PlainState()
+    stamp(state, NOW_MS)
+    begin_anew(state, 1_000, NOW_MS + 365 * DAY_MS)
+    stamp(state, NOW_MS + 9, correction_of(state, NOW_MS, (NOW_MS + 9,) * 3))
+    assert calendar_time.restore_time_ms(state, calendar_time.read(state)) == NOW_MS + 9
+    assert correction_of(state, NOW_MS + 9, (NOW_MS + 9,) * 3) is None
+    begin_anew(state, 2_000, NOW_MS + DAY_MS)
+    assert calendar_time.restore_time_ms(state, calendar_time.read(state)) == NOW_MS + DAY_MS
