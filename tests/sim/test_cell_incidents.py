@@ -11,6 +11,7 @@ from kvraft.machine.users.queues import push_feed, queues
 from kvraft.node.cells import courier
 from kvraft.v1 import history_pb2, message_pb2, push_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, FORWARD
+from tests.sim.cells.mutants import FULL_CELL_MUTANTS, Mutant
 from tests.sim.test_cell_restore import Story, story
 
 
@@ -133,6 +134,13 @@ def test_deletions_reach_a_full_cell_within_a_budget(
 
     monkeypatch.setattr(courier, "RESERVE_BYTES_MAX", reserve_bytes)
     story(steps)()
+
+
+@pytest.mark.parametrize("mutant", FULL_CELL_MUTANTS, ids=lambda each: each.name)
+def test_a_mutant_of_full_cells_is_caught(monkeypatch: pytest.MonkeyPatch, mutant: Mutant) -> None:
+    mutant.inject(monkeypatch)
+    with pytest.raises(AssertionError, match=r"== \['second'\]"):
+        test_deletions_reach_a_full_cell_within_a_budget(monkeypatch, 1, ["second"])
 
 
 @story

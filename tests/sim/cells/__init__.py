@@ -12,6 +12,7 @@ sessions      invariants of leases, sessions and their watches
 at_rest       invariants once the faults have stopped
 rollbacks     destroys one cell and restores an older state of it
 restoring     a run with such faults, and its invariants
+clocks        a clock that jumps by hours or a year, and the checks that its cell heals
 simulation    one run
 mutants       known bugs that a run must detect
 """

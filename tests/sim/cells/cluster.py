@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 from kvraft.api import errors
 from kvraft.api.limits import DAY_MS
-from kvraft.internal.v1.command_pb2 import Command, CommandBatch
+from kvraft.internal.v1.command_pb2 import ClockCorrection, Command, CommandBatch
 from kvraft.machine import features, leases
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Answer
@@ -134,6 +134,8 @@ class Cell:
         self.log: list[tuple[bytes, int]] = []
         self.term = 1
         self.skew_ms = 0
+        self.clock = None
+        """A `clocks.Clock`, which then replaces `skew_ms`."""
         self.down_until_s = self.full_until_s = 0.0
         self.elected_s = self.disturbed_until_s = 0.0
         """When the current leader began to serve, and until when a fault excuses late work."""
@@ -150,11 +152,21 @@ class Cell:
         return not self.is_removed and self.world.loop.time() >= self.down_until_s
 
     def time_ms(self) -> int:
+        if self.clock:
+            return self.clock.stamp_ms()
         return self.world.epoch_ms + int(self.world.loop.time() * 1_000) + self.skew_ms
+
+    def correction(self) -> ClockCorrection | None:
+        return self.clock and self.clock.correction()
 
     def commit(self, command: bytes) -> Answer:
         world, leader = self.world, self.leader
-        batch = CommandBatch(version=BATCH_VERSION, time_ms=self.time_ms(), groups=[{"commands": [command]}])
+        batch = CommandBatch(
+            version=BATCH_VERSION,
+            time_ms=self.time_ms(),
+            correction=self.correction(),
+            groups=[{"commands": [command]}],
+        )
         self.log.append((batch.SerializeToString(), self.term))
         parsed = Command.FromString(command)
         for observer in world.observers:
@@ -162,6 +174,8 @@ class Cell:
         leader.state.on_write = self._on_write
         answer = leader.catch_up(len(self.log))
         leader.state.on_write = None
+        if self.clock:
+            self.clock.applied()
         if world.show:
             text = " ".join(str(parsed).split())
             world.note("entry", f"cell {self.cell_id}: {text[:400]} -> {str(answer)[:300]!r}")
@@ -373,4 +387,7 @@ class Node:
     def _look(self, expiry: Expiry) -> None:
         self.state.applied.term = self.term
         before = self._erasures.unanswered(self.state, self.time_ms())
-        expiry.look(self, self.now_ms(), self.time_ms(), leaps=False, answers_before=before)
+        corrects = self.cell.correction() is not None
+        expiry.look(
+            self, self.now_ms(), self.time_ms(), leaps=False, corrects=corrects, answers_before=before
+        )

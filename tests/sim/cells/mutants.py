@@ -29,12 +29,15 @@ from kvraft.machine.cells import (
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.accounts import gateway_leases
-from kvraft.machine.users.core import outbox, timers, traces
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import calendar_time, outbox, timers, traces
 from kvraft.machine.users.groups import repairs
 from kvraft.machine.users.queues import bodies
-from kvraft.node.cells import leading, mover, parts, rejoin, remote_rows, router
+from kvraft.node.cells import courier, host, leading, mover, parts, rejoin, remote_rows, router
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.replicator import LeaseWatch
+from kvraft.node.leader_clock import LeaderClock
+from kvraft.rpc.jwt_cache import JwtCache
 
 
 def _edit(function: Callable, old: str, new: str) -> Callable[[pytest.MonkeyPatch], None]:
@@ -373,3 +376,44 @@ RESTORE_MUTANTS = (
     _mutant("views are not repaired", _edit(repairs.lacks_entries, "return True", "return False")),
 )
 """These show in the runs of `restoring`."""
+
+CLOCK_MUTANTS = {
+    _mutant(
+        "a corrected clock is not recorded",
+        _edit(LeaderClock.correction, "if not is_wrong and", "if True or"),
+    ): "+2h-birth-restart",
+    _mutant(
+        "a logout keeps the time of a fast clock", _edit(revocations._limited, "<= limit_ms:", "<= 1 << 62:")
+    ): "+2h-restart-restart",
+    _mutant(
+        "a logout is stamped with the lead", _edit(revocations.now_ms, "return ", "return space.clock_ms or ")
+    ): "+2h-birth-restart",
+    _mutant(
+        "a jump sweeps revocations",
+        _edit(calendar_time.Calendar.is_unsettled, "self.step_ms > 0", "False"),
+        _edit(calendar_time.correct, "0 if has_missed else ", ""),
+    ): "+8760h-restart-restart",
+    _mutant(
+        "a logout keeps the time of a slow clock", _edit(JwtCache._needs_refresh, "cutoff_ms > 0", "False")
+    ): "-2h-birth-restart",
+    _mutant(
+        "a destination waits for the lead",
+        _edit(moves.clock_lag_ms, "source_lead_ms - destination_lead_ms", "0"),
+    ): "+2h-birth-restart",
+    _mutant(
+        "a move expires messages", _edit(mover._attempt, "arrival_ms if is_ahead else 0", "0")
+    ): "+2h-birth-restart",
+}
+"""Each with the jump of `clocks` that shows it."""
+
+FULL_CELL_MUTANTS = (
+    _mutant(
+        "a full cell gets no deletions",
+        _edit(courier._is_removal, "return kind in", "return False\n    return kind in"),
+    ),
+    _mutant("a full cell gets all messages", _edit(host._grows, 'command.HasField("deliver") or ', "")),
+    _mutant(
+        "the reserve has no limit", _edit(courier._through_removals, "ahead_bytes <= left_bytes", "True")
+    ),
+)
+"""These show in `test_cell_incidents`."""

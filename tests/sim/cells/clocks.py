@@ -1,0 +1,198 @@
+"""A cell's clock jumps by hours or a year, in either direction, and is then set right. The cell must heal.
+
+The cells run the production `LeaderClock`, and tokens go through the production `JwtCache`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from itertools import pairwise, product
+from types import SimpleNamespace
+from typing import NamedTuple
+
+import pytest
+
+from kvraft.api.limits import DAY_MS
+from kvraft.api.shards import shard_of
+from kvraft.internal.v1.cell_pb2 import CellCommand
+from kvraft.internal.v1.command_pb2 import ClockCorrection, CommandBatch
+from kvraft.machine.cells import directory
+from kvraft.node.cells import host
+from kvraft.node.leader_clock import LeaderClock
+from kvraft.raft.configuration import Configuration
+from kvraft.rpc import token_clock
+from kvraft.rpc.callers import Refused
+from kvraft.rpc.jwt_cache import JwtCache
+from tests.sim.cells import at_rest
+from tests.sim.cells.cluster import Cell, World
+from tests.sim.cells.simulation import run
+from tests.sim.cells.site import CELLS, Site, send, succeeded
+from tests.sim.history import Violation
+from tests.unit.rpc.test_end_users import AUDIENCE, ISSUER, PUBLIC, signed
+
+HOURS_MS, YEAR_MS = 7_200_000, 365 * DAY_MS
+_VOTER = Configuration.of((1,))
+
+
+class Jump(NamedTuple):
+    """`begins`: at the cell's `birth`, with a `restart`, or `live`. `ends`: with a `restart`, or `live`."""
+
+    error_ms: int
+    begins: str
+    ends: str
+
+    def __str__(self) -> str:
+        return f"{self.error_ms // 3_600_000:+}h-{self.begins}-{self.ends}"
+
+
+JUMPS = [
+    Jump(*each)
+    for each in product(
+        (HOURS_MS, YEAR_MS, -HOURS_MS, -YEAR_MS), ("birth", "restart", "live"), ("restart", "live")
+    )
+]
+
+
+def real_ms(world: World) -> int:
+    return world.epoch_ms + int(world.loop.time() * 1_000)
+
+
+class Clock:
+    """The clock of a cell's machines, and what its leader makes of it."""
+
+    def __init__(self, cell: Cell) -> None:
+        self._cell = cell
+        self.error_ms = 0
+        self.restart()
+
+    def restart(self) -> None:
+        leader = self._cell.leader
+        self._clock = LeaderClock(1, replicated_ms=leader.machine.clock_ms, now_ms=leader.now_ms())
+
+    def wall_ms(self) -> int:
+        return real_ms(self._cell.world) + self.error_ms
+
+    def stamp_ms(self) -> int:
+        leader = self._cell.leader
+        return self._clock.read(self._cell.term, _VOTER, now_ms=leader.now_ms(), wall_ms=self.wall_ms())
+
+    def correction(self) -> ClockCorrection | None:
+        self.stamp_ms()
+        leader = self._cell.leader
+        return self._clock.correction(_VOTER, leader.state, now_ms=leader.now_ms(), wall_ms=self.wall_ms())
+
+    def applied(self) -> None:
+        leader = self._cell.leader
+        self._clock.follow(leader.machine.clock_ms, leader.now_ms())
+
+
+class Incident:
+    """One jump in a cluster of three cells, and the checks of its healing."""
+
+    def __init__(self, site: Site, jump: Jump) -> None:
+        self.site, self.world, self.jump = site, site.world, jump
+        # The shards begin in cell 0, and none can move to a cell that is behind.
+        self.cell = self.world.cells[0 if jump.error_ms < 0 else 1]
+        self.ann, self.bob = (site.user(self.cell.cell_id, each) for each in range(2))
+
+    def set_clock(self, error_ms: int, how: str) -> None:
+        self.cell.clock.error_ms = error_ms
+        if how != "live":
+            self.cell.clock.restart()
+
+    def token(self, user_id: str, age_s: int = 0) -> str:
+        issued_s = real_ms(self.world) // 1_000 - age_s
+        return signed(sub=user_id, iat=issued_s, exp=issued_s + 3_600)
+
+    def expect(self, what: str, token: str, *, is_valid: bool, cells: list[Cell] | None = None) -> None:
+        for cell in cells or self.world.cells[:CELLS]:
+            node = cell.leader
+            node.watches = SimpleNamespace(revocations=0)
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(token_clock, "wall_clock_ms", cell.clock.wall_ms)
+                tokens = JwtCache(node, token_clock.TokenClock(node))
+                tokens.configure(1)
+                judgement = tokens.authenticate(token)
+            if isinstance(judgement, Refused) == is_valid:
+                raise Violation(f"in cell {cell.cell_id}, {what} gets {judgement}")
+
+    async def log_out(self, user_id: str) -> str:
+        """Returns a token that the logout revokes."""
+        token = self.token(user_id)
+        answer = await self.site.apply(2, revoke_sessions={"user_id": user_id})
+        error_ms = answer.result.response.revoke_time.ToMilliseconds() - real_ms(self.world)
+        if not self.cell.clock.error_ms and abs(error_ms) > 1_000:
+            raise Violation(f"the time of a logout is wrong by {error_ms} ms")
+        await asyncio.sleep(1)
+        return token
+
+    async def run(self) -> None:
+        site, jump = self.site, self.jump
+        for cell in self.world.cells:
+            cell.clock = Clock(cell)
+        if jump.begins == "birth":
+            self.set_clock(jump.error_ms, "restart")
+        await site.set_up()
+        issuer = {"name": ISSUER, "audience": AUDIENCE, "jwks": json.dumps({"keys": [PUBLIC]})}
+        await site.apply(0, update_issuer={"issuer": issuer})
+        await asyncio.sleep(1)
+        earlier, stranger = await self.log_out(self.ann), await self.log_out(site.user(2))
+        if jump.begins != "birth":
+            self.set_clock(jump.error_ms, jump.begins)
+        await asyncio.sleep(2)
+        meanwhile = await self.log_out(self.bob)
+        self.set_clock(0, jump.ends)
+        await asyncio.sleep(2)
+
+        own = [self.cell] if jump.error_ms < 0 else None  # the limit that the manual states
+        self.expect("a token that was revoked earlier", earlier, is_valid=False, cells=own)
+        self.expect("a token that another cell has revoked", stranger, is_valid=False)
+        self.expect("a token that was revoked in the wrong time", meanwhile, is_valid=False, cells=own)
+        await self._check_tokens()
+        await self._check_move()
+        await self._check_tokens()
+        for cell in self.world.cells:
+            at_rest.check_state(cell)
+            stamps = [CommandBatch.FromString(data).time_ms for data, _ in cell.log]
+            if any(later < before for before, later in pairwise(stamps)):
+                raise Violation(f"the time of cell {cell.cell_id} went back")
+
+    async def _check_tokens(self) -> None:
+        for user_id in (self.ann, self.bob, self.site.user(2), "newcomer"):
+            self.expect(f"a new token of {user_id}", self.token(user_id), is_valid=True)
+            self.expect("an expired token", self.token(user_id, age_s=3_601), is_valid=False)
+        self.expect("a token that was just revoked", await self.log_out(self.ann), is_valid=False)
+        self.expect("the next token", self.token(self.ann), is_valid=True)
+
+    async def _move(self, user_id: str, cell_id: int) -> bool:
+        home, shard = self.site.node(0), shard_of(user_id)
+        move = {"first_shard": shard, "shard_count": 1, "destination": cell_id}
+        await host.apply(home.cells, 0, CellCommand(change_map={"begin": move}))
+        await asyncio.sleep(2)
+        return directory.read(home.state).owners[shard] == cell_id
+
+    async def _check_move(self) -> None:
+        site, other = self.site, self.site.user(2, 1)
+        # Until its next election, a cell that was slow sets deadlines that are early for the others.
+        ttl_s = 60 + max(0, real_ms(self.world) - self.cell.time_ms()) // 1_000
+        for user_id, ttl in ((self.bob, ttl_s), (other, 60)):
+            assert succeeded(await site.write(2, send(user_id, "kept", ttl={"seconds": ttl})))
+        if not await self._move(self.bob, 2):
+            raise Violation("a shard cannot leave the cell")
+        is_ahead = self.cell.time_ms() > real_ms(self.world) + 5_000
+        if await self._move(other, self.cell.cell_id) == is_ahead:
+            raise Violation(f"a move to the cell is {'not ' * is_ahead}refused")
+        if [site.queue(each) for each in (self.bob, other)] != [["kept"]] * 2:
+            raise Violation("a message has expired early")
+
+
+def check(jump: Jump) -> None:
+    """Raises what fails a jump."""
+
+    async def story(world: World, _: object) -> None:
+        world.observers.clear()  # they know only the random workload
+        await Incident(Site(world), jump).run()
+
+    if (failure := run(1, story=story).failure) is not None:
+        raise failure
