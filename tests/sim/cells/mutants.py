@@ -395,7 +395,7 @@ CLOCK_MUTANTS = {
     ): "+8760h-restart-restart",
     _mutant(
         "a logout keeps the time of a slow clock", _edit(JwtCache._needs_refresh, "cutoff_ms > 0", "False")
-    ): "-2h-birth-restart",
+    ): "-2h-birth-live",
     _mutant(
         "a destination waits for the lead",
         _edit(moves.clock_lag_ms, "source_lead_ms - destination_lead_ms", "0"),

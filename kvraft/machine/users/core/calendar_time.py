@@ -43,7 +43,7 @@ class Calendar(NamedTuple):
     floor_ms: int = 0
     """After a step back, all tokens issued until this time are refused. Their revocations may be gone."""
     doubt_ms: int = 0
-    """After a step forward, a revocation from before this time may have been made as late as this."""
+    """After running clocks were set forward, an earlier revocation may have been made as late as this."""
     restore_ms: int = 0
     """The latest time at which the last restore can have happened, if its own time was in the future."""
 
@@ -90,7 +90,9 @@ def correct(
     now_ms = clock_ms - new.lead_ms
     change_ms = min(correction.leap_ms, clock_ms - before_ms) + old.lead_ms - new.lead_ms
     if change_ms > STEP_MS:
-        new = new._replace(step_ms=clock_ms, doubt_ms=now_ms, restore_ms=old.restore_ms and now_ms)
+        # A leap at an election is normally downtime, which must not invalidate tokens.
+        doubt_ms = now_ms if old.lead_ms - new.lead_ms > STEP_MS else old.doubt_ms
+        new = new._replace(step_ms=clock_ms, doubt_ms=doubt_ms, restore_ms=old.restore_ms and now_ms)
     elif change_ms < -STEP_MS:
         # A cell that is a day ahead takes even the latest revocations of the others for expired.
         has_missed = is_sharded and change_ms < -TOKEN_LIFETIME_MS_MAX and not old.is_unsettled(clock_ms)

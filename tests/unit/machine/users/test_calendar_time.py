@@ -60,3 +60,12 @@ def test_a_restore_under_a_fast_clock_refuses_only_the_tokens_from_before_the_st
     assert correction_of(state, NOW_MS + 9, (NOW_MS + 9,) * 3) is None
     begin_anew(state, 2_000, NOW_MS + DAY_MS)
     assert calendar_time.restore_time_ms(state, calendar_time.read(state)) == NOW_MS + DAY_MS
+
+
+@pytest.mark.parametrize("downtime_ms", [600_000, DAY_MS // 2])
+def test_downtime_invalidates_no_token(downtime_ms: int) -> None:
+    state = PlainState()
+    stamp(state, NOW_MS)
+    stamp(state, NOW_MS + downtime_ms, correction_of(state, NOW_MS, (NOW_MS + downtime_ms,) * 3))
+    calendar = calendar_time.read(state)
+    assert (calendar.doubt_ms, calendar.floor_ms, calendar.lead_ms) == (0, 0, 0)
