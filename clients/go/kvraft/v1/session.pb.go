@@ -159,7 +159,7 @@ type Device struct {
 	CreateRevision uint64 `protobuf:"varint,3,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	// Registration time, in replicated time.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// Replicated time of the last revocation for this device alone, if any. Its tokens issued at or
+	// Time of the last revocation for this device alone, if any. Its tokens issued at or
 	// before this time are rejected.
 	RevokeTime    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=revoke_time,json=revokeTime,proto3" json:"revoke_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -551,7 +551,7 @@ type ListDevicesResponse struct {
 	Devices []*Device `protobuf:"bytes,2,rep,name=devices,proto3" json:"devices,omitempty"`
 	// Revision of the last change to the user's set of devices.
 	DeviceSetRevision uint64 `protobuf:"varint,3,opt,name=device_set_revision,json=deviceSetRevision,proto3" json:"device_set_revision,omitempty"`
-	// Replicated time of the last revocation for the whole user, if any. Tokens issued at or before
+	// Time of the last revocation for the whole user, if any. Tokens issued at or before
 	// this time are rejected.
 	RevokeTime    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=revoke_time,json=revokeTime,proto3" json:"revoke_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1107,7 +1107,7 @@ type RevokeSessionsResponse struct {
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// Number of sessions closed.
 	ClosedSessions uint32 `protobuf:"varint,2,opt,name=closed_sessions,json=closedSessions,proto3" json:"closed_sessions,omitempty"`
-	// Replicated time of the revocation. Tokens issued at or before this time are rejected.
+	// Time of the revocation. Tokens issued at or before this time are rejected.
 	RevokeTime    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=revoke_time,json=revokeTime,proto3" json:"revoke_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
