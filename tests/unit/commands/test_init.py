@@ -216,7 +216,8 @@ def test_a_cell_and_a_gateway_get_the_edited_settings_and_unused_ports(tmp_path:
 
 
 @pytest.mark.needs("tar")
-def test_an_added_cell_and_gateway_can_be_installed(tmp_path: Path) -> None:
+def test_an_added_cell_and_gateway_can_be_installed(tmp_path_factory: pytest.TempPathFactory) -> None:
+    tmp_path = tmp_path_factory.mktemp("a")  # short enough for the path of the admin socket
     directory, hosts = tmp_path / "chat", Hosts(tmp_path / "hosts")
     init(directory, "10.0.0.1")
     environment = os.environ | {"PATH": f"{hosts.programs}:{os.environ['PATH']}"}
