@@ -145,11 +145,6 @@ class Incident:
         self.set_clock(0, jump.ends)
         await asyncio.sleep(2)
 
-        if (
-            jump.error_ms < 0 and jump.ends == "restart"
-        ):  # it looks like downtime, so the manual asks for this
-            await self.log_out(self.ann)
-            await self.log_out(self.bob)
         own = [self.cell] if jump.error_ms < 0 else None  # the limit that the manual states
         self.expect("a token that was revoked earlier", earlier, is_valid=False, cells=own)
         self.expect("a token that another cell has revoked", stranger, is_valid=False)

@@ -246,7 +246,10 @@ def _merged(
 ) -> row_pb2.RevocationRow:
     if space.level >= features.CALENDAR_TIME:
         calendar_ms = now_ms(space)
-        old, given = corrected(space.state, old), _limited(given, calendar_ms + STEP_MS, calendar_ms)
+        limited = _limited(given, calendar_ms + STEP_MS, calendar_ms)
+        if limited is not given:
+            calendar_time.note_future_revocation(space.state)
+        old, given = corrected(space.state, old), limited
     oldest_ms, user_ms = _oldest_ms(space.state, space.clock_ms), max(old.user_time_ms, given.user_time_ms)
     merged: dict[bytes, int] = {}
     for each in (*old.devices, *given.devices):

@@ -30,7 +30,7 @@ NEW_TOKEN_MS = 60_000
 _LEAD_MS_MIN = -1_000 * 365 * DAY_MS
 """Keeps calendar time within the range of a timestamp."""
 _KEY = b"\x00calendar"
-_ROW = struct.Struct(">5q")
+_ROW = struct.Struct(">5q?")
 
 
 class Calendar(NamedTuple):
@@ -43,9 +43,11 @@ class Calendar(NamedTuple):
     floor_ms: int = 0
     """After a step back, all tokens issued until this time are refused. Their revocations may be gone."""
     doubt_ms: int = 0
-    """After running clocks were set forward, an earlier revocation may have been made as late as this."""
+    """After slow clocks were corrected, an earlier revocation may have been made as late as this."""
     restore_ms: int = 0
     """The latest time at which the last restore can have happened, if its own time was in the future."""
+    may_be_slow: bool = False
+    """Whether a revocation from the future has been moved to the present since the last step forward."""
 
     def is_unsettled(self, clock_ms: int) -> bool:
         """Returns whether tokens from before the last step can still be valid."""
@@ -75,6 +77,12 @@ def after_restore(state: StateTransaction) -> None:
         _write(state, calendar._replace(restore_ms=0))
 
 
+def note_future_revocation(state: StateTransaction) -> None:
+    """Records that either this cell's clocks are slow, or those of the revocation's cell are fast."""
+    if not (calendar := read(state)).may_be_slow:
+        _write(state, calendar._replace(may_be_slow=True))
+
+
 def correct(
     state: StateTransaction,
     correction: ClockCorrection,
@@ -91,8 +99,9 @@ def correct(
     change_ms = min(correction.leap_ms, clock_ms - before_ms) + old.lead_ms - new.lead_ms
     if change_ms > STEP_MS:
         # A leap at an election is normally downtime, which must not invalidate tokens.
-        doubt_ms = now_ms if old.lead_ms - new.lead_ms > STEP_MS else old.doubt_ms
-        new = new._replace(step_ms=clock_ms, doubt_ms=doubt_ms, restore_ms=old.restore_ms and now_ms)
+        if old.may_be_slow or old.lead_ms - new.lead_ms > STEP_MS:
+            new = new._replace(doubt_ms=now_ms, may_be_slow=False)
+        new = new._replace(step_ms=clock_ms, restore_ms=old.restore_ms and now_ms)
     elif change_ms < -STEP_MS:
         # A cell that is a day ahead takes even the latest revocations of the others for expired.
         has_missed = is_sharded and change_ms < -TOKEN_LIFETIME_MS_MAX and not old.is_unsettled(clock_ms)
