@@ -276,7 +276,7 @@ def test_idle_calls_cost_no_state_reads(monkeypatch: pytest.MonkeyPatch) -> None
             reads, get = [], port.node.state.get
             monkeypatch.setattr(port.node.state, "get", lambda key: reads.append(key) or get(key))
             port.look()
-            assert len(reads) == 1
+            assert len(reads) == 2, "the auth row and the clock corrections, and none for a call"
 
     asyncio.run(story())
 
