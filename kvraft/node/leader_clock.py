@@ -126,10 +126,11 @@ class LeaderClock:
         """Returns what the batches must record for calendar time to be right, if anything. Call it after a
         successful `read`."""
         calendar, own_ms = calendar_time.read(state), wall_ms - now_ms
-        middle_ms = _middle(self._voters_ahead_ms(configuration, own_ms).values())
-        # A late answer makes a clock seem slow, so the own clock must confirm a small difference.
-        low_ms, high_ms = sorted((middle_ms, own_ms if abs(own_ms - middle_ms) <= SKEW_MS_MAX else middle_ms))
         recorded_ms = self._ahead_ms - calendar.lead_ms
+        voters_ms = self._voters_ahead_ms(configuration, own_ms).values()
+        agreed_ms = _agreed(sorted(voters_ms), configuration.quorum, recorded_ms)
+        # A late answer makes a clock seem slow, so the own clock must confirm a small difference.
+        low_ms, high_ms = sorted((agreed_ms, own_ms if abs(own_ms - agreed_ms) <= SKEW_MS_MAX else agreed_ms))
         right_ms = max(low_ms, min(high_ms, recorded_ms))
         is_exact = calendar.lead_ms or state.get(shards.TABLE) is not None  # moves need close agreement
         is_wrong = abs(right_ms - recorded_ms) > (calendar_time.TOLERANCE_MS if is_exact else SKEW_MS_MAX)
@@ -143,6 +144,13 @@ class LeaderClock:
     def _voters_ahead_ms(self, configuration: Configuration, own_ahead_ms: int) -> dict[NodeId, int]:
         everyone = {**self._others, self._node_id: own_ahead_ms}
         return {voter: everyone[voter] for voter in configuration.voters if voter in everyone}
+
+
+def _agreed(sorted_ms: list[int], quorum: int, recorded_ms: int) -> int:
+    """Moves a time as far as a majority of all voters, not just of those heard, says that it is wrong."""
+    if len(sorted_ms) < quorum:
+        return recorded_ms
+    return max(sorted_ms[-quorum], min(sorted_ms[quorum - 1], recorded_ms))
 
 
 def _middle(ahead_ms: Iterable[int]) -> int:

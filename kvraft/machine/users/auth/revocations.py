@@ -155,9 +155,9 @@ def cutoff(state: StateReader, user_id: str, device_id: str, calendar_ms: int = 
 
 def corrected(state: StateReader, stored: row_pb2.RevocationRow) -> row_pb2.RevocationRow:
     """Returns a stored record without the times of a fast clock."""
-    calendar = calendar_time.read(state)
-    if not (stored.write_time_ms or calendar.step_ms):
+    if not stored.write_time_ms:  # `sweep` has corrected it
         return stored
+    calendar = calendar_time.read(state)
     written_ms = max(0, stored.write_time_ms - calendar.lead_ms)
     # A record from before the clocks went wrong only seems to be later than its write.
     return _limited(stored, max(written_ms + STEP_MS, calendar.step_ms - calendar.lead_ms), written_ms)

@@ -6,9 +6,11 @@ import pytest
 
 from kvraft.api.limits import DAY_MS
 from kvraft.internal.v1.command_pb2 import CommandBatch
+from kvraft.internal.v1.row_pb2 import RevocationRow
 from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.new_beginning import begin_anew
+from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import calendar_time
 from kvraft.node.leader_clock import LeaderClock
 from kvraft.raft.configuration import Configuration
@@ -23,20 +25,32 @@ def stamp(state: PlainState, time_ms: int, correction=None, level: int = feature
     list(Machine(state).apply(batch.SerializeToString(), 1, level))
 
 
-def correction_of(state: PlainState, replicated_ms: int, walls_ms: tuple[int, int, int]):
+def correction_of(state: PlainState, replicated_ms: int, walls_ms: tuple[int, ...]):
     """Returns the correction of a new leader, whose own clock is the first."""
     clock = LeaderClock(1, replicated_ms=replicated_ms, now_ms=0)
-    for peer in (2, 3):
-        clock.told(peer, walls_ms[peer - 1], 0)
+    for peer, wall_ms in enumerate(walls_ms[1:], 2):
+        clock.told(peer, wall_ms, 0)
     clock.read(1, VOTERS, now_ms=0, wall_ms=walls_ms[0])
     return clock.correction(VOTERS, state, now_ms=0, wall_ms=walls_ms[0])
 
 
 @pytest.mark.parametrize("error_ms", [DAY_MS, -DAY_MS])
 @pytest.mark.parametrize("wrong", range(3))
-def test_one_wrong_clock_of_three_corrects_nothing(wrong: int, error_ms: int) -> None:
-    walls_ms = tuple(NOW_MS + error_ms * (each == wrong) for each in range(3))
+@pytest.mark.parametrize("heard", [2, 3])
+def test_one_wrong_clock_of_three_corrects_nothing(heard: int, wrong: int, error_ms: int) -> None:
+    walls_ms = tuple(NOW_MS + error_ms * (each == wrong) for each in range(heard))
     assert correction_of(PlainState(), NOW_MS, walls_ms) is None
+
+
+def test_two_right_clocks_of_three_correct_a_lead() -> None:
+    assert correction_of(PlainState(), NOW_MS + DAY_MS, (NOW_MS, NOW_MS)).lead_ms == DAY_MS
+
+
+def test_downtime_keeps_the_logout_of_a_kept_record() -> None:
+    state, record = PlainState(), RevocationRow(user_time_ms=NOW_MS + 2 * DAY_MS)
+    stamp(state, NOW_MS)
+    stamp(state, NOW_MS + DAY_MS, correction_of(state, NOW_MS, (NOW_MS + DAY_MS,) * 3))
+    assert revocations.corrected(state, record) == record
 
 
 def test_a_correction_needs_its_feature_level() -> None:
