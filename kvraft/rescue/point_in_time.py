@@ -14,7 +14,7 @@ from pathlib import Path
 
 from kvraft.api.shard_ranges import format_ranges
 from kvraft.archive import catalog, files
-from kvraft.archive.files import File, Kind
+from kvraft.archive.files import Erasure, File, Kind
 from kvraft.archive.store import Store
 from kvraft.backup.erasures import cells_covered, erased_after, lists_in
 from kvraft.backup.errors import BackupError
@@ -33,6 +33,15 @@ class _Archive:
     store: Store
     key: bytes
     files: list[File]
+    current_key_file: Path | None
+    """The erasures are only kept under the current key, which may be newer than `key`."""
+
+    def erasures(self, file: File) -> list[Erasure]:
+        data = self.store.read(file.name)
+        if self.current_key_file is not None:
+            with contextlib.suppress(BackupError, OSError):
+                return files.read_erasures(file, data, self.current_key_file.read_bytes())
+        return files.read_erasures(file, data, self.key)
 
     def replay(self, cell_id: int, until_ms: int | None, target: Path) -> Replayed:
         own = [each for each in self.files if each.cell_id == cell_id]
@@ -52,7 +61,7 @@ def restore(
 ) -> Restored:
     """Like `restoring.restore`, to a time or, without one, to the end of the archive. `erasures` add to those
     of the archive."""
-    archive = _Archive(store, key, catalog.parse(store.listing()))
+    archive = _Archive(store, key, catalog.parse(store.listing()), config.backup_key_file)
     if not any(each.cell_id == config.cell for each in archive.files):
         raise BackupError(f"there is no log archive of cell {config.cell} of cluster {config.cluster_name}")
     lists = lists_in(erasures, config.cluster_name)
@@ -130,7 +139,7 @@ def _archived_erasures(
         if file.time_ms < after[0]:
             continue
         try:
-            found = files.read_erasures(file, archive.store.read(file.name), archive.key)
+            found = archive.erasures(file)
         except BackupError as error:
             if accept_resurrection:
                 continue

@@ -53,6 +53,8 @@ STOP_S = 2.0
 """How long a node that stops waits for its last cycle."""
 _LOOK_S = 0.5
 _FRAME_BYTES = 1 << 20
+_FOREIGN = "foreign"
+"""The file that marks a history as that of another cluster. Founding a cluster again gives the same ID."""
 
 
 class _GapError(Exception):
@@ -68,11 +70,15 @@ class _Position:
     """The newest base, if the log files continue it through `index`."""
     index: int | None = None
     """The last archived entry; None if the log files have to begin again."""
+    newest_index: int = 0
+    """The highest in any file at the survey."""
     start: int = 0
     """The index from which they have no gap."""
     replay_bytes: int = 0
     erasures: set[Erasure] = field(default_factory=set)
     erasure_files: list[File] = field(default_factory=list)
+    unreadable_files: list[File] = field(default_factory=list)
+    """Erasures under another key. While they exist, no leader continues a base with this one."""
     erasures_revision: int = 0
     """The revision up to which the audit log has been read."""
     has_erasures_file: bool = False
@@ -86,6 +92,7 @@ class Archiver:
         assert config.backup_key_file is not None
         self._node, self._identity, self._log = node, identity, log
         self._key_file, self._cell_id = config.backup_key_file, config.cell
+        self._history = f"cell{config.cell}/{identity.cluster_id:016x}"
         self._interval_s = config.backup_archive_interval_ms / 1_000
         self._keep_ms = config.backup_archive_keep_ms
         self._survey_s = min(SURVEY_S, self._keep_ms / 10_000)
@@ -185,6 +192,10 @@ class Archiver:
         with contextlib.closing(await node.moment()) as view:
             applied, (revision, clock_ms) = view.applied, read_memory(view)
             erasures = await asyncio.to_thread(_erasures_after, view, at.erasures_revision)
+        if at.newest_index > applied.index:
+            self._position = None
+            await self._threads.run(partial(self._store.write, f"{self._history}/{_FOREIGN}", ()))
+            raise self._foreign_history()
         file = self._file(Kind.LOG, max(time_ms, clock_ms), applied.index)
         # First, so that a restore to any time knows every erasure that the archive holds.
         await self._threads.run(
@@ -200,7 +211,15 @@ class Archiver:
         if self._basing is None and self._needs_base(at, file.time_ms):
             self._basing = asyncio.create_task(self._write_base(at.key))
         if at.base is not None:
+            while at.unreadable_files:
+                await self._threads.run(partial(self._store.delete, at.unreadable_files.pop().name))
             self._problem = ""
+
+    def _foreign_history(self) -> BackupError:
+        return BackupError(
+            f"{self._history} belongs to an earlier cluster with the same name and members; restore that "
+            "cluster, or move the folder out of the archive"
+        )
 
     def _file(self, kind: Kind, time_ms: int, last: int) -> File:
         cluster_id = self._identity.cluster_id
@@ -208,13 +227,18 @@ class Archiver:
 
     def _survey(self) -> _Position:
         at = _Position(key=self._key_file.read_bytes())
-        history = catalog.parse(self._store.listing(f"cell{self._cell_id}/{self._identity.cluster_id:016x}"))
+        listing = self._store.listing(self._history)
+        if f"{self._history}/{_FOREIGN}" in listing:
+            raise self._foreign_history()
+        history = catalog.parse(listing)
+        at.newest_index = max((each.last for each in history), default=0)
         at.erasure_files = catalog.of_kind(history, Kind.ERASURES)
         try:
             for file in at.erasure_files:
                 at.erasures.update(files.read_erasures(file, self._store.read(file.name), at.key))
         except BackupError as error:  # the key may have changed, and a restore takes only one
             logger.warning("cannot read the log archive; writing a new base", error=str(error))
+            at.unreadable_files, at.erasure_files = at.erasure_files, []
             return at
         at.has_erasures_file = len(at.erasure_files) == 1
         if bases := catalog.of_kind(history, Kind.BASE):
@@ -264,8 +288,6 @@ class Archiver:
 
     def _batches(self, file: File, recent: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
         """Yields a file's entries, reading from the log those before `recent`. Raises _GapError."""
-        if file.first > file.last + 1:
-            raise _GapError(f"it has entries after {file.last}, the last one of this cell")
         index, size_bytes = Index(file.first), 0
         last_logged = Index(recent[0].index - 1 if recent else file.last)
         while index <= last_logged:

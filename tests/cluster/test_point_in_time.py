@@ -304,6 +304,70 @@ def test_a_rewrite_during_an_outage_leaves_no_gap_and_a_real_gap_ends_with_a_new
     asyncio.run(story())
 
 
+def test_a_cluster_that_is_founded_again_leaves_the_archive_alone(tmp_path: Path) -> None:
+    folder = tmp_path / "backups"
+    folder.mkdir()
+    store, flags = open_store(str(folder), "test"), archiving(tmp_path, folder)
+
+    async def write(cluster: Cluster, count: int) -> None:
+        async with cluster.client() as client:
+            for number in range(count):
+                await client.kv.put(b"key", b"%d" % number)
+
+    async def story() -> None:
+        async with Cluster(tmp_path / "old", nodes=1, flags=flags) as old:
+            await write(old, 50)
+            await archived(store, old)
+        before = set(catalog.parse(store.listing()))
+        async with Cluster(tmp_path / "new", nodes=1, flags=flags) as new:
+            await write(new, 1)
+            await eventually(lambda: has_alarm(new), "the alarm is raised")
+            await write(new, 100)
+            await new.kill(1)
+            new.start(1)
+            await new.leader()
+            await eventually(lambda: has_alarm(new), "the alarm stays although the index has caught up")
+            assert set(catalog.parse(store.listing())) == before
+            (folder / "test.archive").rename(tmp_path / "earlier")
+            await archived(store, new)
+
+    asyncio.run(story())
+
+
+def test_both_keys_restore_their_times_without_an_erased_user(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder, old_key = tmp_path / "backups", tmp_path / "old.key"
+    folder.mkdir()
+    old_key.write_bytes(KEY)
+    store, flags = open_store(str(folder), "test"), archiving(tmp_path, folder)
+    lost = Lost(folder, tmp_path / "key", "", None)
+
+    async def has_new_base() -> bool:
+        return len(lost.paths("*.base")) > 1
+
+    async def story() -> str:
+        async with Cluster(tmp_path / "old", nodes=1, flags=flags) as old, old.client() as client:
+            await client.sessions.register_device("eve", "phone")
+            earlier = await archived(store, old)
+            await old.kill(1)
+            lost.key.write_bytes(KEY[::-1])
+            old.start(1)
+            await eventually(has_new_base, "a base is written under the new key")
+            await client.admin.erase_user("eve")
+            await archived(store, old)
+        return format_time(earlier.time_ms)
+
+    earlier = asyncio.run(story())
+    for name in ("latest", "earlier"):
+        (tmp_path / name).mkdir()
+    result = lost.restore(tmp_path / "latest", "latest")[1]
+    assert result.exit_code == 0, result.output
+    monkeypatch.setenv("KVRAFT_BACKUP_KEY_FILE", str(lost.key))
+    result = replace(lost, key=old_key).restore(tmp_path / "earlier", earlier)[1]
+    assert "Users erased again: 1" in result.stdout, result.output
+
+
 def test_all_cells_are_restored_to_one_time(tmp_path: Path) -> None:
     folder = tmp_path / "backups"
     folder.mkdir()
