@@ -138,6 +138,8 @@ def _no_number(word: str) -> None:
 def json_problem(error: json.JSONDecodeError) -> json.JSONDecodeError:
     """Returns the error with the cause and position of a common mistake, if it is one."""
     before, rest = error.doc[: error.pos].rstrip(), error.doc[error.pos :]
+    if error.msg.startswith("Illegal trailing comma"):  # from Python 3.13
+        return json.JSONDecodeError("trailing comma", error.doc, error.pos)
     if before.endswith(",") and rest.startswith(("}", "]")):
         return json.JSONDecodeError("trailing comma", error.doc, len(before) - 1)
     if rest.startswith(("//", "/*", "#")):
