@@ -23,6 +23,7 @@ def test_what_was_freed_below_what_is_in_use_is_given_back_once() -> None:
         pytest.skip("the C library is another one")
     library.malloc.restype = ctypes.c_void_p
     library.free.argtypes = [ctypes.c_void_p]
+    library.malloc_trim(0)  # the blocks could reuse resident memory that earlier tests have freed
     heap = Heap()
     heap.give_back()
     blocks = []
