@@ -155,13 +155,13 @@ class Failover:
         if address not in self.addresses:
             raise ValueError(f"{address!r} is not one of the client's endpoints {', '.join(self.addresses)}")
         endpoint = self._endpoints[self.addresses.index(address)]
-        is_in_backoff = endpoint.connect() is grpc.ChannelConnectivity.TRANSIENT_FAILURE
+        endpoint.connect()
         try:
             return await self._call_once(endpoint, method, request)
         except Unavailable as error:
-            if not (is_in_backoff and "Connection refused" in str(error)):
+            if "Connection refused" not in str(error):
                 raise
-        # gRPC has only repeated an earlier refusal, and the node may have started since.
+        # gRPC may have repeated an earlier refusal, even another client's, and the node may be up by now.
         fresh = Endpoint(address, self.links.unshared())
         try:
             return await self._call_once(fresh, method, request)

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 
 from kvraft.client import Client, KeyRange, Status, SyncClient, Unavailable
+from kvraft.local.ports import free_ports
 from tests.fakes.kv_server import FakeServer, dead_endpoint
 
 HANDSHAKE_S = 1.4
@@ -89,3 +90,12 @@ def test_a_node_has_a_status_as_soon_as_it_has_started() -> None:
         assert isinstance(client.cluster.status_of_all()[address], Unavailable)
         with FakeServer(address=address):
             assert isinstance(client.cluster.status_of_all()[address], Status)
+
+
+def test_a_node_is_reached_although_another_client_was_just_refused() -> None:
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    with SyncClient(address) as early:
+        with pytest.raises(Unavailable):
+            early.cluster.status(address)
+        with FakeServer(address=address), SyncClient(address) as late:
+            assert late.cluster.status(address).cluster_name == "test"
