@@ -181,7 +181,7 @@ FIND_PYTHON = python=python$(1); \
 
 NEWEST := 3.14
 # `test` runs these suites on the interpreted modules, and `test-newest` on the compiled ones.
-COMPILED := $(addprefix tests/unit/,machine storage node/deliveries rpc/users)
+COMPILED := $(addprefix tests/unit/,machine storage node/deliveries rpc/users rpc/validation rpc/devices)
 
 .PHONY: test-newest
 test-newest: ## Run the unit tests on the newest Python (from conda-forge if not installed)

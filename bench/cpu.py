@@ -29,13 +29,13 @@ from kvraft.node.settings import NodeSettings
 from kvraft.process.heap import collect_rarely
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term
-from kvraft.rpc import pipeline_requests
-from kvraft.rpc.calls import CALL, Call, Calls
+from kvraft.rpc.admission.calls import CALL, Call, Calls
+from kvraft.rpc.batching import pipeline_requests
 from kvraft.rpc.cells.proxy import Proxy
-from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.users.receive_frames import next_response
-from kvraft.rpc.users.receive_relay import Relay
-from kvraft.rpc.users.receive_service import ReceiveService
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.users.delivery.receive_frames import next_response
+from kvraft.rpc.users.delivery.receive_relay import Relay
+from kvraft.rpc.users.delivery.receive_service import ReceiveService
 from kvraft.storage.interfaces import HistoryLimits
 from kvraft.storage.state import open_state
 from kvraft.v1.message_pb2 import ReceiveMessagesRequest, ReceiveMessagesResponse

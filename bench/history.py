@@ -22,7 +22,7 @@ from bench import history_size
 from bench.cpu import DEVICE, PAYLOAD, Node, prepare
 from kvraft.api.limits import HISTORY_MESSAGES_MAX
 from kvraft.machine.users.history import packing
-from kvraft.rpc.users.history_service import HistoryServicer
+from kvraft.rpc.users.history.history_service import HistoryServicer
 from kvraft.v1 import common_pb2, history_pb2
 
 PAGE_SIZE, CHANGES = 50, 10

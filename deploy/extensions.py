@@ -53,7 +53,12 @@ QUICK = (
     " -DCYTHON_UNPACK_METHODS=0 -DCYTHON_USE_DICT_VERSIONS=0"  # fast paths, repeated at every call
 )
 """The optimization of `--quick`."""
-NOT_QUICK = ("kvraft/node/cells/", "kvraft/node/sharing", "kvraft/rpc/call_group", "kvraft/rpc/devices/")
+NOT_QUICK = (
+    "kvraft/node/cells/",
+    "kvraft/node/sharing",
+    "kvraft/rpc/batching/call_group",
+    "kvraft/rpc/devices/",
+)
 """`--quick` leaves these modules interpreted, and those that depend on their declarations. They serve cells,
 devices and unary calls, which `kvraft demo` hardly uses."""
 COMPILER_HEAP = "--param=ggc-min-heapsize=262144"

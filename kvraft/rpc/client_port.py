@@ -12,36 +12,36 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
 from kvraft.media.settings import MediaSettings
 from kvraft.node.serving import Serving
-from kvraft.rpc.auditing import Auditor
-from kvraft.rpc.auth_service import AuthServicer
-from kvraft.rpc.authority import Authority
-from kvraft.rpc.cell_service import CellServicer
+from kvraft.rpc.admission.auditing import Auditor
+from kvraft.rpc.admission.gate import Gate
+from kvraft.rpc.admission.sending import READER_TIMEOUT_S
+from kvraft.rpc.auth.auth_service import AuthServicer
+from kvraft.rpc.auth.authority import Authority
+from kvraft.rpc.batching.pipeline_service import PipelineServicer
+from kvraft.rpc.batching.unary_batches import UnaryBatches
 from kvraft.rpc.cells import relay, tunneled
 from kvraft.rpc.cells.router import Router
-from kvraft.rpc.client_service import ClientServicer
-from kvraft.rpc.cluster_service import ClusterServicer
+from kvraft.rpc.cluster.cell_service import CellServicer
+from kvraft.rpc.cluster.cluster_service import ClusterServicer
+from kvraft.rpc.commands.client_service import ClientServicer
+from kvraft.rpc.commands.writes import Writes
+from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.devices.host import DeviceHost
 from kvraft.rpc.devices.service import DeviceServicer, GatewayServicer
-from kvraft.rpc.gate import Gate
-from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.kv_service import KvServicer
-from kvraft.rpc.lease_service import LeaseServicer
-from kvraft.rpc.pipeline_service import PipelineServicer
+from kvraft.rpc.kv.kv_service import KvServicer
+from kvraft.rpc.kv.lease_service import LeaseServicer
 from kvraft.rpc.registry import client_services, handlers
-from kvraft.rpc.sending import READER_TIMEOUT_S
-from kvraft.rpc.unary_batches import UnaryBatches
-from kvraft.rpc.users.admin_service import AdminServicer
-from kvraft.rpc.users.change_service import ChangeServicer
-from kvraft.rpc.users.contact_service import ContactServicer
-from kvraft.rpc.users.group_service import GroupServicer
-from kvraft.rpc.users.history_service import HistoryServicer
-from kvraft.rpc.users.media_service import MediaServicer
-from kvraft.rpc.users.message_service import MessageServicer
-from kvraft.rpc.users.prekey_service import PrekeyServicer
-from kvraft.rpc.users.push_service import PushServicer
-from kvraft.rpc.users.session_service import SessionServicer
-from kvraft.rpc.users.settings_service import SettingsServicer
-from kvraft.rpc.writes import Writes
+from kvraft.rpc.users.accounts.contact_service import ContactServicer
+from kvraft.rpc.users.accounts.prekey_service import PrekeyServicer
+from kvraft.rpc.users.accounts.settings_service import SettingsServicer
+from kvraft.rpc.users.admin.admin_service import AdminServicer
+from kvraft.rpc.users.delivery.message_service import MessageServicer
+from kvraft.rpc.users.feeds.change_service import ChangeServicer
+from kvraft.rpc.users.feeds.push_service import PushServicer
+from kvraft.rpc.users.groups.group_service import GroupServicer
+from kvraft.rpc.users.history.history_service import HistoryServicer
+from kvraft.rpc.users.media.media_service import MediaServicer
+from kvraft.rpc.users.sessions.session_service import SessionServicer
 from kvraft.transport.interfaces import BatchingServer
 from kvraft.wire.servers import Server
 

@@ -1,7 +1,7 @@
 """From the contract to handlers: what serves each RPC.
 
 A service has a room, an object with a method for each RPC that wants code of its own, of the same name. All
-others are one command of the log (`kvraft.rpc.writes`), and need none.
+others are one command of the log (`kvraft.rpc.commands.writes`), and need none.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 
 from kvraft.api.operations import contract
-from kvraft.rpc.writes import TRANSLATIONS, Writes
+from kvraft.rpc.commands.writes import TRANSLATIONS, Writes
 from kvraft.wire.servers import method_handler
 
 Wrap = Callable[[MethodDescriptor, Any], Any]

@@ -34,7 +34,7 @@ from kvraft.machine.users.core import calendar_time, keys
 from kvraft.media.threads import DaemonThreads
 from kvraft.node.node import Node
 from kvraft.raft.types import Entry, Index
-from kvraft.rpc.backups import encoded_parts
+from kvraft.rpc.cluster.backups import encoded_parts
 from kvraft.server.archive_upkeep import ArchiveUpkeep
 from kvraft.server.backup_files import new_id
 from kvraft.storage.errors import StorageError

@@ -37,7 +37,7 @@ from kvraft.machine.users.core import calendar_time, keys
 from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
 from kvraft.node.sharing import CALLER
-from kvraft.rpc import jwks
+from kvraft.rpc.auth import jwks
 from kvraft.rpc.users.user_requests import check_command
 from kvraft.storage.data_directory import has_format
 from kvraft.v1.user_data_pb2 import UserDataCommand

@@ -43,11 +43,11 @@ from kvraft.process.supervisor import Supervisor
 from kvraft.raft.ready import RoleChange
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import NodeId
-from kvraft.rpc.auth_alarms import AuthAlarms
+from kvraft.rpc.auth.auth_alarms import AuthAlarms
 from kvraft.rpc.client_port import ClientPort
-from kvraft.rpc.cluster_service import ClusterServicer
-from kvraft.rpc.forwarded_commands import check_commands
-from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.cluster.cluster_service import ClusterServicer
+from kvraft.rpc.commands.forwarded_commands import check_commands
+from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.server import initial_auth, sharding
 from kvraft.server.identity import create_log, new_identity, open_log
 from kvraft.server.ops.readiness import ServingStatus

@@ -23,7 +23,7 @@ from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
 from kvraft.machine import features, keys, leases
 from kvraft.machine.cells import directory
 from kvraft.node.serving import Serving
-from kvraft.rpc.backups import encoded_parts
+from kvraft.rpc.cluster.backups import encoded_parts
 from kvraft.server import backup_files
 from kvraft.storage.interfaces import Identity
 

@@ -42,7 +42,7 @@ from kvraft.machine.machine import read_revision
 from kvraft.machine.users.auth import audit
 from kvraft.node.serving import Serving
 from kvraft.rescue.restoring import rehearse
-from kvraft.rpc.backups import encoded_parts
+from kvraft.rpc.cluster.backups import encoded_parts
 from kvraft.server import backup_files
 from kvraft.server.partial_backups import PartialBackups
 from kvraft.storage.errors import StorageError

@@ -12,8 +12,8 @@ from kvraft.node.node import Node
 from kvraft.peers.cell_links import CellLinks
 from kvraft.peers.cell_service import CellPeerServicer
 from kvraft.peers.port import PeerPort
-from kvraft.rpc.backups import encoded_parts
-from kvraft.rpc.forwarded_commands import check_commands
+from kvraft.rpc.cluster.backups import encoded_parts
+from kvraft.rpc.commands.forwarded_commands import check_commands
 from kvraft.server.tls import NodeTls
 from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.errors import DataDirectoryError

@@ -132,10 +132,10 @@ def test_a_call_is_answered_as_by_a_node(cluster: LocalCluster) -> None:
 
 
 SERVICES = [
-    "test_watch_service",
-    "test_pipeline_service",
-    "users/test_receive_service",
-    "users/test_session_watch",
+    "kv/test_watch_service",
+    "batching/test_pipeline_service",
+    "users/delivery/test_receive_service",
+    "users/sessions/test_session_watch",
 ]
 LEFT_OUT = [
     "test_an_ephemeral_message_at_a_follower_says_who_leads",  # the gateway sends it to the leader

@@ -19,8 +19,8 @@ from tests.cluster.cells import Cells
 from tests.cluster.devices import Device
 from tests.cluster.fronts import bearer, secured_front
 from tests.cluster.harness import Cluster, run, tls_flags, until
-from tests.unit.rpc.test_end_users import ISSUER, OTHER, SECRET, signed
-from tests.unit.rpc.test_jwks_refresh import NEW, key_set, providing, rsa_keys
+from tests.unit.rpc.auth.test_end_users import ISSUER, OTHER, SECRET, signed
+from tests.unit.rpc.auth.test_jwks_refresh import NEW, key_set, providing, rsa_keys
 
 pytestmark = pytest.mark.acceptance
 PHONE = "7c9e6679-7425-40de-944b-e07fc1f90ae7"

@@ -20,7 +20,7 @@ from kvraft.local.child_nodes import environment, loopback_members, serve_comman
 from kvraft.local.ports import free_ports
 from kvraft.machine import features
 from kvraft.proxy.pool import FIXED_WINDOW
-from kvraft.rpc.sending import READER_TIMEOUT_S
+from kvraft.rpc.admission.sending import READER_TIMEOUT_S
 from kvraft.testing import LocalCluster
 from kvraft.v1 import media_pb2, media_pb2_grpc
 from tests.cluster.cells import Cells

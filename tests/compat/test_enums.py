@@ -23,8 +23,8 @@ from tests.compat.releases import COMMITS, Tree
 from tests.compat.test_proto_builds import released_files
 
 HANDLED = {
-    "RESOURCE_PUSH_FEED": "replaced by `kvraft.rpc.old_clients`",
-    "RESOURCE_CHANGE_FEED": "replaced by `kvraft.rpc.old_clients`",
+    "RESOURCE_PUSH_FEED": "replaced by `kvraft.rpc.admission.old_clients`",
+    "RESOURCE_CHANGE_FEED": "replaced by `kvraft.rpc.admission.old_clients`",
     "CHANGE_KIND_REACTION": "is recorded only for a subscription that names it",
     "SPACE_PROTECTS": "occurs only in the options of `protos/`, and in no request or response",
     **dict.fromkeys(("STEP_CLAIM", "STEP_SAVE", "STEP_RELEASE"), "occur only in an internal command"),

@@ -18,7 +18,7 @@ SERVER_FILES_MAX = 4
 COVERING = (
     "tests/unit/api/test_operations.py",
     "tests/unit/machine/users/test_commands.py",
-    "tests/unit/rpc/test_door.py",
+    "tests/unit/rpc/admission/test_every_operation.py",
     "tests/unit/gateway/test_routes.py",
     "tests/unit/client/wire/test_method.py",
     "tests/unit/client/test_sync_parity.py",

@@ -10,10 +10,10 @@ from kvraft.api.addresses import MemberAddresses
 from kvraft.local.child_nodes import loopback_members
 from kvraft.node.initial_members import AddressBook
 from kvraft.raft.configuration import Configuration
+from kvraft.rpc.admission.sending import READER_TIMEOUT_S
 from kvraft.rpc.client_port import ClientPort
-from kvraft.rpc.cluster_service import ClusterServicer
-from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.sending import READER_TIMEOUT_S
+from kvraft.rpc.cluster.cluster_service import ClusterServicer
+from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.storage.interfaces import Identity, LogStorage
 from tests.fakes.memory_log import MemoryLog
 from tests.unit.rpc.fake_node import CLUSTER_ID, FakeNode

@@ -24,10 +24,10 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.keys import KV, prefix_end
 from kvraft.machine.machine import BATCH_VERSION, Machine
-from kvraft.rpc import gate
-from kvraft.rpc.calls import CALL, Call, Calls
-from kvraft.rpc.rights import Rights
-from kvraft.rpc.writes import TRANSLATIONS
+from kvraft.rpc.admission import gate
+from kvraft.rpc.admission.calls import CALL, Call, Calls
+from kvraft.rpc.auth.rights import Rights
+from kvraft.rpc.commands.writes import TRANSLATIONS
 from kvraft.v1 import auth_pb2, kv_pb2, operation_pb2
 from tests.unit.machine.plain_state import PlainState
 

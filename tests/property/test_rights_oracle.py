@@ -6,9 +6,10 @@ from collections.abc import Callable
 
 import pytest
 
-from kvraft.rpc import kv_requests, rights, txn_requests
-from kvraft.rpc.kv_requests import Bounds
-from kvraft.rpc.rights import Rights
+from kvraft.rpc.auth import rights
+from kvraft.rpc.auth.rights import Rights
+from kvraft.rpc.kv import kv_requests, txn_requests
+from kvraft.rpc.kv.kv_requests import Bounds
 from kvraft.v1 import kv_pb2
 from tests.property.rights_oracle import run
 

@@ -25,7 +25,7 @@ from kvraft.raft.messages import Message
 from kvraft.raft.ready import RoleChange, SendSnapshot
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import Index, NodeId, Term
-from kvraft.rpc import forwarded_commands
+from kvraft.rpc.commands import forwarded_commands
 from kvraft.storage.interfaces import (
     Cleaned,
     Identity,

@@ -31,13 +31,13 @@ from kvraft.machine.users.changes import subscriptions
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.queues import dead_letters, queues
 from kvraft.node.cells import leading
-from kvraft.rpc import cell_service
-from kvraft.rpc.calls import CALL
-from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.users import media_service
-from kvraft.rpc.users.change_service import ChangeServicer
-from kvraft.rpc.users.export import export_across_cells
-from kvraft.rpc.users.message_service import MessageServicer
+from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.cluster import cell_service
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.users.admin.export import export_across_cells
+from kvraft.rpc.users.delivery.message_service import MessageServicer
+from kvraft.rpc.users.feeds.change_service import ChangeServicer
+from kvraft.rpc.users.media import media_service
 from kvraft.v1 import (
     admin_pb2,
     change_pb2,

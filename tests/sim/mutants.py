@@ -51,7 +51,7 @@ from kvraft.raft.ready import ConfirmedRead, Ready, SendSnapshot
 from kvraft.raft.roles import Leader, PendingRound
 from kvraft.raft.state import State
 from kvraft.raft.types import Entry, HardState, Index, NodeId, SnapshotMetadata, Term
-from kvraft.rpc import forwarded_commands
+from kvraft.rpc.commands import forwarded_commands
 from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import Applied, LogWrite, StateStore
 from kvraft.storage.state import tables

@@ -9,7 +9,7 @@ import pytest
 from kvraft.machine.users.accounts import directory
 from kvraft.machine.users.core import keys
 from kvraft.node.cells.remote_rows import RemoteRows
-from kvraft.rpc.users.directory_pages import DirectoryPage
+from kvraft.rpc.users.accounts.directory_pages import DirectoryPage
 from kvraft.v1 import group_pb2, prekey_pb2, session_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY
 from tests.sim.cells.mutants import _edit

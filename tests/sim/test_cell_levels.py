@@ -12,7 +12,7 @@ from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.machine.cells import directory
 from kvraft.node.cells import host
-from kvraft.rpc.cell_service import CellServicer
+from kvraft.rpc.cluster.cell_service import CellServicer
 from kvraft.v1.cell_pb2 import MoveShardsRequest
 from tests.sim.cells.site import Site, on_three_cells
 

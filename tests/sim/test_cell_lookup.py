@@ -11,10 +11,10 @@ from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.machine.users.queues import outcomes
 from kvraft.node.cells import host
 from kvraft.node.views import Views
-from kvraft.rpc.freshness import SHARD
-from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.users.admin_service import AdminServicer
-from kvraft.rpc.write_quota import WriteQuota
+from kvraft.rpc.auth.write_quota import WriteQuota
+from kvraft.rpc.core.freshness import SHARD
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.users.admin.admin_service import AdminServicer
 from kvraft.v1 import admin_pb2, contact_pb2, message_pb2, session_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 from tests.sim.differential.cluster import Serving

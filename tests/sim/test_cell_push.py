@@ -9,10 +9,10 @@ import pytest
 
 from kvraft.machine.users.push import token_claims
 from kvraft.machine.users.queues import push_feed, queues
-from kvraft.rpc.freshness import SHARD
-from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.users.push_service import PushServicer
-from kvraft.rpc.writes import Writes
+from kvraft.rpc.commands.writes import Writes
+from kvraft.rpc.core.freshness import SHARD
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.users.feeds.push_service import PushServicer
 from kvraft.v1 import admin_pb2, group_pb2, push_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 from tests.sim.differential.cluster import Serving

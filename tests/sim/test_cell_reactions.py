@@ -11,8 +11,8 @@ import pytest
 from kvraft.machine import features
 from kvraft.machine.users.core import outbox
 from kvraft.node.cells import reaction_events
-from kvraft.rpc.calls import CALL
-from kvraft.rpc.users import sync_reactions
+from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.users.history import sync_reactions
 from kvraft.v1 import history_pb2, message_pb2
 from tests.sim.cells import rollbacks
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting

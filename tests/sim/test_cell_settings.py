@@ -9,8 +9,8 @@ import pytest
 
 from kvraft.machine.users.accounts import conversation_settings
 from kvraft.machine.users.core import conversation_rows
-from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.users.history_service import HistoryServicer
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.users.history.history_service import HistoryServicer
 from kvraft.v1 import admin_pb2, history_pb2, message_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 from tests.sim.differential.cluster import Serving

@@ -18,9 +18,9 @@ from kvraft.machine.cells import directory
 from kvraft.machine.users.changes import change_rows, partitions, recording
 from kvraft.machine.users.core import keys, outbox
 from kvraft.node.cells import holds, host
-from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.users.change_service import ChangeServicer
-from kvraft.rpc.users.export import export_across_cells
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.users.admin.export import export_across_cells
+from kvraft.rpc.users.feeds.change_service import ChangeServicer
 from kvraft.rpc.users.user_service import user_of
 from kvraft.v1 import admin_pb2, change_pb2, message_pb2
 from kvraft.v1.message_pb2 import CHANGE_KIND_ERASURE, CHANGE_KIND_GAP, CHANGE_KIND_SEND

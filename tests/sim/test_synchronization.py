@@ -11,7 +11,7 @@ import pytest
 
 from kvraft.machine import features
 from kvraft.node.cells.cells import Cells
-from kvraft.rpc.calls import CALL
+from kvraft.rpc.admission.calls import CALL
 from kvraft.v1 import group_pb2, history_pb2, message_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 from tests.sim.cells.mutants import Mutant

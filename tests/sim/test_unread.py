@@ -12,7 +12,7 @@ from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.history import retention
-from kvraft.rpc.users import history_reads
+from kvraft.rpc.users.history import history_reads
 from kvraft.v1 import group_pb2, history_pb2, message_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 from tests.sim.cells.site import batch, on_three_cells, send, succeeded

@@ -318,7 +318,7 @@ def _issuer(cluster_name: str, flags: dict[str, Any]) -> dict[str, Any] | None:
 
 def _key_set(path: Path) -> str:
     """Raises ValueError, OSError."""
-    from kvraft.rpc import jwks
+    from kvraft.rpc.auth import jwks
 
     text = text_files.read_text(path)
     try:

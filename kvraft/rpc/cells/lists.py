@@ -20,9 +20,9 @@ from kvraft.machine import shards
 from kvraft.node.cells.cells import Cells
 from kvraft.rpc.cells.router import Behavior, Router
 from kvraft.rpc.cells.tunneled import is_tunneled
-from kvraft.rpc.context import Context
-from kvraft.rpc.page_tokens import unknown_token
-from kvraft.rpc.pages import PAGE_BYTES_MAX, Page, last_id
+from kvraft.rpc.core.context import Context
+from kvraft.rpc.core.page_tokens import unknown_token
+from kvraft.rpc.core.pages import PAGE_BYTES_MAX, Page, last_id
 from kvraft.storage.interfaces import StateReader
 
 PARTS_MAX = 64

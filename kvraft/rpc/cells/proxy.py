@@ -14,10 +14,10 @@ from kvraft.api import errors
 from kvraft.internal.v1.cell_peer_pb2 import TunnelRequest
 from kvraft.node.cells.tunnel import Tunnel
 from kvraft.node.serving import Serving
-from kvraft.rpc.callers import credentials_of
-from kvraft.rpc.calls import CALL, Call
-from kvraft.rpc.gate import parents_in
-from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.admission.callers import credentials_of
+from kvraft.rpc.admission.calls import CALL, Call
+from kvraft.rpc.admission.gate import parents_in
+from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.wire.status import from_status
 
 

@@ -13,10 +13,10 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_peer_pb2 import TunnelRequest
 from kvraft.machine.cells import directory
 from kvraft.node.serving import Serving
-from kvraft.rpc.callers import credentials_of
-from kvraft.rpc.calls import CALL
-from kvraft.rpc.context import Context
-from kvraft.rpc.sending import send_held
+from kvraft.rpc.admission.callers import credentials_of
+from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.sending import send_held
+from kvraft.rpc.core.context import Context
 from kvraft.wire.status import from_status
 
 

@@ -18,14 +18,14 @@ from kvraft.api.shards import shard_of
 from kvraft.machine.shards import HOME
 from kvraft.node.cells.retry import Retries, for_client
 from kvraft.node.serving import Serving
+from kvraft.rpc.admission.sending import send
 from kvraft.rpc.cells.proxy import Forwarded, Proxy
 from kvraft.rpc.cells.routes import Route, route_of
 from kvraft.rpc.cells.tunneled import is_tunneled
-from kvraft.rpc.context import Context
-from kvraft.rpc.freshness import SHARD
-from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.meters import idle
-from kvraft.rpc.sending import send
+from kvraft.rpc.core.context import Context
+from kvraft.rpc.core.freshness import SHARD
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.core.meters import idle
 from kvraft.v1 import admin_pb2, common_pb2, message_pb2
 
 Behavior = Callable[[Any, Context], Awaitable[Any]]

@@ -12,9 +12,9 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_peer_pb2 import TunnelRequest, TunnelResponse
 from kvraft.node.cells.tunnel import Write
-from kvraft.rpc.callers import LatestCredentials, credentials_of_token
-from kvraft.rpc.calls import CALL, Call
-from kvraft.rpc.gate import Gate
+from kvraft.rpc.admission.callers import LatestCredentials, credentials_of_token
+from kvraft.rpc.admission.calls import CALL, Call
+from kvraft.rpc.admission.gate import Gate
 from kvraft.transport.listeners import LOCAL
 from kvraft.wire.status import DETAILS_TRAILER
 
@@ -24,7 +24,7 @@ class _AbortedError(Exception):
 
 
 class _Context:
-    """Implements `kvraft.rpc.context.Context`, and iterates over the decoded requests."""
+    """Implements `kvraft.rpc.core.context.Context`, and iterates over the decoded requests."""
 
     def __init__(
         self, first: TunnelRequest, frames: AsyncIterator[TunnelRequest], write: Write, handler: Any

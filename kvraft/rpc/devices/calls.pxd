@@ -1,6 +1,6 @@
 cimport cython
 
-from kvraft.rpc.direct_writes cimport DirectWrite
+from kvraft.rpc.commands.direct_writes cimport DirectWrite
 
 @cython.final
 cdef class _Writes:

@@ -21,15 +21,15 @@ from kvraft.node.cells.parts import ListOptions, Order, Outcome
 from kvraft.node.sharing import CONNECTION
 from kvraft.node.stages import STAGES, TRACES
 from kvraft.node.submissions import NEXT_TURN, Stages
-from kvraft.rpc.carried import CarriedCall
+from kvraft.rpc.admission.carried import CarriedCall
+from kvraft.rpc.commands.direct_writes import DirectWrite
+from kvraft.rpc.commands.writes import needs_no_task
+from kvraft.rpc.core.meters import GIVEN_UP, SUCCEEDED, CallMeter
+from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.devices.device import Device
 from kvraft.rpc.devices.host import DeviceHost
 from kvraft.rpc.devices.output import Event
-from kvraft.rpc.direct_writes import DirectWrite
-from kvraft.rpc.meters import GIVEN_UP, SUCCEEDED, CallMeter
 from kvraft.rpc.registry import client_services
-from kvraft.rpc.rules import invalid
-from kvraft.rpc.writes import needs_no_task
 from kvraft.v1 import message_pb2
 from kvraft.v1.device_pb2 import ConnectDeviceRequest
 from kvraft.wire.status import encode_status, from_status

@@ -1,4 +1,4 @@
-"""Authenticates a device once, as a long-lived call that `kvraft.rpc.authority` checks like any stream."""
+"""Authenticates a device once, as a long-lived call that `rpc.auth.authority` checks like any stream."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from kvraft.api.authorization import ANONYMOUS, CLIENT_HEADER, header_of
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
-from kvraft.rpc import gate
-from kvraft.rpc.calls import Call
+from kvraft.rpc.admission import gate
+from kvraft.rpc.admission.calls import Call
+from kvraft.rpc.auth.end_users import EndUser
 from kvraft.rpc.devices.host import DeviceHost
-from kvraft.rpc.end_users import EndUser
 from kvraft.v1 import device_pb2, session_pb2
 
 _CONNECT = operations()[device_pb2.ConnectDeviceRequest]

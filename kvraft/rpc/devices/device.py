@@ -23,19 +23,19 @@ from kvraft.node.deliveries.attachment import AttachOrder
 from kvraft.node.deliveries.delivery_stream import DeliveryStream
 from kvraft.node.deliveries.events import Attached, Closed, Delivered, QueueEmpty
 from kvraft.node.sharing import CONNECTION
-from kvraft.rpc import gate
-from kvraft.rpc.calls import CALL
+from kvraft.rpc.admission import gate
+from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.redaction import visible_error
+from kvraft.rpc.core.failures import request_error_of
+from kvraft.rpc.core.rules import check_most
 from kvraft.rpc.devices import sessions
 from kvraft.rpc.devices.credentials import DeviceCall, DeviceContext
 from kvraft.rpc.devices.host import DeviceHost
 from kvraft.rpc.devices.output import Event, Output
 from kvraft.rpc.devices.reachability import Reachability
-from kvraft.rpc.failures import request_error_of
-from kvraft.rpc.redaction import visible_error
-from kvraft.rpc.rules import check_most
-from kvraft.rpc.users import feature_level
-from kvraft.rpc.users.checks import check_device_id, check_user_id
-from kvraft.rpc.users.receive_requests import WINDOW_MESSAGES_DEFAULT
+from kvraft.rpc.users.messages.receive_requests import WINDOW_MESSAGES_DEFAULT
+from kvraft.rpc.validation import feature_level
+from kvraft.rpc.validation.checks import check_device_id, check_user_id
 from kvraft.v1 import message_pb2, session_pb2
 from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse
 from kvraft.v1.gateway_pb2 import MultiplexRequest

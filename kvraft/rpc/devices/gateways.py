@@ -16,9 +16,9 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.users.accounts import sessions as session_rows
 from kvraft.machine.users.core.keys import BY_GATEWAY
 from kvraft.node.serving import Serving
+from kvraft.rpc.core.failures import request_error_of
 from kvraft.rpc.devices import sessions
 from kvraft.rpc.devices.device import Device
-from kvraft.rpc.failures import request_error_of
 from kvraft.v1.session_pb2 import CloseSessionRequest
 
 RENEWAL_INTERVAL_S = sessions.LEASE_TTL_MS / 3_000

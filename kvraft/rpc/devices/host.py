@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from kvraft.node.serving import Serving
-from kvraft.rpc.authority import Authority
-from kvraft.rpc.gate import Gate
-from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.admission.gate import Gate
+from kvraft.rpc.auth.authority import Authority
+from kvraft.rpc.core.header import ResponseHeaders
 
 
 class DeviceHost(NamedTuple):

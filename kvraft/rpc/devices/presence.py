@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, cast
 
-from kvraft.rpc import gate
+from kvraft.rpc.admission import gate
 from kvraft.rpc.devices.device import Device
 from kvraft.rpc.devices.output import Event
 from kvraft.v1 import session_pb2

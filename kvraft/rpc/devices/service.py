@@ -16,9 +16,10 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import MULTIPLEX_COMMANDS_MAX, MULTIPLEX_OPENING_MAX
 from kvraft.api.reasons import Reason
 from kvraft.node.sharing import CONNECTION
-from kvraft.rpc import sending
-from kvraft.rpc.calls import CALL, DRAIN_S
-from kvraft.rpc.context import Context
+from kvraft.rpc.admission import sending
+from kvraft.rpc.admission.calls import CALL, DRAIN_S
+from kvraft.rpc.core.context import Context
+from kvraft.rpc.core.rules import check_count, invalid
 from kvraft.rpc.devices import presence, reachability, sessions
 from kvraft.rpc.devices.calls import DeviceCalls
 from kvraft.rpc.devices.device import Device
@@ -26,7 +27,6 @@ from kvraft.rpc.devices.gateways import Gateway
 from kvraft.rpc.devices.host import DeviceHost
 from kvraft.rpc.devices.output import Event, Output
 from kvraft.rpc.devices.reader import Reader
-from kvraft.rpc.rules import check_count, invalid
 from kvraft.v1.gateway_pb2 import MultiplexRequest
 from kvraft.wire.status import encode_status
 

@@ -15,10 +15,10 @@ from kvraft.machine.results import UserDataResult
 from kvraft.node import levels
 from kvraft.node.serving import Serving
 from kvraft.node.sharing import CALLER
-from kvraft.rpc.rules import within
-from kvraft.rpc.users import stored_ids
-from kvraft.rpc.users.checks import check_new_id
-from kvraft.rpc.users.field_rules import check_fields
+from kvraft.rpc.core.rules import within
+from kvraft.rpc.validation import stored_ids
+from kvraft.rpc.validation.checks import check_new_id
+from kvraft.rpc.validation.field_rules import check_fields
 from kvraft.v1 import session_pb2, user_data_pb2
 
 LEASE_TTL_MS = GATEWAY_LEASE_TTL_MS

@@ -4,6 +4,8 @@ A command is the request itself without what only its caller needs, so what pass
 applied on every node. Fields this node does not know are dropped: another version would act on them.
 """
 
+# ruff: noqa: F401 - importing a module registers its validators
+
 from __future__ import annotations
 
 from collections.abc import Callable
@@ -19,26 +21,21 @@ from kvraft.machine.results import Result, UserDataResult
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.commands import fixed_work
 from kvraft.machine.work import RECIPIENT_WORK
-from kvraft.rpc import gate
-from kvraft.rpc.calls import CALL
-from kvraft.rpc.rules import Write, invalid, number, within
-from kvraft.rpc.users import (  # noqa: F401 - importing a module registers its validators
-    admin_requests,
-    auth_requests,
-    change_requests,
-    contact_requests,
-    group_requests,
-    media_requests,
-    message_requests,
-    prekey_requests,
-    push_requests,
-    session_requests,
-    settings_requests,
-    stored_ids,
-)
-from kvraft.rpc.users.checks import IS_STORED
-from kvraft.rpc.users.field_rules import check_of
-from kvraft.rpc.users.message_responses import show_sent
+from kvraft.rpc.admission import gate
+from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.auth import auth_requests
+from kvraft.rpc.core.rules import Write, invalid, number, within
+from kvraft.rpc.users.accounts import contact_requests, prekey_requests, settings_requests
+from kvraft.rpc.users.admin import admin_requests
+from kvraft.rpc.users.feeds import change_requests, push_requests
+from kvraft.rpc.users.groups import group_requests
+from kvraft.rpc.users.media import media_requests
+from kvraft.rpc.users.messages import message_requests
+from kvraft.rpc.users.messages.message_responses import show_sent
+from kvraft.rpc.users.sessions import session_requests
+from kvraft.rpc.validation import stored_ids
+from kvraft.rpc.validation.checks import IS_STORED
+from kvraft.rpc.validation.field_rules import check_of
 from kvraft.v1 import message_pb2, user_data_pb2
 
 _CHECKS = {kind: check_of(request) for kind, request in carried(user_data_pb2.UserDataCommand).items()}

@@ -12,8 +12,8 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.core import previews
 from kvraft.machine.users.core.rows import find_user
 from kvraft.node.serving import Serving
-from kvraft.rpc.freshness import SHARD, check_served, until_fresh
-from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.core.freshness import SHARD, check_served, until_fresh
+from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import common_pb2
 

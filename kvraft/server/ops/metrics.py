@@ -21,10 +21,10 @@ from kvraft.metrics.table import Kind, Labelled, Metric, Value
 from kvraft.node.alarms import name_of
 from kvraft.node.disk import ThreadedDisk
 from kvraft.node.node import Node
-from kvraft.rpc.auth_alarms import AuthAlarms
-from kvraft.rpc.authority import Authority
-from kvraft.rpc.calls import Calls
-from kvraft.rpc.users.media_keeper import MediaKeeper
+from kvraft.rpc.admission.calls import Calls
+from kvraft.rpc.auth.auth_alarms import AuthAlarms
+from kvraft.rpc.auth.authority import Authority
+from kvraft.rpc.users.media.media_keeper import MediaKeeper
 from kvraft.server.ops.cell_metrics import CELL_METRICS
 from kvraft.server.ops.pulse import Pulse
 from kvraft.server.tls import NodeTls

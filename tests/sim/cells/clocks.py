@@ -22,15 +22,15 @@ from kvraft.machine.users.core import conversation_rows
 from kvraft.node.cells import host
 from kvraft.node.leader_clock import LeaderClock
 from kvraft.raft.configuration import Configuration
-from kvraft.rpc import token_clock
-from kvraft.rpc.callers import Refused
-from kvraft.rpc.jwt_cache import JwtCache
+from kvraft.rpc.admission.callers import Refused
+from kvraft.rpc.auth import token_clock
+from kvraft.rpc.auth.jwt_cache import JwtCache
 from tests.sim.cells import at_rest
 from tests.sim.cells.cluster import Cell, World
 from tests.sim.cells.simulation import run
 from tests.sim.cells.site import CELLS, Site, send, succeeded
 from tests.sim.history import Violation
-from tests.unit.rpc.test_end_users import AUDIENCE, ISSUER, PUBLIC, signed
+from tests.unit.rpc.auth.test_end_users import AUDIENCE, ISSUER, PUBLIC, signed
 
 HOURS_MS, YEAR_MS = 7_200_000, 365 * DAY_MS
 _VOTER = Configuration.of((1,))

@@ -37,7 +37,7 @@ from kvraft.node.cells import courier, host, leading, mover, parts, rejoin, remo
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.replicator import LeaseWatch
 from kvraft.node.leader_clock import LeaderClock
-from kvraft.rpc.jwt_cache import JwtCache
+from kvraft.rpc.auth.jwt_cache import JwtCache
 
 
 def _edit(function: Callable, old: str, new: str) -> Callable[[pytest.MonkeyPatch], None]:

@@ -10,7 +10,7 @@ from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_pb2 import ShardCommand
 from kvraft.machine import shards
 from kvraft.machine.cells import directory, moves
-from kvraft.rpc.cell_service import CellServicer
+from kvraft.rpc.cluster.cell_service import CellServicer
 from kvraft.v1 import cell_pb2
 from tests.sim.cells.cluster import Cell, Node, World
 from tests.sim.cells.workload import USED_SHARDS

@@ -21,7 +21,7 @@ from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.core import outbox
 from kvraft.machine.users.history import retention
 from kvraft.node.cells import courier, leading, mover, references
-from kvraft.rpc import cell_service
+from kvraft.rpc.cluster import cell_service
 from tests.sim.cells import at_rest
 from tests.sim.cells.clients import Clients
 from tests.sim.cells.cluster import World

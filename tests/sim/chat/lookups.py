@@ -15,7 +15,7 @@ from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.queues import outcomes
 from kvraft.machine.users.queues.open_queue import OpenQueue
-from kvraft.rpc.users import message_lookup
+from kvraft.rpc.users.admin import message_lookup
 from kvraft.v1.admin_pb2 import LookupMessageRequest
 from tests.sim.chat.commands import USERS, Commands
 from tests.sim.history import Violation

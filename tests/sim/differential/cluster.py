@@ -15,14 +15,14 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.results import Answer, Failed
 from kvraft.media.settings import MediaSettings
 from kvraft.node.refusals import request_error
-from kvraft.rpc.freshness import SHARD
-from kvraft.rpc.header import ResponseHeaders
-from kvraft.rpc.users import pulling
-from kvraft.rpc.users.group_service import GroupServicer
-from kvraft.rpc.users.history_service import HistoryServicer
-from kvraft.rpc.users.media_service import MediaServicer
-from kvraft.rpc.users.prekey_service import PrekeyServicer
-from kvraft.rpc.writes import Writes
+from kvraft.rpc.commands.writes import Writes
+from kvraft.rpc.core.freshness import SHARD
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.users.accounts.prekey_service import PrekeyServicer
+from kvraft.rpc.users.delivery import pulling
+from kvraft.rpc.users.groups.group_service import GroupServicer
+from kvraft.rpc.users.history.history_service import HistoryServicer
+from kvraft.rpc.users.media.media_service import MediaServicer
 from tests.sim.cells.cluster import Node, World
 
 _DEADLINE_S, _RETRY_S = 6.0, 0.05

@@ -18,7 +18,7 @@ from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.users.core import outbox
 from kvraft.node.cells import host, leading
 from kvraft.node.cells.courier import Courier
-from kvraft.rpc.cell_service import CellServicer
+from kvraft.rpc.cluster.cell_service import CellServicer
 from kvraft.v1 import cell_pb2
 from tests.sim.cells.cluster import Cell, World
 from tests.sim.cells.nemesis import Nemesis, Operator

@@ -17,9 +17,9 @@ from kvraft.api.limits import DAY_MS
 from kvraft.machine import features
 from kvraft.machine.users.queues import queues
 from kvraft.node.cells import leading
-from kvraft.rpc import cell_service
-from kvraft.rpc.calls import CALL
-from kvraft.rpc.users import media_service
+from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.cluster import cell_service
+from kvraft.rpc.users.media import media_service
 from kvraft.v1 import message_pb2
 from tests.sim.cells.cluster import World
 from tests.sim.cells.virtual_loop import VirtualLoop

@@ -9,7 +9,7 @@ from kvraft.machine.users.core import conversation_rows, journal
 from kvraft.machine.users.groups import memberships
 from kvraft.machine.users.history import eviction, history, reaction_writes, retention, revisions, versions
 from kvraft.machine.users.messages import clearing, read_markers
-from kvraft.rpc.users import sync_reactions, synchronization
+from kvraft.rpc.users.history import sync_reactions, synchronization
 from tests.sim.cells.mutants import Mutant, _edit, _mutant
 
 

@@ -15,9 +15,9 @@ from kvraft.api.limits import DAY_MS
 from kvraft.machine.users.core import journal
 from kvraft.machine.users.history import retention
 from kvraft.node.cells import leading
-from kvraft.rpc import cell_service
-from kvraft.rpc.calls import CALL
-from kvraft.rpc.users import sync_reactions, synchronization
+from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.cluster import cell_service
+from kvraft.rpc.users.history import sync_reactions, synchronization
 from kvraft.v1 import admin_pb2, contact_pb2, group_pb2, history_pb2, message_pb2, session_pb2, settings_pb2
 from tests.sim.cells import at_rest
 from tests.sim.cells.cluster import World

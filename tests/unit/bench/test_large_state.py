@@ -12,7 +12,7 @@ from bench.memory_limit import NoLimitError, memory_group
 from kvraft.machine import features
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.history import entry_blocks, history_rows
-from kvraft.rpc.calls import CALL, Call, Calls
+from kvraft.rpc.admission.calls import CALL, Call, Calls
 from tests.unit.rpc.fake_node import Rows
 
 

@@ -9,7 +9,7 @@ import jwt
 
 from kvraft.client import Client, Grant
 from tests.fakes.one_node import OneNode
-from tests.unit.rpc.test_end_users import AUDIENCE, ISSUER, PUBLIC, SECRET
+from tests.unit.rpc.auth.test_end_users import AUDIENCE, ISSUER, PUBLIC, SECRET
 
 
 async def enable_auth(served: OneNode) -> str:

@@ -19,7 +19,7 @@ from kvraft.machine.results import Answer, UserDataResult
 from kvraft.machine.users.media import media_rows
 from kvraft.media.settings import MediaSettings
 from kvraft.media.store import MediaStore, StoreError
-from kvraft.rpc.users import media_keeper
+from kvraft.rpc.users.media import media_keeper
 from tests.cluster.harness import eventually
 from tests.unit.machine.plain_state import PlainState
 

@@ -11,8 +11,8 @@ from unittest.mock import Mock
 import pytest
 
 from kvraft.media.settings import MediaSettings
-from kvraft.rpc.users import media_health
-from kvraft.rpc.users.media_keeper import MediaKeeper
+from kvraft.rpc.users.media import media_health
+from kvraft.rpc.users.media.media_keeper import MediaKeeper
 from tests.cluster.harness import eventually
 
 

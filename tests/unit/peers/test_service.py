@@ -25,7 +25,7 @@ from kvraft.peers.streams import ACCEPTED, OutboundStream
 from kvraft.raft.configuration import Configuration, Member
 from kvraft.raft.messages import InstallSnapshot
 from kvraft.raft.types import Index, NodeId, SnapshotMetadata, Term
-from kvraft.rpc.forwarded_commands import check_commands
+from kvraft.rpc.commands.forwarded_commands import check_commands
 from kvraft.storage.interfaces import Identity
 from tests.unit.rpc.conftest import OPTIONS
 

@@ -22,7 +22,7 @@ from kvraft.gateway.unary import unary_methods
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.core import keys
 from kvraft.proxy.backend import Backend, Caller
-from kvraft.rpc import calls
+from kvraft.rpc.admission import calls
 from kvraft.v1 import auth_pb2, common_pb2, kv_pb2, message_pb2, pipeline_pb2, pipeline_pb2_grpc, session_pb2
 from tests.fakes.client_port import client_port
 from tests.hostile import http2

@@ -11,8 +11,8 @@ import pytest
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
-from kvraft.rpc.gate import Gate
-from kvraft.rpc.sending import READER_TIMEOUT_S
+from kvraft.rpc.admission.gate import Gate
+from kvraft.rpc.admission.sending import READER_TIMEOUT_S
 from kvraft.v1 import (
     admin_pb2_grpc,
     client_pb2_grpc,

@@ -38,7 +38,7 @@ from kvraft.raft.configuration import Build, Configuration, Member
 from kvraft.raft.events import Event, MembershipChange, TransferLeadership
 from kvraft.raft.membership import changed
 from kvraft.raft.types import Index, NodeId, Term
-from kvraft.rpc.failures import request_error_of
+from kvraft.rpc.core.failures import request_error_of
 from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import Applied, Change, StateUsage, StateView
 from kvraft.storage.state.history import History

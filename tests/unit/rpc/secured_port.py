@@ -23,8 +23,8 @@ from kvraft.node.sharing import CALLER
 from kvraft.rpc.registry import client_services
 from tests.fakes.client_port import client_port
 from tests.fakes.servers import new_server
+from tests.unit.rpc.auth.test_end_users import AUDIENCE, ISSUER, NOW_S, PUBLIC
 from tests.unit.rpc.fake_node import FakeNode
-from tests.unit.rpc.test_end_users import AUDIENCE, ISSUER, NOW_S, PUBLIC
 
 ISSUER_SETTINGS = {"name": ISSUER, "audience": AUDIENCE, "jwks": json.dumps({"keys": [PUBLIC]})}
 _METHODS = {method.input_type: method for service in client_services() for method in service.methods}

@@ -10,10 +10,10 @@ import grpc.aio
 import pytest
 from google.protobuf.descriptor import MethodDescriptor
 
-from kvraft.rpc.gate import Gate
-from kvraft.rpc.header import ResponseHeaders
+from kvraft.rpc.admission.gate import Gate
+from kvraft.rpc.commands.writes import Writes
+from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.registry import NotServedError, client_services, handlers
-from kvraft.rpc.writes import Writes
 from tests.unit.rpc.fake_node import CLUSTER_ID, FakeNode
 from tests.unit.rpc.whole_port import PATIENCE_S, SERVICES, Port
 

@@ -15,7 +15,7 @@ from kvraft.client import (
     Prekey,
     PrekeySet,
 )
-from kvraft.rpc.users import directory_pages
+from kvraft.rpc.users.accounts import directory_pages
 from tests.unit.client.messaging.test_conversations import with_client
 
 

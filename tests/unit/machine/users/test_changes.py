@@ -18,7 +18,7 @@ from kvraft.machine.users.changes import backlog, change_rows, partitions, subsc
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import keys, rewrites
 from kvraft.node.settings import NodeSettings
-from kvraft.rpc.users import export, export_changes
+from kvraft.rpc.users.admin import export, export_changes
 from kvraft.rpc.users.user_service import user_of
 from kvraft.v1 import admin_pb2, group_pb2, message_pb2, settings_pb2
 from kvraft.v1.message_pb2 import (

@@ -15,7 +15,7 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import timers
 from kvraft.machine.users.media import media, media_rows, media_shares
-from kvraft.rpc.users.export import Line, Part, export_across_cells
+from kvraft.rpc.users.admin.export import Line, Part, export_across_cells
 from kvraft.rpc.users.user_service import user_of
 from kvraft.v1 import admin_pb2, group_pb2, media_pb2, message_pb2
 from tests.unit.machine.users.message_store import DAY_MS, MessageStore

@@ -12,7 +12,7 @@ from kvraft.machine.caller import END_USER
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.history import conversations, entry_blocks, packing
 from kvraft.machine.users.queues import open_queue, queues
-from kvraft.rpc.users.message_responses import show_sent
+from kvraft.rpc.users.messages.message_responses import show_sent
 from kvraft.v1 import admin_pb2, message_pb2, push_pb2
 from kvraft.v1.message_pb2 import Message
 from tests.unit.machine.users.history_store import GROUP, HistoryStore, destination

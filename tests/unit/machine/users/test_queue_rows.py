@@ -11,7 +11,7 @@ from kvraft.machine.answers import decode_answer, encode_answer, tells_of_users
 from kvraft.machine.results import PLAIN_PUT, Answer, ListResult
 from kvraft.machine.send_result import accepted
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
-from kvraft.rpc.users.message_requests import COLLAPSE_KEY_BYTES_MAX
+from kvraft.rpc.users.messages.message_requests import COLLAPSE_KEY_BYTES_MAX
 from kvraft.v1 import message_pb2
 
 USER, DEVICE = "ü" * (limits.USER_ID_BYTES_MAX // 2), "d" * limits.DEVICE_ID_BYTES_MAX

@@ -25,7 +25,8 @@ from kvraft.machine.users.history import (
     reaction_writes,
     sizes,
 )
-from kvraft.rpc.users import export, sync_cursor, synchronization
+from kvraft.rpc.users.admin import export
+from kvraft.rpc.users.history import sync_cursor, synchronization
 from kvraft.rpc.users.user_service import user_of
 from kvraft.v1 import admin_pb2, group_pb2, message_pb2
 from kvraft.v1.history_pb2 import SynchronizeResponse

@@ -11,7 +11,7 @@ from kvraft.machine.users.core import keys, row_kinds, timers
 from kvraft.machine.users.core.invariants import DANGLING_REFERENCE, MISPLACED_INDEX, UNREADABLE_ROW, Report
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.rpc.users import export
+from kvraft.rpc.users.admin import export
 from kvraft.storage.state import sizes
 from tests.unit.machine.users.message_store import MessageStore
 from tests.unit.machine.users.test_check import findings

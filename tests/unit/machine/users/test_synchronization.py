@@ -12,7 +12,7 @@ from kvraft.api.limits import DAY_MS
 from kvraft.api.reasons import Reason
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users.core import journal, keys
-from kvraft.rpc.users import sync_cursor, synchronization
+from kvraft.rpc.users.history import sync_cursor, synchronization
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, group_pb2, message_pb2
 from kvraft.v1.history_pb2 import SynchronizeResponse

@@ -1,0 +1,10 @@
+"""Admission control: what happens to every call before and after its handler.
+
+gate                     admits each operation; start here
+calls, connections       the limits of a connection; closing its socket
+callers                  credentials, and the result of authentication
+carried                  the context of a unary call that a stream carries
+auditing                 audit records of administrative calls
+redaction, old_clients   responses for end users, and for released clients
+sending                  stream writes and backpressure
+"""

@@ -1,0 +1,135 @@
+"""What a caller shows, and the judgement on them (`kvraft.rpc.auth.authority` makes it)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple, Protocol
+
+from google.protobuf.message import Message
+
+from kvraft.api.authorization import ANONYMOUS, token_in
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import Operation
+from kvraft.api.reasons import Reason
+from kvraft.machine.caller import NOBODY, Caller
+from kvraft.rpc.core.context import CallerContext
+from kvraft.transport.listeners import LOCAL
+from kvraft.wire.pace import Pace
+
+TOKEN_CHARACTERS_MAX = 12 << 10
+EXPIRED = "the token has expired"
+
+
+class Credentials(NamedTuple):
+    """What a caller shows: one of these, or nothing."""
+
+    token: str = ""
+    certificate: str = ""
+    """The common name in it."""
+    is_local: bool = False
+    """Whether they come by the socket that only the node's own user can open."""
+    is_signed: bool = False
+    """Whether the token looks as if an issuer had signed it (RFC 7519)."""
+
+
+class Judgement(Protocol):
+    """What somebody may do."""
+
+    @property
+    def caller(self) -> Caller:
+        """Who it is."""
+        ...
+
+    @property
+    def expire_ms(self) -> int:
+        """When the token ends that was shown; 0: never."""
+        ...
+
+    @property
+    def allows(self) -> object:
+        """What they may do, in a form that can be compared; None: nothing."""
+        ...
+
+    @property
+    def pace(self) -> Pace | None:
+        """How much they may ask for; None: any number of operations."""
+        ...
+
+    def check(self, operation: Operation, request: Message | None) -> None:
+        """Raises RequestError unless they may do it. An operation without an access only carries others."""
+        ...
+
+
+class Member(Protocol):
+    """The judgement on an end user."""
+
+    def check_member(self, group_id: str) -> None:
+        """Raises RequestError unless this cell serves the group and the user is a member."""
+        ...
+
+    def charge(self, operation: Operation, request: Message) -> None:
+        """Counts a request against the user's write quota. Raises RequestError."""
+        ...
+
+
+class Refused:
+    """The judgement on a caller who is nobody."""
+
+    __slots__ = ("cause", "issuer", "may_be_new", "reason")
+
+    caller = NOBODY
+    expire_ms = 0
+    allows = None
+    pace = None
+
+    def __init__(
+        self, reason: Reason, cause: str = "", *, may_be_new: bool = False, issuer: str = ""
+    ) -> None:
+        self.reason = reason
+        self.cause = cause
+        """For the log and the caller; never contains a part of the token."""
+        self.may_be_new = may_be_new
+        """Whether the token, issuer or key may be too new for this node to know."""
+        self.issuer = issuer
+        """The issuer whose key set lacks the token's key."""
+
+    def check(self, _operation: Operation, _request: Message | None) -> None:
+        """Raises RequestError."""
+        raise RequestError.of(self.reason, self.cause)
+
+
+@dataclass(slots=True, weakref_slot=True)
+class LatestCredentials:
+    """The credentials that a client presented last, shared by its open streams."""
+
+    credentials: Credentials
+    has_client_id: bool
+    """False if the client is identified only by its connection, which a proxy may share."""
+    on_change: set[Callable[[], None]] = field(default_factory=set)
+    """Passes a new token on to the other cells that serve these streams."""
+
+
+def credentials_of(context: CallerContext) -> Credentials:
+    """Returns what a caller shows: a token if there is one, else a certificate."""
+    if (header := header_of(context, "authorization")) is not None:
+        token = token_in(header)
+        return Credentials() if token == ANONYMOUS else credentials_of_token(token)
+    if context.peer().startswith(LOCAL):
+        return Credentials(is_local=True)
+    shown: Mapping[str, Iterable[bytes]] = context.auth_context()
+    names = [name.decode(errors="replace") for name in shown.get("x509_common_name", ())]
+    return Credentials(certificate=names[0] if names else "")
+
+
+def credentials_of_token(token: str) -> Credentials:
+    """Returns the credentials of a caller who presents a token."""
+    return Credentials(token[: TOKEN_CHARACTERS_MAX + 1], is_signed=token.count(".") == 2)
+
+
+def header_of(context: CallerContext, wanted: str) -> str | None:
+    """Returns the first value of a request header."""
+    for name, value in context.invocation_metadata() or ():
+        if name == wanted and isinstance(value, str):
+            return value
+    return None

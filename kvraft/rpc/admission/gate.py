@@ -1,0 +1,482 @@
+"""Admission control for the client port: every operation passes `admit`.
+
+Every call enters here, except the unary calls that `unary_batches` serves without a task. The gate counts the
+call against its connection's limits, authenticates it, decodes and admits its request, and accounts for its
+response. An exception of a handler becomes a status with a reason. The parts of a request, such as the
+commands of a batch, are admitted where they are read. `kvraft.api.operations` describes each operation.
+
+Every method is registered with gRPC as client-streaming. Its handler then starts with the request headers, so
+a call can be refused before its message has been received.
+
+A streaming response sends its headers at once. gRPC would delay them until the first message, and some
+clients wait for them to learn that an idle stream was accepted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from functools import partial
+from typing import Any, cast
+
+import grpc
+import grpc.aio
+import structlog
+from google.protobuf.message import DecodeError, Message
+
+from kvraft.api import errors, relay
+from kvraft.api.authorization import LEADER_PROBE_KEY
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import Operation, of_rpc, operations
+from kvraft.api.reasons import LAST_TAG, UNREAD, Reason
+from kvraft.node import levels
+from kvraft.rpc.admission import old_clients
+from kvraft.rpc.admission.callers import Member, Refused
+from kvraft.rpc.admission.calls import CALL, SMALL_ANSWER_BYTES, Call, Calls
+from kvraft.rpc.admission.carried import CarriedCall
+from kvraft.rpc.admission.redaction import redact, visible_error
+from kvraft.rpc.core.context import CallerContext, Context, UnaryContext
+from kvraft.rpc.core.failures import request_error_of
+from kvraft.rpc.core.meters import GIVEN_UP, SUCCEEDED
+from kvraft.storage.errors import StorageError
+from kvraft.v1 import gateway_pb2, kv_pb2, media_pb2, message_pb2, operation_pb2, pipeline_pb2
+from kvraft.wire.servers import Server
+from kvraft.wire.status import to_status
+
+Decode = Callable[[bytes], Any]
+Encode = Callable[[Any], bytes]
+Behavior = Callable[[Any, Context], Any]
+UnaryBehavior = Callable[[Any, UnaryContext], Any]
+Judge = Callable[[Call, Operation], Awaitable[None]]
+Audit = Callable[[Operation, Message], Awaitable[None]]
+Relay = Callable[[str, bytes, Context], Awaitable[None]]
+
+HEADERS_MAX = 100
+"""Per call. gRPC stores each header separately, so 1,000 empty ones cost as much as a 100 KiB request."""
+_EXPECTED_BY_PROBES = (Reason.CREDENTIALS_MISSING, Reason.AUTH_DISABLED)
+"""Gateways learn the auth state from these refusals, so they are not logged."""
+CARRIED_ANSWER_BYTES = 1 << 10
+"""The response size that a BatchCall reserves for each of its calls. Larger responses are accounted for."""
+
+_log = structlog.get_logger(__name__)
+_OPERATIONS = operations()
+_PULL = _OPERATIONS[message_pb2.PullMessagesRequest]
+_PIPELINE = _OPERATIONS[pipeline_pb2.PipelineRequest]
+_UPLOAD = _OPERATIONS[media_pb2.UploadMediaRequest]
+"""The only client stream. Its first request is admitted, and its handler reads the others."""
+_MULTIPLEX = _OPERATIONS[gateway_pb2.MultiplexRequest].name
+"""Has no credentials of its own. Its handler authenticates each device that it carries."""
+_SEND_FAILURES = (Reason.SLOW_READER, Reason.OVERLOADED)
+_GRPC_OPERATION = Operation(
+    name="gRPC",
+    owners=(),
+    resource=operation_pb2.RESOURCE_NODE,
+    access=operation_pb2.ACCESS_READ,
+    grows=False,
+    changes_state=False,
+    is_repeatable=True,
+)
+"""The operation of gRPC's own services: health and reflection."""
+
+
+def admit(operation: Operation, request: Message, call: Call, count: int = 1) -> None:
+    """Checks the permissions, rate limits and feature level of an operation. Every operation passes here
+    once; the puts or deletes of a batch pass together, with their `count`. Raises RequestError."""
+    call.meters.operations[operation.name] += count
+    _authorize(operation, request, call)
+    if call.judgement is not None and call.judgement.pace is not None and operation.is_limited:
+        call.judgement.pace.take(count)
+    if call.is_end_user and operation.stores:
+        cast(Member, call.judgement).charge(operation, request)
+    if operation.access == operation_pb2.ACCESS_NODE:
+        raise RequestError(
+            Reason.INVALID_ARGUMENT, "is an internal command that clients cannot send", field=""
+        )
+
+
+def admit_part(part: Message) -> None:
+    """Admits a part of the current call: a command, a transaction's operation or a stream's message. Raises
+    RequestError."""
+    admit(_OPERATIONS[type(part)], part, CALL.get())
+
+
+def _authorize(operation: Operation, request: Message | None, call: Call) -> None:
+    if call.judgement is not None and operation is not _GRPC_OPERATION:
+        try:
+            call.judgement.check(operation, request)
+        except RequestError as refusal:
+            if not (_is_probe(request) and refusal.reason in _EXPECTED_BY_PROBES):
+                _log_refusal(call, operation, refusal)
+            raise
+    refused = None if operation.resource == operation_pb2.RESOURCE_NODE else call.shut()
+    if refused is not None and operation.name != "RejoinCell":  # every cell may be waiting to rejoin
+        raise refused
+    if operation.since and operation.since > (level := call.level()):
+        raise levels.too_low(operation.since, level)
+
+
+def _log_refusal(call: Call, operation: Operation, refusal: RequestError) -> None:
+    """Logs a denied operation, without the ID of an end user."""
+    if isinstance(call.judgement, Refused) and call.judgement.cause:
+        # The cause is part of the event, so that the log's rate limit applies to each cause separately.
+        event = f"refused: {call.judgement.cause}"
+    else:
+        event = "refused"
+    principal = "an end user" if call.is_end_user else call.caller.name
+    _log.warning(event, principal=principal, method=operation.name, reason=refusal.reason.name)
+
+
+def _is_probe(request: Message | None) -> bool:
+    return type(request) is kv_pb2.GetRequest and request.key == LEADER_PROBE_KEY
+
+
+def _is_unprivileged_probe(operation: Operation, request: Message, call: Call) -> bool:
+    """Returns whether an authenticated caller reads `LEADER_PROBE_KEY` without permission to see it."""
+    if call.judgement is None or not _is_probe(request):
+        return False
+    try:
+        call.judgement.check(operation, request)
+    except RequestError as refusal:
+        return refusal.reason is Reason.FORBIDDEN and call.shut() is None
+    return False
+
+
+async def _no_audit(_: Operation, __: Message) -> None: ...
+
+
+async def _no_authentication(_: Call, __: Operation) -> None: ...
+
+
+class Gate(grpc.GenericRpcHandler):
+    """The only handler of a gRPC server. It is passed to `add_...Servicer_to_server` in place of the server,
+    because gRPC polls each registered method separately, which slows down every call."""
+
+    def __init__(
+        self,
+        server: Server,
+        *,
+        shut: Callable[[], RequestError | None] = lambda: None,
+        level: Callable[[], int] = lambda: levels.OWN.level_max,
+        judge: Judge = _no_authentication,
+        audit: Audit = _no_audit,
+        on_storage_error: Callable[[StorageError], None],
+    ) -> None:
+        """`shut` returns the error for all operations except those about the node, if there is one. `level`
+        returns the feature level. `judge` authenticates a call. `audit` records an audited operation.
+        `on_storage_error` stops the node."""
+        self.calls = Calls(shut, level)
+        self._authenticate = judge
+        self._audit = audit
+        self._on_storage_error = on_storage_error
+        self.names: list[str] = []
+        """The full names of the services, in registration order."""
+        self._handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
+        self.relay: Relay | None = None
+        """Serves a call for another node, given its path and request. That node admits it."""
+        self._unimplemented = self._failing_handler(RequestError.of(Reason.UNIMPLEMENTED))
+        what = f"the call has too many headers; at most {HEADERS_MAX} are allowed"
+        self._too_many_headers = self._failing_handler(RequestError(Reason.INVALID_ARGUMENT, what))
+        server.add_generic_rpc_handlers((self,))
+
+    def add_generic_rpc_handlers(self, _: object) -> None:
+        """Does nothing: the generated code also calls `add_registered_method_handlers`."""
+
+    def add_registered_method_handlers(
+        self, service: str, handlers: Mapping[str, grpc.RpcMethodHandler[Any, Any]]
+    ) -> None:
+        """Adds a service. Called by the generated code. Raises MissingRowError."""
+        self.names.append(service)
+        for method, handler in handlers.items():
+            self._handlers[f"/{service}/{method}"] = self._wrap_handler(f"{service}.{method}", handler)
+
+    def service(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any]:
+        """Returns the handler of a call. Called by gRPC."""
+        if len(details.invocation_metadata) > HEADERS_MAX:
+            return self._too_many_headers
+        return self._handlers.get(details.method) or self._unregistered(details.method)
+
+    def _unregistered(self, path: str) -> grpc.RpcMethodHandler[Any, Any]:
+        if (behavior := self.relay) is None or not path.startswith(relay.PREFIX):
+            return self._unimplemented
+
+        async def serve(_: object, context: Context) -> None:
+            self.calls.enter(context)
+            await behavior(path, await _read_one(context), context)
+
+        handler: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(
+            self._with_status("relayed", serve, is_timed=False)
+        )
+        return handler
+
+    def handler(self, path: str) -> Any:
+        """Returns the handler of a call that another cell forwards."""
+        return self._handlers.get(path, self._unimplemented)
+
+    def unary(self, path: str) -> UnaryBehavior:
+        """Returns the handler of a unary call inside a BatchCall, or one that refuses it."""
+        handler: Any = self._handlers.get(path)
+        is_served = handler is not None and not handler.response_streaming and path.startswith("/kvraft.")
+        is_served = is_served and not path.endswith(f"/{_UPLOAD.name}")
+        return cast(UnaryBehavior, handler.stream_unary if is_served else self._unimplemented.stream_stream)
+
+    def _failing_handler(self, error: RequestError) -> grpc.RpcMethodHandler[Any, Any]:
+        """Returns a handler that fails every call with `error`."""
+
+        async def refuse(_: object, __: Context) -> None:
+            raise error.with_traceback(None)
+
+        handler: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(
+            self._with_status("refused", refuse, is_timed=False)
+        )
+        return handler
+
+    def _wrap_handler(self, name: str, handler: Any) -> grpc.RpcMethodHandler[Any, Any]:
+        operation = of_rpc(name) if name.startswith("kvraft.") else _GRPC_OPERATION
+        decode, encode = _decoder(name, handler.request_deserializer), handler.response_serializer
+        if not handler.response_streaming:
+            serve = self._unary(operation, handler.unary_unary or handler.stream_unary, decode, encode)
+            return grpc.stream_unary_rpc_method_handler(serve)
+        if handler.request_streaming:
+            serve = self._bidirectional_stream(operation, handler.stream_stream)
+            return grpc.stream_stream_rpc_method_handler(serve, decode, _encoder(encode))
+        serve = self._server_stream(operation, handler.unary_stream, decode)
+        return grpc.stream_stream_rpc_method_handler(serve, None, _encoder(encode))
+
+    async def _begin_call(self, context: Context, operation: Operation, *, is_stream: bool = False) -> Call:
+        """Counts and authenticates a new call. Raises RequestError."""
+        call = self.calls.enter(context)
+        call.is_stream = is_stream
+        if operation is not _GRPC_OPERATION and operation.name != _MULTIPLEX:
+            await self._authenticate(call, operation)
+        return call
+
+    def _unary(self, operation: Operation, behavior: Behavior, decode: Decode, encode: Encode) -> Behavior:
+        may_wait = operation == _PULL
+        is_adapted = operation.name in old_clients.ADAPTED_RPCS
+
+        async def serve(_: object, context: Context) -> bytes:
+            call = await self._begin_call(context, operation)
+            request = decode(await _read_one(context))
+            call.verify()
+            if not (is_probe := _is_unprivileged_probe(operation, request, call)):
+                admit(operation, request, call)
+            if operation.is_audited:
+                await self._audit(operation, request)
+                call.verify()
+            if may_wait:
+                self.calls.streams.add(call)
+            try:
+                response = await behavior(request, context)
+            except RequestError as error:
+                if error.applied == "no":
+                    call.verify()  # an error may disclose state too
+                raise
+            finally:
+                self.calls.streams.discard(call)
+            if not operation.changes_state:
+                call.verify()
+            if is_probe:
+                response.ClearField("kv")
+            if call.is_end_user:
+                redact(response, context)
+            if is_adapted:
+                old_clients.adapt(response, context)
+            encoded = encode(response)
+            if len(encoded) > CARRIED_ANSWER_BYTES and not call.hold(_charged_bytes(encoded, context)):
+                raise not_kept(call, reads_only=not operation.changes_state)
+            return encoded
+
+        return self._with_status(operation.name, serve, is_timed=operation != _UPLOAD)
+
+    def _server_stream(self, operation: Operation, behavior: Behavior, decode: Decode) -> Behavior:
+        """Returns the handler of a server-streaming method."""
+
+        async def serve(_: object, context: Context) -> None:
+            try:
+                call = await self._begin_call(context, operation, is_stream=True)
+                self.calls.streams.add(call)
+                request = decode(await _read_one(context))
+                call.verify()
+                admit(operation, request, call, 1 if operation.access else 0)  # or its parts are counted
+            except RequestError as refusal:
+                raise _marked_unread(refusal) from None
+            if operation.is_audited:
+                await self._audit(operation, request)
+            await _send_headers(context)
+            await _write_responses(behavior(request, context), context)
+
+        return self._with_status(operation.name, serve, is_timed=False)
+
+    def _bidirectional_stream(self, operation: Operation, behavior: Behavior) -> Behavior:
+        """Returns the handler of a bidirectional method. `behavior` admits each message that it reads."""
+
+        async def serve(requests: Any, context: Context) -> None:
+            try:
+                call = await self._begin_call(context, operation, is_stream=True)
+                _authorize(operation, None, call)
+            except RequestError as refusal:
+                raise _marked_unread(refusal) from None
+            call.last_tag = 0 if operation == _PIPELINE else None
+            self.calls.streams.add(call)
+            await _send_headers(context)
+            if operation == _PIPELINE:  # verifies each batch itself, and counts those in flight
+                await behavior(requests, context)
+                return
+            try:
+                await _write_responses(behavior(_VerifiedRequests(requests, call), context), context)
+            except RequestError as error:
+                if operation.changes_state and error.reason in _SEND_FAILURES:
+                    raise error.in_doubt() from None  # acknowledgements or renewals may be unconfirmed
+                raise
+
+        return self._with_status(operation.name, serve, is_timed=False)
+
+    def _with_status(self, name: str, serve: Behavior, *, is_timed: bool) -> Behavior:
+        """Wraps a handler to record metrics under `name` and to convert exceptions to statuses. Cancellation
+        by the client propagates.
+
+        Tracebacks are cleared. gRPC keeps an abort's exception until the next garbage collection, which is
+        rare (`kvraft.server.main`), and its frames would keep the request and the response in memory."""
+
+        meter = self.calls.meters.calls[name]
+
+        async def letting_go(requests: Any, context: Context) -> Any:
+            running = meter.begin(partial(parents_in, context) if is_timed else None)
+            outcome = GIVEN_UP
+            try:
+                try:
+                    response = await serve(requests, context)
+                    outcome = SUCCEEDED
+                    return response
+                except grpc.aio.AbortError:
+                    raise
+                except asyncio.CancelledError:
+                    if (call := CALL.get(None)) is None or call.ended_by is None:
+                        raise
+                    outcome = call.ended_by.reason.name
+                    status = _final_status(call.ended_by)
+                except Exception as error:  # noqa: BLE001 - its text must not reach the client
+                    failure = request_error_of(error, self._on_storage_error, name)
+                    outcome = failure.reason.name
+                    status = _final_status(failure)
+                    error.__traceback__ = error.__context__ = None
+                await context.abort(status.code, status.details, status.trailing_metadata)
+            except grpc.aio.AbortError as aborted:
+                del requests, context
+                aborted.__context__ = None
+                raise aborted.with_traceback(None)  # noqa: B904 - chaining would keep the frames
+            finally:
+                meter.end(outcome, running)
+
+        return letting_go
+
+
+class _VerifiedRequests:
+    """The requests of a stream, for as long as its credentials are valid."""
+
+    __slots__ = ("_call", "_requests")
+
+    def __init__(self, requests: AsyncIterator[Message], call: Call) -> None:
+        self._requests = aiter(requests)
+        self._call = call
+
+    def __aiter__(self) -> _VerifiedRequests:
+        return self
+
+    async def __anext__(self) -> Message:
+        request = await anext(self._requests)
+        self._call.verify()
+        return request
+
+
+def _final_status(error: RequestError) -> grpc.Status:
+    """Returns the status that ends the running call. With results outstanding, the outcome is unknown."""
+    call = CALL.get(None)
+    if call is not None and call.task is asyncio.current_task():
+        if call.last_tag is not None:
+            error = _with_metadata(error, LAST_TAG, str(call.last_tag))
+        if call.in_flight:
+            error = error.in_doubt()
+    return to_status(visible_error(error))
+
+
+def _with_metadata(error: RequestError, key: str, value: str) -> RequestError:
+    """Returns a copy of an error, because it may end other calls too."""
+    return RequestError(
+        error.reason,
+        str(error),
+        field=error.field,
+        metadata={**error.metadata, key: value},
+        applied=error.applied,
+        retry_after_ms=error.retry_after_ms,
+    )
+
+
+def _charged_bytes(encoded: bytes, context: object) -> int:
+    """Returns the bytes that a response is charged. HTTP/2's stream limit bounds the number of small
+    responses, except for those of carried calls."""
+    return max(len(encoded), SMALL_ANSWER_BYTES + 1) if isinstance(context, CarriedCall) else len(encoded)
+
+
+def _marked_unread(refusal: RequestError) -> RequestError:
+    """Returns a copy of a refusal, marked to show that no request of the stream was processed."""
+    metadata = {**refusal.metadata, UNREAD: "true"}
+    return RequestError(refusal.reason, str(refusal), field=refusal.field, metadata=metadata)
+
+
+def parents_in(context: CallerContext) -> list[str]:
+    """Returns the `traceparent` headers of a call."""
+    return [str(value) for name, value in context.invocation_metadata() or () if name == "traceparent"]
+
+
+async def _send_headers(context: Context) -> None:
+    try:
+        await context.send_initial_metadata(())
+    except grpc.aio.InternalError:
+        # The call broke before gRPC could cancel this handler.
+        raise asyncio.CancelledError from None
+
+
+async def _write_responses(responses: Any, context: Context) -> None:
+    """Runs a streaming handler, which either writes its responses or yields them."""
+    if inspect.isasyncgen(responses):
+        async for response in responses:
+            CALL.get().verify()
+            await context.write(response)
+    else:
+        await responses
+
+
+async def _read_one(context: Context) -> bytes:
+    raw = await context.read()
+    if not isinstance(raw, bytes):
+        raise RequestError(Reason.INVALID_ARGUMENT, "the call has no request message; nothing was applied")
+    return raw
+
+
+def _decoder(name: str, decode: Decode | None) -> Decode:
+    """Returns a request decoder that raises RequestError. `name` is the method's."""
+    if decode is None:
+        return lambda raw: raw
+
+    def decoded(raw: bytes) -> Any:
+        try:
+            return decode(raw)
+        except DecodeError:
+            what = f"cannot decode {len(raw):,} bytes as a request for {name}; it was not applied"
+            raise RequestError(Reason.INVALID_ARGUMENT, what) from None
+
+    return decoded
+
+
+def _encoder(encode: Encode | None) -> Encode:
+    """Returns a response encoder that passes encoded responses through (`kvraft.rpc.admission.sending`)."""
+    if encode is None:
+        return lambda response: response
+    return lambda response: response if isinstance(response, bytes) else encode(response)
+
+
+def not_kept(call: Call, *, reads_only: bool) -> RequestError:
+    """Returns the error for a response that exceeds its connection's limit of unread bytes."""
+    return errors.overloaded(call.refusal()) if reads_only else errors.answer_not_kept(call.refusal())

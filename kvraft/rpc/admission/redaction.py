@@ -1,0 +1,57 @@
+"""Removal of cluster internals (addresses, load, operator advice) from responses to end users."""
+
+from __future__ import annotations
+
+from google.protobuf.message import Message
+
+from kvraft.api.authorization import FIND_LEADER_HEADER
+from kvraft.api.errors import RequestError, without_operator_advice
+from kvraft.api.reasons import Reason
+from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.core.context import UnaryContext
+from kvraft.v1 import cell_pb2, cluster_pb2, message_pb2
+
+_PRIVATE_METADATA = ("leader_address", "node_id")
+_GENERIC_MESSAGES = {
+    **dict.fromkeys(
+        (Reason.NO_LEADER, Reason.DIVERGED, Reason.SHUTTING_DOWN), "the service is unavailable; retry later"
+    ),
+    Reason.OVERLOADED: "the service is overloaded; retry later",
+    Reason.NO_SPACE: "the service is out of storage; retry later",
+    Reason.ANSWER_TOO_LARGE: "the response was dropped; the write may have been applied",
+    Reason.INTERNAL: "internal error",
+}
+
+
+def visible_error(error: RequestError) -> RequestError:
+    """Returns an error as the current caller may see it."""
+    call = CALL.get(None)
+    if call is None or not call.is_end_user:
+        return error
+    metadata = {name: value for name, value in error.metadata.items() if name not in _PRIVATE_METADATA}
+    message = _GENERIC_MESSAGES.get(error.reason) or without_operator_advice(str(error))
+    return RequestError(error.reason, message, field=error.field, metadata=metadata, applied=error.applied)
+
+
+def redact(response: Message, context: UnaryContext) -> None:
+    """Edits a response to an end user in place."""
+    if isinstance(response, message_pb2.ReceiveMessagesResponse):
+        for event in response.events:
+            if event.HasField("closed") and event.closed.reason == Reason.NOT_LEADER.name:
+                event.closed.leader_address = ""
+                event.closed.message = Reason.NOT_LEADER.what
+    elif isinstance(response, cell_pb2.GetShardMapResponse):
+        del response.shard_map.moves[:]
+        for node in (node for cell in response.shard_map.cells for node in cell.members):
+            node.peer_address = ""
+        if all(name != FIND_LEADER_HEADER for name, _ in context.invocation_metadata() or ()):
+            response.ClearField("shard_map")
+    elif isinstance(response, cluster_pb2.StatusResponse):
+        public = cluster_pb2.StatusResponse(
+            header=response.header, role=response.role, feature_level=response.feature_level
+        )
+        if any(name == FIND_LEADER_HEADER for name, _ in context.invocation_metadata() or ()):
+            for member in response.members:
+                if member.id == response.header.leader_id:
+                    public.members.add(id=member.id, client_address=member.client_address)
+        response.CopyFrom(public)

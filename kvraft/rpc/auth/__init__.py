@@ -1,0 +1,11 @@
+"""Authentication and permissions.
+
+authority                           authenticates calls; start here
+rights, request_fields              RBAC, based on the owners of the requested data
+end_users, write_quota              what an end user may do, and how much they can write per day
+jwt_verifier, jwt_cache             authentication of end users
+jwks, jwks_download, jwks_refresh   issuers' public keys
+token_clock, logout                 the time for checking tokens; the delay of a revocation's response
+auth_service, auth_requests         AuthService
+auth_alarms                         alarms for disabled auth, expiring tokens and failing key refreshes
+"""

@@ -1,0 +1,124 @@
+"""Alarms about disabled auth, overlapping issuers, expiring tokens and failing JWKS refreshes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import structlog
+
+from kvraft.api.limits import DAY_MS
+from kvraft.machine import features
+from kvraft.machine.users.auth import issuers, rbac, revocations
+from kvraft.machine.users.core import keys
+from kvraft.node.serving import Serving
+from kvraft.rpc.auth.authority import Authority
+from kvraft.v1 import auth_pb2, cluster_pb2
+
+EXPIRY_WARNING_MS_MAX = 14 * DAY_MS
+EXPIRY_WARNING_FRACTION = 0.2
+"""As for certificates: the last 20% of the lifetime, at most 14 days."""
+TOKENS_NAMED_MAX = 3
+FIRST_ROWS_POLLS = 20
+"""How long a node that is otherwise ready waits for its first auth rows without an alarm: about 10 s."""
+
+_log = structlog.get_logger(__name__)
+
+
+class _Token(NamedTuple):
+    expire_ms: int
+    warn_ms: int
+    description: str
+
+
+class AuthAlarms:
+    """Reads the state only after a change of the auth rows."""
+
+    def __init__(self, node: Serving, authority: Authority) -> None:
+        self._node = node
+        self._authority = authority
+        self._row: bytes | None = None
+        self._tokens: list[_Token] = []
+        """By expiry."""
+        self._has_issuers = False
+        self._overlapping: list[str] = []
+        self._polls_left = FIRST_ROWS_POLLS if authority.expects_auth else 0
+
+    def poll(self) -> bool:
+        """Returns whether the auth state is worth reporting. Called twice a second while the node has a
+        leader and has caught up."""
+        self._refresh()
+        self._polls_left = max(0, self._polls_left - 1)
+        return not self._is_starting
+
+    @property
+    def _is_starting(self) -> bool:
+        return self._row is None and self._polls_left > 0
+
+    def next_expiry_ms(self) -> int | None:
+        """Returns when the next valid token expires."""
+        self._refresh()
+        now_ms = self._authority.clock.now_ms()
+        return next((each.expire_ms for each in self._tokens if each.expire_ms > now_ms), None)
+
+    def find(self) -> Iterator[cluster_pb2.Alarm]:
+        """Yields the active alarms. Those without a member concern the whole cluster."""
+        self._refresh()
+        if (message := self._disabled()) is not None:
+            yield cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_AUTH_DISABLED, message=message)
+        # Below that level nothing can clear it, and it would fail the checks of a rolling upgrade.
+        if self._overlapping and self._node.feature_level >= features.ISSUER_USERS:
+            yield cluster_pb2.Alarm(
+                kind=cluster_pb2.ALARM_KIND_ISSUERS_OVERLAP,
+                message=f"the issuers {', '.join(self._overlapping)} sign for the same user IDs, so two "
+                "people with the same subject share one account; register them with a `--user-id-prefix` "
+                "each, or confirm it with `kvctl issuer set --shared-users`",
+            )
+        now_ms = self._authority.clock.now_ms()
+        if expiring := [each.description for each in self._tokens if each.warn_ms <= now_ms < each.expire_ms]:
+            more = len(expiring) - TOKENS_NAMED_MAX
+            named = ", ".join(expiring[:TOKENS_NAMED_MAX]) + (f", and {more:,} more soon" if more > 0 else "")
+            yield cluster_pb2.Alarm(
+                kind=cluster_pb2.ALARM_KIND_TOKEN_EXPIRING,
+                message=f"{named}; deploy a new token (`kvctl token add`), then revoke the old one "
+                "(`kvctl token rm`)",
+            )
+        if failing := self._authority.refresher.failing:
+            causes = "; ".join(f"{issuer}: {cause}" for issuer, cause in failing.items())
+            yield cluster_pb2.Alarm(
+                kind=cluster_pb2.ALARM_KIND_JWKS_REFRESH_FAILED,
+                member_id=self._node.node_id,
+                message=f"node {self._node.node_id} cannot refresh the keys of {causes}; tokens signed with "
+                "new keys are refused; check the JWKS URL and the node's access to it",
+            )
+
+    def _disabled(self) -> str | None:
+        if self._is_starting or rbac.is_enabled(self._node.state):
+            return None
+        if self._authority.is_required:
+            return "auth is disabled, so nodes with `require_auth` refuse clients; run `kvctl auth enable`"
+        if self._has_issuers:
+            return (
+                "a JWT issuer is registered but auth is disabled, so tokens are not verified and every "
+                "client that can connect has full access; run `kvctl auth enable`"
+            )
+        return None
+
+    def _refresh(self) -> None:
+        state = self._node.state
+        if (row := state.get(keys.AUTH)) != self._row:
+            self._row = row
+            self._has_issuers = revocations.has_issuers(state)
+            overlapping = issuers.sharing_by_accident(rbac.rows(state, keys.ISSUERS, auth_pb2.Issuer))
+            if overlapping and overlapping != self._overlapping:
+                _log.warning("several JWT issuers sign for the same user IDs", issuers=overlapping)
+            self._overlapping = overlapping
+            self._tokens = sorted(map(_token_of, rbac.rows(state, keys.TOKENS, auth_pb2.Token)))
+
+
+def _token_of(token: auth_pb2.Token) -> _Token:
+    expire_ms = token.expire_time.ToMilliseconds()
+    lifetime_ms = expire_ms - token.create_time.ToMilliseconds()
+    warn_ms = expire_ms - min(EXPIRY_WARNING_MS_MAX, int(lifetime_ms * EXPIRY_WARNING_FRACTION))
+    when = f"{token.expire_time.ToDatetime():%Y-%m-%d %H:%M} UTC"
+    return _Token(expire_ms, warn_ms, f"token {token.token_id} of {token.principal} expires at {when}")

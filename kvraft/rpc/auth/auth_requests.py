@@ -1,0 +1,158 @@
+"""Requests of AuthService against the rules of `auth.proto`. Each check raises RequestError."""
+
+from __future__ import annotations
+
+from string import punctuation
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import (
+    GRANTS_MAX,
+    ISSUER_AUDIENCES_MAX,
+    NAME_BYTES_MAX,
+    PRINCIPAL_ROLES_MAX,
+    USER_ID_BYTES_MAX,
+    USER_ID_PREFIX_BYTES_MAX,
+)
+from kvraft.machine import features
+from kvraft.machine.caller import END_USER
+from kvraft.machine.users.auth.issuers import has_identity_options
+from kvraft.machine.users.auth.rbac import BUILT_IN
+from kvraft.rpc.admission.old_clients import resolve_placeholder
+from kvraft.rpc.core.rules import check_count, invalid, within
+from kvraft.rpc.kv.kv_requests import check_range
+from kvraft.rpc.validation import feature_level
+from kvraft.rpc.validation.checks import check_bytes, check_id, check_new_id
+from kvraft.rpc.validation.edit_checks import check_different, check_timestamp
+from kvraft.rpc.validation.field_rules import validator
+from kvraft.v1 import auth_pb2, operation_pb2
+
+NOTE_BYTES_MAX = 256
+DIGEST_BYTES = 32
+ISSUER_BYTES_MAX = 256
+URL_BYTES_MAX = 2_048
+ISSUER_OPTIONS_LEVEL = 2
+"""The feature level of `jwks_url`, `audience_claim` and `expected`."""
+_ACCESSES = (operation_pb2.ACCESS_READ, operation_pb2.ACCESS_WRITE, operation_pb2.ACCESS_ADMIN)
+_RESOURCES = (
+    operation_pb2.RESOURCE_CLUSTER,
+    operation_pb2.RESOURCE_AUTH,
+    operation_pb2.RESOURCE_ALL_DATA,
+    operation_pb2.RESOURCE_PUSH_FEED,
+    operation_pb2.RESOURCE_CHANGE_FEED,
+)
+
+
+@validator(auth_pb2.UpdateRoleRequest)
+def check_update_role(request: auth_pb2.UpdateRoleRequest) -> None:
+    """Checks an UpdateRole, and resolves the placeholders of old clients."""
+    role = request.role
+    _check_name("role.name", role.name)
+    if role.name in BUILT_IN:
+        raise invalid("role.name", f"is {role.name}, a built-in role; choose another name")
+    check_count("role.grants", role.grants, GRANTS_MAX)
+    for position, grant in enumerate(role.grants):
+        resolve_placeholder(grant)
+        if grant.resource == operation_pb2.RESOURCE_PUSH_FEED:
+            feature_level.require(features.MESSENGER_OPTIONS, "a grant on the push feed")
+        if grant.resource == operation_pb2.RESOURCE_CHANGE_FEED:
+            feature_level.require(features.CHANGE_FEED, "a grant on the change feed")
+        try:
+            _check_grant(grant)
+        except RequestError as error:
+            raise within(f"role.grants[{position}]", error) from None
+
+
+@validator(auth_pb2.UpdatePrincipalRequest)
+def check_update_principal(request: auth_pb2.UpdatePrincipalRequest) -> None:
+    """Checks an UpdatePrincipal."""
+    _check_name("principal.name", request.principal.name)
+    if request.principal.name.startswith(END_USER):
+        raise invalid("principal.name", f"must not start with {END_USER}, which is reserved for end users")
+    check_count("principal.roles", request.principal.roles, PRINCIPAL_ROLES_MAX, least=0)
+    check_different("principal.roles", request.principal.roles)
+
+
+@validator(auth_pb2.CreateTokenRequest)
+def check_create_token(request: auth_pb2.CreateTokenRequest) -> None:
+    """Checks a CreateToken."""
+    _check_name("principal", request.principal)
+    if len(request.sha256) != DIGEST_BYTES:
+        raise invalid("sha256", f"has {len(request.sha256)} bytes; a SHA-256 digest has {DIGEST_BYTES}")
+    check_timestamp("expire_time", request.expire_time)
+    check_bytes("note", request.note, NOTE_BYTES_MAX)
+
+
+@validator(auth_pb2.UpdateIssuerRequest)
+def check_update_issuer(request: auth_pb2.UpdateIssuerRequest) -> None:
+    """Checks an UpdateIssuer, and reduces its key set to the usable signing keys."""
+    from kvraft.rpc.auth import jwks, jwks_download  # they import the cryptography libraries
+
+    issuer = request.issuer
+    check_id("issuer.name", issuer.name, ISSUER_BYTES_MAX)
+    check_new_id("issuer.name", issuer.name)
+    check_id("issuer.audience", issuer.audience, ISSUER_BYTES_MAX)
+    if issuer.additional_audiences:
+        feature_level.require(features.LARGE_KEY_SETS, "more than one audience")
+        check_count("issuer.additional_audiences", issuer.additional_audiences, ISSUER_AUDIENCES_MAX - 1)
+        for audience in issuer.additional_audiences:
+            check_id("issuer.additional_audiences", audience, ISSUER_BYTES_MAX)
+    check_bytes("issuer.jwks_url", issuer.jwks_url, URL_BYTES_MAX)
+    if issuer.audience_claim:
+        check_id("issuer.audience_claim", issuer.audience_claim, ISSUER_BYTES_MAX)
+    _check_identity_options(issuer)
+    if issuer.jwks_url or issuer.audience_claim or request.HasField("expected"):
+        feature_level.require(ISSUER_OPTIONS_LEVEL)
+    if issuer.jwks_url:
+        try:
+            jwks_download.check_url(issuer.jwks_url)
+        except ValueError as error:
+            raise invalid("issuer.jwks_url", str(error)) from None
+    # A refresh stores an empty set when the provider has withdrawn every key.
+    is_emptied = request.HasField("expected") and issuer.jwks == jwks.encode([])
+    if not issuer.jwks_url or (issuer.jwks and not is_emptied):
+        try:
+            issuer.jwks = jwks.normalize(issuer.jwks)
+        except ValueError as error:
+            raise invalid("issuer.jwks", str(error)) from None
+        if jwks.is_large(jwks.stored_keys(issuer.jwks)):
+            feature_level.require(features.LARGE_KEY_SETS, f"a key set with {jwks.LARGE}")
+
+
+def _check_identity_options(issuer: auth_pb2.Issuer) -> None:
+    if has_identity_options(issuer):
+        feature_level.require(features.ISSUER_USERS, "an issuer's user ID and login time options")
+    if issuer.login_time_claim:
+        check_id("issuer.login_time_claim", issuer.login_time_claim, ISSUER_BYTES_MAX)
+    if issuer.subject_claim:
+        check_id("issuer.subject_claim", issuer.subject_claim, ISSUER_BYTES_MAX)
+    if prefix := issuer.user_id_prefix:
+        check_id("issuer.user_id_prefix", prefix, USER_ID_PREFIX_BYTES_MAX)
+        check_new_id("issuer.user_id_prefix", prefix)
+        if prefix[-1] not in punctuation:  # the prefix `a` would take over the existing user `ann`
+            raise invalid("issuer.user_id_prefix", "must end with ASCII punctuation, as in `partner:`")
+        if prefix[-1] == "~":
+            raise invalid(
+                "issuer.user_id_prefix", "must not end with `~`, which marks the digest of a subject"
+            )
+
+
+def _check_name(field: str, name: str) -> None:
+    check_id(field, name, NAME_BYTES_MAX)
+    check_new_id(field, name)
+
+
+def _check_grant(grant: auth_pb2.Grant) -> None:
+    if grant.access not in _ACCESSES:
+        raise invalid("access", "must be ACCESS_READ, ACCESS_WRITE or ACCESS_ADMIN")
+    match grant.WhichOneof("scope"):
+        case "keys":
+            check_range(grant.keys)
+            if grant.access == operation_pb2.ACCESS_ADMIN:
+                raise invalid("access", "must be ACCESS_READ or ACCESS_WRITE for keys")
+        case "users":
+            check_bytes("users", grant.users, USER_ID_BYTES_MAX)
+        case "resource":
+            if grant.resource not in _RESOURCES:
+                raise invalid("resource", "is not a grantable resource")
+        case _:
+            raise invalid("scope", "is not set; specify the data or resource that the grant covers")

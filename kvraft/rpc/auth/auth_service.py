@@ -1,0 +1,59 @@
+"""AuthService: what is read of rights. To change them is a command of the log, which needs no code here."""
+
+# ruff: noqa: N802 - gRPC names the methods
+
+from __future__ import annotations
+
+from kvraft.machine.users.auth import rbac
+from kvraft.machine.users.core import keys
+from kvraft.node.serving import Serving
+from kvraft.rpc.admission.callers import credentials_of
+from kvraft.rpc.admission.old_clients import resolve_placeholder
+from kvraft.rpc.auth.authority import Authority
+from kvraft.rpc.auth.end_users import EndUser
+from kvraft.rpc.auth.rights import Rights
+from kvraft.rpc.core.context import Context
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.v1 import auth_pb2
+
+
+class AuthServicer:
+    """Tells what one node knows of rights."""
+
+    def __init__(self, node: Serving, headers: ResponseHeaders, authority: Authority) -> None:
+        self._node = node
+        self._headers = headers
+        self._authority = authority
+
+    async def WhoAmI(self, request: auth_pb2.WhoAmIRequest, context: Context) -> auth_pb2.WhoAmIResponse:
+        judgement = self._authority.rights_of(credentials_of(context))
+        response = auth_pb2.WhoAmIResponse(
+            header=self._headers.at(self._node.revision),
+            enabled=self._authority.is_enabled,
+            principal=judgement.caller.name,
+            can=not self._authority.is_enabled,
+        )
+        if isinstance(judgement, EndUser):
+            response.user_id = judgement.user_id
+        if isinstance(judgement, Rights):
+            response.roles.extend(judgement.roles)
+            response.grants.extend(judgement.grants)
+        if request.HasField("can") and self._authority.is_enabled:
+            resolve_placeholder(request.can)
+            response.can = isinstance(judgement, Rights) and judgement.includes(request.can)
+        if judgement.expire_ms:
+            response.expire_time.FromMilliseconds(judgement.expire_ms)
+        return response
+
+    async def GetAuth(self, _request: auth_pb2.GetAuthRequest, _context: Context) -> auth_pb2.GetAuthResponse:
+        await self._node.fresh()
+        state = self._node.state
+        self._authority.rights_of(credentials_of(_context))
+        return auth_pb2.GetAuthResponse(
+            header=self._headers.at(self._node.revision),
+            enabled=self._authority.is_enabled,
+            roles=[*rbac.BUILT_IN.values(), *rbac.rows(state, keys.ROLES, auth_pb2.AuthRole)],
+            principals=rbac.rows(state, keys.PRINCIPALS, auth_pb2.Principal),
+            tokens=rbac.rows(state, keys.TOKENS, auth_pb2.Token),
+            issuers=rbac.rows(state, keys.ISSUERS, auth_pb2.Issuer),
+        )

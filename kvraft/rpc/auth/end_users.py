@@ -1,0 +1,211 @@
+"""Permissions of end users, who authenticate with a JWT from the application's login service.
+
+An end user may access their own data and act in their own name. A token with a `dev` claim is limited to that
+device.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from google.protobuf.message import Message
+
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import Operation
+from kvraft.api.reasons import Reason
+from kvraft.machine import features
+from kvraft.machine.caller import END_USER, Caller
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import group_rows
+from kvraft.node.serving import Serving
+from kvraft.rpc.auth.request_fields import Field, Kind, fields_of
+from kvraft.rpc.auth.write_quota import WriteQuota, is_charged
+from kvraft.v1 import cluster_pb2, group_pb2, message_pb2, operation_pb2, session_pb2
+from kvraft.wire.pace import Pace
+
+if TYPE_CHECKING:
+    from kvraft.rpc.auth.jwt_verifier import TrustedKey
+
+_OF_NODES = (operation_pb2.RESOURCE_NODE, operation_pb2.RESOURCE_STREAM)
+_GROUP_READS = (group_pb2.GetGroupRequest, group_pb2.ListGroupMembersRequest)
+"""In a sharded cluster their handlers call `check_member`, in the cell that owns the group."""
+_OWNER_RULES = {
+    "group_id": "must be a group of which the token's subject is a member",
+    "lease_id": "is not allowed for end users",
+}
+
+
+class EndUser:
+    """What one of them may do."""
+
+    __slots__ = (
+        "_key",
+        "_node",
+        "_quota",
+        "caller",
+        "device_id",
+        "digest",
+        "expire_ms",
+        "issue_ms",
+        "login_ms",
+        "pace",
+        "user_id",
+    )
+
+    def __init__(
+        self,
+        node: Serving,
+        user_id: str,
+        device_id: str,
+        *,
+        issue_ms: int,
+        expire_ms: int,
+        pace: Pace | None,
+        key: TrustedKey | None = None,
+        quota: WriteQuota | None = None,
+        login_ms: int = 0,
+    ) -> None:
+        self._key = key
+        self._quota = quota
+        self.digest = revocations.digest(user_id)
+        self._node = node
+        self.user_id = user_id
+        self.device_id = device_id
+        """Empty: any of theirs."""
+        self.issue_ms = issue_ms
+        self.login_ms = min(login_ms or issue_ms, issue_ms)
+        """A revocation is compared with this. A restore is not, so that a refresh suffices after it."""
+        self.expire_ms = expire_ms
+        self.pace = pace
+        self.caller = Caller(END_USER + user_id)
+
+    @property
+    def allows(self) -> object:
+        """Whose data it is."""
+        return self.user_id, self.device_id
+
+    @property
+    def is_trusted(self) -> bool:
+        """Whether the key that verified the token is still configured."""
+        return self._key is not None and self._key.is_trusted
+
+    def check(self, operation: Operation, request: Message | None) -> None:
+        """Fills in omitted actor and device fields from the token, then authorizes the request.
+
+        Raises RequestError (FORBIDDEN). An operation without an access only carries others."""
+        if not operation.access:
+            return
+        if operation.access not in (operation_pb2.ACCESS_READ, operation_pb2.ACCESS_WRITE):
+            raise _not_for_end_users(operation)
+        if operation.resource:
+            is_registration = (operation.resource, operation.access) == (
+                operation_pb2.RESOURCE_CLUSTER,
+                operation_pb2.ACCESS_WRITE,
+            )
+            is_public = operation.resource in _OF_NODES and not isinstance(
+                request, cluster_pb2.HashLogRequest
+            )
+            if not is_registration and not is_public:
+                raise _not_for_end_users(operation)
+            return
+        if request is None:
+            return  # a stream opens, and each of its requests is checked
+        if isinstance(request, message_pb2.SendMessageRequest):
+            if request.view == message_pb2.SEND_VIEW_SERVICE:
+                raise _forbidden("view", "must not be SEND_VIEW_SERVICE")  # it reveals who has blocked whom
+            if request.message.system:
+                raise _forbidden("message.system", "is not allowed for end users")
+        if isinstance(request, message_pb2.DeleteMessageRequest):
+            self._check_deletion(request)
+        elif operation.actors:
+            self._check_actors(operation, request)
+        else:
+            self._check_owners(operation, request)
+        if self.device_id:
+            self._check_device(request)
+
+    def charge(self, operation: Operation, request: Message) -> None:
+        """Counts a request against the user's write quota. Raises RequestError."""
+        if self._quota is not None and is_charged(operation, request):
+            self._quota.charge(self.digest, request)
+
+    def _check_deletion(self, request: message_pb2.DeleteMessageRequest) -> None:
+        """The command decides whether the actor may delete another member's message."""
+        has_actor = self._node.feature_level >= features.CONVERSATION_CONTROLS
+        request.sender_id = request.sender_id or self.user_id
+        if request.actor_id not in ("", self.user_id):
+            raise _forbidden("actor_id", "must be the token's user ID, or omitted")
+        if request.sender_id != self.user_id and not (has_actor and request.group_id):
+            raise _forbidden("sender_id", "must be the token's user ID, or omitted")
+        if has_actor:
+            request.actor_id = self.user_id
+
+    def _check_actors(self, operation: Operation, request: Message) -> None:
+        for path in operation.actors:
+            parent, _, name = path.rpartition(".")
+            holder = getattr(request, parent) if parent else request
+            if not (actor := getattr(holder, name)):
+                setattr(holder, name, self.user_id)
+            elif actor != self.user_id:
+                raise _forbidden(path, "must be the token's user ID, or omitted")
+
+    def _check_owners(self, operation: Operation, request: Message) -> None:
+        if operation.owners == ("user_id",) and getattr(request, "user_id", None) == self.user_id:
+            return
+        fields = fields_of(operation, type(request))
+        if all(field.kind is Kind.HELD for field in fields):
+            return
+        if any(field.kind is Kind.KEYS for field in fields):
+            raise _not_for_end_users(operation)
+        named = [(field, values) for field in fields if (values := field.read(request))]
+        if not named:
+            raise _forbidden(fields[0].name, "is required for end users")
+        if isinstance(request, _GROUP_READS) and self._node.cells.is_sharded:
+            return
+        for field, values in named:
+            if not self._belongs(field, values):
+                raise _forbidden(field.name, _OWNER_RULES.get(field.name, "must be the token's user ID"))
+
+    def check_member(self, group_id: str) -> None:
+        """Raises RequestError (FORBIDDEN) unless this cell serves the group and the user is a member."""
+        if not self._is_member(group_id):
+            raise _forbidden("group_id", _OWNER_RULES["group_id"])
+
+    def _is_member(self, group_id: str) -> bool:
+        node = self._node
+        return (
+            node.cells.serves(group_id) and group_rows.member(node.state, group_id, self.user_id) is not None
+        )
+
+    def _check_device(self, request: Any) -> None:
+        if isinstance(request, message_pb2.SendMessageRequest):
+            if (device_id := request.message.sender_device_id) == self.device_id:
+                return
+            if device_id:
+                raise _forbidden("message.sender_device_id", "must be the token's device")
+            # A request with a payload for the token's own device treats it as one of the others.
+            own = self.user_id, self.device_id
+            if not any((each.user_id, each.device_id) == own for each in request.device_payloads):
+                request.message.sender_device_id = self.device_id
+        elif getattr(request, "device_id", self.device_id) != self.device_id:
+            # In a revocation an empty ID means all devices, which must not be narrowed silently.
+            if request.device_id or isinstance(request, session_pb2.RevokeSessionsRequest):
+                raise _forbidden("device_id", "must be the token's device")
+            request.device_id = self.device_id
+
+    def _belongs(self, field: Field, values: Sequence[Any]) -> bool:
+        """Returns whether all of this is the user's, or a group's to which they belong."""
+        if field.name == "group_id":
+            return all(map(self._is_member, values))
+        return not values or (field.kind is Kind.USERS and set(values) == {self.user_id})
+
+
+def _forbidden(field: str, rule: str) -> RequestError:
+    return RequestError(Reason.FORBIDDEN, f"{field} {rule}; nothing was applied", field=field)
+
+
+def _not_for_end_users(operation: Operation) -> RequestError:
+    return RequestError(
+        Reason.FORBIDDEN, f"{operation.name} is not allowed for end users; nothing was applied"
+    )

@@ -1,0 +1,113 @@
+"""Authentication of end users: verified tokens are cached, and checked for expiry and revocation on use."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from datetime import UTC, datetime
+from hashlib import sha256
+from weakref import WeakValueDictionary
+
+from kvraft.api.reasons import Reason
+from kvraft.machine import features
+from kvraft.machine.caller import Caller
+from kvraft.machine.users.auth import rbac, revocations
+from kvraft.machine.users.core import calendar_time, keys
+from kvraft.node.serving import Serving
+from kvraft.rpc.admission.callers import EXPIRED, Refused
+from kvraft.rpc.auth import token_clock
+from kvraft.rpc.auth.end_users import EndUser
+from kvraft.rpc.auth.jwt_verifier import CLOCK_SKEW_MS, InvalidTokenError, JwtVerifier, UnknownKeyError
+from kvraft.rpc.auth.write_quota import WriteQuota
+from kvraft.v1 import auth_pb2
+from kvraft.wire.pace import Pace
+
+TOKENS_MAX = 50_000
+"""Cached by digest, so the size of an entry does not depend on the length of its token."""
+
+
+class JwtCache:
+    """The end users of one node."""
+
+    def __init__(self, node: Serving, clock: token_clock.TokenClock, quota: WriteQuota | None = None) -> None:
+        self._node = node
+        self._clock = clock
+        self._verifier = JwtVerifier()
+        self._auth_revision = 0
+        self._users: OrderedDict[bytes, EndUser] = OrderedDict()
+        """Least recently used first."""
+        self._paces: WeakValueDictionary[tuple[str, int], Pace] = WeakValueDictionary()
+        self._quota = quota
+
+    def configure(self, auth_revision: int) -> None:
+        """Reloads the issuers."""
+        self._auth_revision = auth_revision
+        self._verifier.configure(list(rbac.rows(self._node.state, keys.ISSUERS, auth_pb2.Issuer)))
+
+    def authenticate(self, token: str, known: EndUser | None = None) -> EndUser | Refused:
+        """Returns the user of a token. `known`: an earlier result for the same token."""
+        node, now_ms = self._node, self._clock.now_ms()
+        try:
+            user = known if known is not None and known.is_trusted else self._find(token, now_ms)
+        except UnknownKeyError as error:
+            return Refused(Reason.CREDENTIALS_INVALID, str(error), may_be_new=True, issuer=error.issuer)
+        except InvalidTokenError as error:
+            return Refused(Reason.CREDENTIALS_INVALID, str(error))
+        if user.expire_ms <= self._clock.expiry_time_ms():
+            return Refused(Reason.CREDENTIALS_INVALID, EXPIRED)
+        is_corrected = node.feature_level >= features.CALENDAR_TIME
+        cutoff_ms, revision = revocations.cutoff(
+            node.state, user.user_id, user.device_id, now_ms if is_corrected else 0
+        )
+        if user.login_ms <= cutoff_ms:
+            return Refused(Reason.SESSION_REVOKED)
+        if cause := self._needs_refresh(user.issue_ms, cutoff_ms, now_ms):
+            return Refused(Reason.CREDENTIALS_INVALID, cause)
+        if revision and (end_ms := revocations.suspension_end_ms(node.state, user.user_id, node.time_ms())):
+            end = datetime.fromtimestamp(end_ms // 1_000, UTC).isoformat(timespec="seconds")
+            return Refused(Reason.USER_SUSPENDED, f"the user is suspended until {end}")
+        user.caller = Caller(user.caller.name, rights_revision=max(revision, self._auth_revision))
+        return user
+
+    def _needs_refresh(self, issue_ms: int, cutoff_ms: int, now_ms: int) -> str:
+        """Returns why the cell cannot know whether a token was revoked, if it cannot."""
+        calendar = self._clock.calendar()
+        if issue_ms <= calendar_time.restore_time_ms(self._node.state, calendar):
+            return "the token was issued before the cluster was restored"
+        if not (calendar.step_ms or calendar.doubt_ms):
+            return ""
+        if calendar.floor_ms and issue_ms > max(now_ms, token_clock.wall_clock_ms()) + CLOCK_SKEW_MS:
+            return "the token's `iat` is in the future"  # it was verified by a fast clock
+        is_in_doubt = cutoff_ms > 0 and issue_ms <= calendar.doubt_ms
+        if is_in_doubt or issue_ms <= calendar.floor_ms:
+            return "the token was issued before a jump of the cluster's clock"
+        return ""
+
+    def _find(self, token: str, now_ms: int) -> EndUser:
+        digest = sha256(token.encode()).digest()
+        user = self._users.get(digest)
+        if user is None or not user.is_trusted:
+            user = self._users[digest] = self._verify(token, now_ms)
+        self._users.move_to_end(digest)
+        if len(self._users) > TOKENS_MAX:
+            self._users.popitem(last=False)
+        return user
+
+    def _verify(self, token: str, now_ms: int) -> EndUser:
+        # Calendar time is behind on a node that has just started or is catching up. With a lead, that
+        # includes a leader, until it has recorded how long the cell was down.
+        if not self._node.knows_all_committed or self._clock.calendar().lead_ms:
+            now_ms = max(now_ms, token_clock.wall_clock_ms())
+        claims = self._verifier.verify(token, now_ms)
+        rate = claims.key.issuer.operations_per_second
+        return EndUser(
+            self._node,
+            claims.user_id,
+            claims.device_id,
+            # If the issuer's clock is ahead, a logout must still revoke a token that is already in use.
+            issue_ms=min(claims.issue_ms, now_ms + 1),
+            expire_ms=claims.expire_ms,
+            pace=self._paces.setdefault((claims.user_id, rate), Pace(rate)) if rate else None,
+            key=claims.key,
+            quota=self._quota,
+            login_ms=claims.login_ms,
+        )

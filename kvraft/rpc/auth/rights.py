@@ -1,0 +1,218 @@
+"""What one caller may do: the grants of their roles, against the rows of the table of operations.
+
+A row names the fields of a request that say whose data it is about, and who does it (`request_fields`). So a
+new operation is judged by its row, and no list of operations is kept here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
+from operator import attrgetter
+from typing import Any
+
+from google.protobuf.message import Message
+
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import Operation
+from kvraft.api.reasons import Reason
+from kvraft.machine.caller import Caller
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.accounts.conversation_settings import concerns_peer
+from kvraft.rpc.auth.request_fields import Field, Kind, fields_of
+from kvraft.rpc.core.rules import invalid
+from kvraft.rpc.kv.kv_requests import Bounds, check_range
+from kvraft.v1 import auth_pb2, operation_pb2
+from kvraft.v1.message_pb2 import UpdateConversationSettingsRequest
+from kvraft.wire.pace import Pace
+
+_READ, _WRITE, _ADMIN = operation_pb2.ACCESS_READ, operation_pb2.ACCESS_WRITE, operation_pb2.ACCESS_ADMIN
+_ACCESS_WORDS = {_READ: "read", _WRITE: "write", _ADMIN: "administer"}
+_getter = cache(attrgetter)
+
+
+class Rights:
+    """Those of a principal. Immutable."""
+
+    __slots__ = (
+        "_keys",
+        "_may_write",
+        "_prefixes",
+        "_resources",
+        "_users",
+        "caller",
+        "expire_ms",
+        "grants",
+        "pace",
+        "principal",
+        "roles",
+    )
+
+    def __init__(
+        self,
+        principal: str,
+        roles: Iterable[str],
+        grants: Iterable[auth_pb2.Grant],
+        *,
+        revision: int = 0,
+        expire_ms: int = 0,
+        pace: Pace | None = None,
+    ) -> None:
+        """`revision`: at which rights had changed last when these were read. `expire_ms`: when the token ends
+        that was shown; 0: never."""
+        self.expire_ms = expire_ms
+        self.pace = pace
+        self.principal = principal
+        self.roles = tuple(roles)
+        self.grants = tuple(grants)
+        self._keys = {access: _merged(self._of(access, "keys")) for access in (_READ, _WRITE)}
+        self._prefixes = {
+            access: tuple(each.start for each in granted if each.end == prefix_end(each.start))
+            for access, granted in self._keys.items()
+        }
+        """Of those that are a prefix, as nearly all are."""
+        self._users = {
+            access: tuple(grant.users for grant in self._of(access, "users")) for access in _ACCESS_WORDS
+        }
+        self._resources = {
+            access: {grant.resource for grant in self._of(access, "resource")} for access in _ACCESS_WORDS
+        }
+        self._may_write = any(grant.access >= _WRITE for grant in self.grants)
+        is_operator = operation_pb2.RESOURCE_CLUSTER in self._resources[_ADMIN]
+        self.caller = Caller(principal, is_operator, revision)
+
+    @property
+    def allows(self) -> object:
+        """What is granted."""
+        return self.grants
+
+    def _of(self, access: operation_pb2.Access, scope: str) -> Iterator[auth_pb2.Grant]:
+        return (
+            grant for grant in self.grants if grant.access >= access and grant.WhichOneof("scope") == scope
+        )
+
+    def check(self, operation: Operation, request: Message | None) -> None:
+        """Raises RequestError (FORBIDDEN) unless the caller may do it. An operation without an access only
+        carries others."""
+        access = operation.access
+        if not access:
+            return
+        if access not in _ACCESS_WORDS:
+            raise RequestError.of(Reason.FORBIDDEN)
+        if operation.resource:
+            if operation.name == "ListAuditEntries" and self._may_use(_READ, operation_pb2.RESOURCE_ALL_DATA):
+                return  # a backup contains the audit log, and a restore needs its erasure entries
+            if not self._may_use(access, operation.resource):
+                raise self._forbidden(access, _words(operation.resource))
+            return
+        if request is None:
+            return  # a stream opens, and each of its requests is checked
+        fields = fields_of(operation, type(request))
+        is_about_some = False
+        for field in fields:
+            if values := field.read(request):
+                is_about_some |= field.is_owner
+                self._check_values(access, field, values)
+        if not is_about_some:
+            self._check_all(access, fields)
+        for path in operation.parties:
+            if party_id := _getter(path)(request):
+                self._check_users(access, [party_id])
+        if isinstance(request, UpdateConversationSettingsRequest) and concerns_peer(request):
+            self._check_users(access, [request.peer_id])  # it changes the peer's settings too
+
+    def includes(self, wanted: auth_pb2.Grant) -> bool:
+        """Returns whether all of a grant is granted. Raises RequestError if it is none."""
+        access = wanted.access
+        match wanted.WhichOneof("scope"):
+            case "keys" if access in self._keys:
+                return self._covers(access, *check_range(wanted.keys))
+            case "users" if access in self._users:
+                return wanted.users.startswith(self._users[access])
+            case "resource" if access in self._resources:
+                if wanted.resource in (operation_pb2.RESOURCE_PUSH_FEED, operation_pb2.RESOURCE_CHANGE_FEED):
+                    return self._may_use(access, wanted.resource)
+                return wanted.resource in self._resources[access]
+            case _:
+                raise invalid("can", "is not a grantable resource")
+
+    def _may_use(self, access: operation_pb2.Access, resource: operation_pb2.Resource) -> bool:
+        if resource in (operation_pb2.RESOURCE_NODE, operation_pb2.RESOURCE_STREAM):
+            return True
+        if resource == operation_pb2.RESOURCE_CLUSTER and access == _WRITE:
+            return self._may_write  # to register as a client, which whoever writes has to
+        if resource == operation_pb2.RESOURCE_PUSH_FEED and "" in self._users[access]:
+            return True  # the feed holds only data of users
+        if resource == operation_pb2.RESOURCE_CHANGE_FEED and "" in self._users[_ADMIN]:
+            return True  # such a caller may export every user
+        return resource in self._resources[access]
+
+    def _check_values(self, access: operation_pb2.Access, field: Field, values: Sequence[Any]) -> None:
+        if field.kind is Kind.KEYS:
+            prefixes = self._prefixes[access]
+            for value in values:
+                if isinstance(value, bytes):
+                    is_granted = value.startswith(prefixes) or self._covers(access, value, value + b"\0")
+                else:
+                    is_granted = self._covers(access, *check_range(value))
+                if not is_granted:
+                    raise self._forbidden(access, "these keys")
+        elif field.kind is Kind.USERS:
+            self._check_users(access, values)
+        else:
+            self._check_held(access)
+
+    def _check_users(self, access: operation_pb2.Access, owner_ids: Sequence[str]) -> None:
+        granted = self._users[access]
+        for owner_id in owner_ids:
+            if not owner_id.startswith(granted):
+                raise self._forbidden(access, f"data of {owner_id!r}")
+
+    def _check_held(self, access: operation_pb2.Access) -> None:
+        if access > _READ and not self._may_write:
+            raise self._forbidden(access, "leases")
+
+    def _check_all(self, access: operation_pb2.Access, fields: Iterable[Field]) -> None:
+        """Checks what names nobody: it is about all, or about something new."""
+        kinds = {field.kind for field in fields if field.is_owner}
+        if Kind.KEYS in kinds and not self._covers(access, b"", b""):
+            raise self._forbidden(access, "all keys")
+        if Kind.USERS in kinds and "" not in self._users[access]:
+            raise self._forbidden(access, "data of all users")
+        if Kind.HELD in kinds:
+            self._check_held(access)
+
+    def _covers(self, access: operation_pb2.Access, start: bytes, end: bytes) -> bool:
+        """Returns whether all of [start, end) is granted; an empty `end` is that of all keys."""
+        return any(
+            granted.start <= start and (not granted.end or (end and end <= granted.end))
+            for granted in self._keys[access]
+        )
+
+    def _forbidden(self, access: operation_pb2.Access, what: str) -> RequestError:
+        return RequestError.of(
+            Reason.FORBIDDEN, f"{self.principal!r} has no permission to {_ACCESS_WORDS[access]} {what}"
+        )
+
+
+def _merged(grants: Iterable[auth_pb2.Grant]) -> tuple[Bounds, ...]:
+    """Returns the ranges of grants; those that touch are one, so that what is granted in two parts is
+    granted."""
+    found: list[Bounds] = []
+    for bounds in sorted(check_range(grant.keys) for grant in grants):
+        if found and (not found[-1].end or bounds.start <= found[-1].end):
+            ends = (found[-1].end, bounds.end)
+            found[-1] = Bounds(found[-1].start, b"" if b"" in ends else max(ends))
+        else:
+            found.append(bounds)
+    return tuple(found)
+
+
+def _words(resource: operation_pb2.Resource) -> str:
+    return {
+        operation_pb2.RESOURCE_CLUSTER: "the cluster",
+        operation_pb2.RESOURCE_AUTH: "auth settings",
+        operation_pb2.RESOURCE_ALL_DATA: "all stored data",
+        operation_pb2.RESOURCE_PUSH_FEED: "the push feed",
+        operation_pb2.RESOURCE_CHANGE_FEED: "the change feed",
+    }[resource]

@@ -1,0 +1,106 @@
+"""BatchCall: unary calls that come together, and are served apart.
+
+Each has a task of its own and enters by the gate, which cannot tell it from one that gRPC has brought. So
+there is nothing here of rights, limits or errors.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import BATCH_CALL_MAX
+from kvraft.api.reasons import UNREAD, Reason
+from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.carried import CarriedCall
+from kvraft.rpc.admission.gate import CARRIED_ANSWER_BYTES, Gate
+from kvraft.rpc.admission.sending import write
+from kvraft.rpc.core.context import Context
+from kvraft.rpc.core.rules import check_count, check_request_size
+from kvraft.v1 import pipeline_pb2
+
+RESPONSE_BYTES = 256 << 10
+"""Of the answers in one response; a single larger one still goes, alone."""
+CALL_BYTES = CARRIED_ANSWER_BYTES + (5 << 10)
+"""Reserved for each call: a small response or an error, and the call's task and bookkeeping."""
+
+
+class _Carried(CarriedCall):
+    """One of the calls."""
+
+    __slots__ = ("position", "sent")
+
+    def __init__(self, position: int, call: pipeline_pb2.BatchCallRequest.Call, context: Context) -> None:
+        super().__init__(context, call.request, call.trace_parent)
+        self.position = position
+        self.sent: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+
+async def serve(
+    gate: Gate, request: pipeline_pb2.BatchCallRequest, context: Context, reader_timeout_s: float
+) -> None:
+    """Answers every call. Raises RequestError."""
+    count = check_count("calls", request.calls, BATCH_CALL_MAX)
+    check_request_size("calls", request)
+    batch = CALL.get()
+    # The request stays in memory until the last response has been read.
+    if not batch.hold(request.ByteSize() + count * CALL_BYTES):
+        raise RequestError.of(Reason.OVERLOADED, batch.refusal(), metadata={UNREAD: "true"})
+    batch.in_flight = count
+    ready: deque[_Carried] = deque()
+    has_ready = asyncio.Event()
+
+    async def answer(method: str, call: _Carried) -> None:
+        await call.run(gate.unary(method))
+        ready.append(call)
+        has_ready.set()
+        if not call.has_failed:
+            await call.sent  # a call and its answer count for as long as its task lives
+
+    tasks = {
+        asyncio.create_task(answer(call.method, _Carried(position, call, context)))
+        for position, call in enumerate(request.calls)
+    }
+    _end_with_this_task(tasks)
+    while batch.in_flight:
+        if not ready:
+            has_ready.clear()
+            await has_ready.wait()
+        response, answered = _take(ready)
+        await write(context, response, reader_timeout_s)
+        batch.in_flight -= len(answered)
+        for sent in answered:
+            sent.set_result(None)
+    gate.calls.streams.discard(batch)
+
+
+def _end_with_this_task(tasks: set[asyncio.Task[None]]) -> None:
+    """Cancels what is left of them when gRPC lets go of the whole call, and not before: if its caller does
+    not read, that is long after the handler has failed, and gRPC has their answers until then."""
+
+    def cancel(_: object) -> None:
+        for task in tasks:
+            task.cancel()
+
+    for task in tasks:
+        task.add_done_callback(tasks.discard)
+    whole = asyncio.current_task()
+    assert whole is not None
+    whole.add_done_callback(cancel)
+
+
+def _take(ready: deque[_Carried]) -> tuple[bytes, list[asyncio.Future[None]]]:
+    """Returns the next response, which alone has its answers from now on, and `sent` of each."""
+    response, bytes_left = pipeline_pb2.BatchCallResponse(), RESPONSE_BYTES
+    taken: list[asyncio.Future[None]] = []
+    while ready and (not taken or len(ready[0].result) <= bytes_left):
+        call = ready.popleft()
+        taken.append(call.sent)
+        bytes_left -= len(call.result)
+        if call.has_failed:
+            response.answers.add(position=call.position, status=call.result)
+        else:
+            response.answers.add(position=call.position, response=call.result)
+        call.result = b""
+    return response.SerializeToString(), taken

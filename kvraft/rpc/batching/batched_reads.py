@@ -1,0 +1,97 @@
+"""Linearizable Gets of all connections that share one read index."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import operations
+from kvraft.machine import keys
+from kvraft.machine.records import HEADER
+from kvraft.node.serving import Serving
+from kvraft.rpc.admission import gate
+from kvraft.rpc.admission.calls import SMALL_ANSWER_BYTES
+from kvraft.rpc.batching.call_group import CallGroup
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.kv.kv_requests import check_key
+from kvraft.v1 import common_pb2, kv_pb2
+
+if TYPE_CHECKING:
+    from kvraft.transport.nghttp2 import Stream
+
+    Gets = list[tuple[Stream, bytes]]
+
+_GET = operations()[kv_pb2.GetRequest]
+
+
+class BatchedReads:
+    """Collects Gets until the node's next turn."""
+
+    __slots__ = ("_collected", "_headers", "_in_flight", "_node")
+
+    def __init__(self, node: Serving, headers: ResponseHeaders) -> None:
+        self._node = node
+        self._headers = headers
+        self._collected: list[tuple[CallGroup, Gets]] = []
+        self._in_flight = 0
+
+    def accept(self, group: CallGroup, requests: list[tuple[Stream, kv_pb2.GetRequest]]) -> None:
+        """Admits and validates each Get. An invalid one fails alone."""
+        call = group.call
+        gets: Gets = []
+        for stream, request in requests:
+            try:
+                gate.admit(_GET, request, call)
+                check_key("key", key := request.key)
+            except Exception as error:  # noqa: BLE001 - becomes the status of this call
+                group.fail(stream, error)
+            else:
+                gets.append((stream, key))
+        if len(gets) < len(requests):
+            group.settle()
+        if gets:
+            self._collected.append((group, gets))
+            self._in_flight += len(gets)
+            self._node.collect(self._submit, arrived=len(gets), callers=self._in_flight)
+
+    def _submit(self) -> None:
+        collected, self._collected = self._collected, []
+        self._node.when_fresh(partial(self._answer, collected, self._node.now_ms()))
+
+    def _answer(
+        self, collected: list[tuple[CallGroup, Gets]], began_ms: int, error: RequestError | None
+    ) -> None:
+        header = self._headers.at(self._node.revision)
+        stages = {"fresh_ms": self._node.now_ms() - began_ms}
+        for group, gets in collected:
+            self._in_flight -= len(gets)
+            group.note_stages(stages)
+            self._read(group, gets, header, error)
+            group.settle()
+
+    def _read(
+        self, group: CallGroup, gets: Gets, header: common_pb2.ResponseHeader, refusal: RequestError | None
+    ) -> None:
+        response = kv_pb2.GetResponse(header=header)
+        not_found, kv = response.SerializeToString(), response.kv
+        state_get, must_check = self._node.state.get, refusal is None
+        for stream, key in gets:
+            try:
+                if must_check:
+                    refusal = group.refusal()
+                if refusal is not None:
+                    answer: bytes | Exception = refusal
+                elif (row := state_get(keys.KV + key)) is None:
+                    answer = not_found
+                else:
+                    kv.key, kv.value = key, row[HEADER.size :]
+                    kv.create_revision, kv.mod_revision, kv.version, kv.lease_id = HEADER.unpack_from(row)
+                    answer = response.SerializeToString()
+            except Exception as error:  # noqa: BLE001 - becomes the status of this call
+                answer = error
+            if isinstance(answer, bytes):
+                group.respond(stream, answer)
+                must_check = len(answer) > SMALL_ANSWER_BYTES  # it may have filled the connection
+            else:
+                group.fail(stream, answer)

@@ -1,0 +1,21 @@
+cimport cython
+
+from kvraft.rpc.batching.call_group cimport CallGroup
+from kvraft.rpc.commands.direct_writes cimport DirectWrite
+
+cdef class _Write(DirectWrite):
+    cdef CallGroup group
+    cdef object stream
+
+    cdef bind(self, CallGroup group, stream)
+    cpdef bint is_cancelled(self) except -1
+
+@cython.final
+cdef class BatchedWrites:
+    cdef object _node, _headers
+    cdef Py_ssize_t _in_flight
+
+    @cython.locals(write=_Write, accepted=Py_ssize_t, on_ended=object)
+    cpdef accept(self, operation, CallGroup group, list requests)
+    @cython.locals(write=_Write, group=CallGroup)
+    cpdef _on_ended(self, list writes, outcomes, stages)

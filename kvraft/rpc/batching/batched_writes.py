@@ -1,0 +1,79 @@
+"""Unary writes of all connections that are proposed together.
+
+A write with a request ID is never merged with others, so that it is deduplicated on its own. It still shares
+their log entry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from kvraft.api.operations import Operation
+from kvraft.node.cells.parts import Outcome
+from kvraft.node.serving import Serving
+from kvraft.node.submissions import MERGED, NEXT_TURN, Stages
+from kvraft.rpc.batching.call_group import CallGroup
+from kvraft.rpc.commands.direct_writes import DirectWrite
+from kvraft.rpc.core.header import ResponseHeaders
+
+if TYPE_CHECKING:
+    from kvraft.transport.nghttp2 import Stream
+
+
+class _Write(DirectWrite):
+    __slots__ = ("group", "stream")
+
+    def bind(self, group: CallGroup, stream: Stream) -> None:
+        self.group = group
+        self.stream = stream
+
+    def is_cancelled(self) -> bool:
+        return self.stream.is_finished
+
+
+class BatchedWrites:
+    """Serves those of one node."""
+
+    __slots__ = ("_headers", "_in_flight", "_node")
+
+    def __init__(self, node: Serving, headers: ResponseHeaders) -> None:
+        self._node = node
+        self._headers = headers
+        self._in_flight = 0
+
+    def accept(self, operation: Operation, group: CallGroup, requests: list[tuple[Stream, Any]]) -> None:
+        """Submits each write. An invalid one fails alone."""
+        node, call, on_ended, accepted = self._node, group.call, self._on_ended, 0
+        for stream, request in requests:
+            write = _Write(call.connection, call.caller, group.traces, on_ended)
+            write.bind(group, stream)
+            mode = NEXT_TURN if request.HasField("request_id") else MERGED
+            try:
+                write.submit(node, operation, request, call, mode)
+            except Exception as error:  # noqa: BLE001 - becomes the status of this call
+                group.fail(stream, error)
+            else:
+                accepted += 1
+        if accepted < len(requests):
+            group.settle()
+        self._in_flight += accepted
+        node.submissions.schedule(self._in_flight)
+
+    def _on_ended(self, writes: list[_Write], outcomes: Sequence[Outcome | None], stages: Stages) -> None:
+        self._in_flight -= len(writes)
+        header = self._headers.encoded()
+        groups: dict[CallGroup, None] = {}
+        for position, write in enumerate(writes):
+            group, outcome = write.group, outcomes[position]
+            if group not in groups:
+                groups[group] = None
+                group.note_stages(stages)
+            if outcome is None:
+                group.drop()
+            elif isinstance(response := write.response(outcome, header), bytes):
+                group.respond(write.stream, response)
+            else:
+                group.fail(write.stream, response)
+        for group in groups:
+            group.settle()

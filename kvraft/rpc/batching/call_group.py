@@ -1,0 +1,116 @@
+"""Limits, metrics and errors of unary calls that are served together, without tasks.
+
+The calls of a group arrived in one read of one connection, with the same method and headers, so they are
+authenticated once. Each is still admitted, counted and answered on its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextvars import Context
+from functools import partial
+from typing import TYPE_CHECKING
+
+from kvraft.api.errors import RequestError
+from kvraft.api.operations import Operation
+from kvraft.node.serving import Serving
+from kvraft.node.sharing import CONNECTION
+from kvraft.node.stages import STAGES, TRACES
+from kvraft.rpc.admission import gate
+from kvraft.rpc.admission.calls import CALL, SMALL_ANSWER_BYTES, Call, Calls
+from kvraft.rpc.admission.redaction import visible_error
+from kvraft.rpc.core.failures import request_error_of
+from kvraft.rpc.core.meters import GIVEN_UP, SUCCEEDED
+from kvraft.transport.interfaces import UnaryCalls
+from kvraft.wire.status import to_status
+
+if TYPE_CHECKING:
+    from kvraft.transport.nghttp2 import Stream
+
+
+class CallGroup:
+    """Every call must end in `respond`, `fail` or `drop`, followed by `settle`."""
+
+    __slots__ = (
+        "_calls",
+        "_meter",
+        "_node",
+        "_operation",
+        "_running",
+        "_succeeded",
+        "_unary",
+        "call",
+        "traces",
+        "variables",
+    )
+
+    def __init__(
+        self, node: Serving, calls: Calls, operation: Operation, unary: UnaryCalls, call: Call, *, count: int
+    ) -> None:
+        """`call` is authenticated, and `count` calls were taken from `calls.under_way`."""
+        self._node = node
+        self._calls = calls
+        self._operation = operation
+        self._unary = unary
+        self._meter = calls.meters.calls[operation.name]
+        self._succeeded = 0
+        self.call = call
+        self.variables = Context()
+        """The context variables that a call's task would have."""
+        self.variables.run(self._begin, count)
+
+    def _begin(self, count: int) -> None:
+        CALL.set(self.call)
+        CONNECTION.set(self.call.connection)
+        self._running = self._meter.begin(partial(gate.parents_in, self._unary), count)
+        self.traces = TRACES.get()
+
+    def respond(self, stream: Stream, response: bytes) -> None:
+        """Queues a response, if its connection has room for it."""
+        if len(response) > SMALL_ANSWER_BYTES:
+            self._respond_large(stream, response)
+        elif self._unary.respond(stream, response):
+            self._succeeded += 1
+        else:
+            self.drop()
+
+    def _respond_large(self, stream: Stream, response: bytes) -> None:
+        if self.call.hold(size_bytes := len(response)):
+            self._end(SUCCEEDED if self._unary.respond(stream, response) else GIVEN_UP)
+            self._unary.when_sent(stream, partial(self.call.release, size_bytes))
+        else:
+            self.fail(stream, gate.not_kept(self.call, reads_only=not self._operation.changes_state))
+
+    def fail(self, stream: Stream, error: Exception) -> None:
+        """Ends one call with the status for `error`."""
+        failure = request_error_of(error, self._node.fail, self._operation.name)
+        if failure.applied == "no" and self.call.is_lapsed():
+            failure = self.call.lapse_error()  # an error may disclose state too
+        error.__traceback__ = error.__context__ = None
+        status = to_status(self.variables.copy().run(visible_error, failure))
+        self._end(failure.reason.name if self._unary.fail(stream, status) else GIVEN_UP)
+
+    def drop(self) -> None:
+        """Ends a call that was cancelled or has expired."""
+        self._end(GIVEN_UP)
+
+    def refusal(self) -> RequestError | None:
+        """Returns why a read may not be answered now."""
+        if self.call.is_lapsed():
+            return self.call.lapse_error()
+        return gate.not_kept(self.call, reads_only=True) if self.call.connection in self._calls.full else None
+
+    def note_stages(self, stages: Mapping[str, int]) -> None:
+        """Records where the time went, for the slow call log and for traces."""
+        self.variables.run(STAGES.set, stages)
+
+    def settle(self) -> None:
+        """Counts the successful calls and sends the responses."""
+        if self._succeeded:
+            count, self._succeeded = self._succeeded, 0
+            self._end(SUCCEEDED, count)
+        self._unary.flush()
+
+    def _end(self, outcome: str, count: int = 1) -> None:
+        self._calls.under_way.give_back(self.call.connection, count)
+        self.variables.copy().run(self._meter.end, outcome, self._running, count)

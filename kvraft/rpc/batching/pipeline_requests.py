@@ -1,0 +1,277 @@
+"""Batches of a pipeline: checked, and turned into one command of the log, and back into results."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import (
+    BATCH_COMMANDS_MAX,
+    BATCH_KEYS_MAX,
+    KEY_BYTES_MAX,
+    LIST_WORK_MAX,
+    REQUEST_BYTES_MAX,
+    VALUE_BYTES_MAX,
+)
+from kvraft.api.operations import operations
+from kvraft.internal.v1 import command_pb2
+from kvraft.machine import plain
+from kvraft.machine.protowire import Writer, field_size
+from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
+from kvraft.machine.send_result import SendResult
+from kvraft.machine.users.commands import work_of
+from kvraft.machine.work import RECIPIENT_WORK
+from kvraft.node.estimate import of_command
+from kvraft.node.refusals import request_error
+from kvraft.rpc.admission import gate
+from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.redaction import visible_error
+from kvraft.rpc.commands.writes import TRANSLATIONS
+from kvraft.rpc.core import rules
+from kvraft.rpc.core.rules import Write, check_count, check_request_size, invalid, within
+from kvraft.rpc.kv.kv_requests import check_key
+from kvraft.rpc.users import user_requests
+from kvraft.rpc.users.messages import message_requests
+from kvraft.rpc.users.messages.message_responses import show_sent
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import kv_pb2, message_pb2, pipeline_pb2
+from kvraft.wire.status import code_number
+
+RESPONSE_BYTES_MAX = 3 << 20
+"""Of the answers in one response, but that the first large one always fits; within what gRPC carries."""
+SMALL_ANSWER_BYTES = 200
+"""An answer without values, of which a whole batch fits beside the others."""
+STEP_BYTES_MAX = 32 << 10
+"""Of the commands, other than plain ones, that one step validates: some 20 ms of comparisons."""
+
+_PUT, _SEND = operations()[kv_pb2.PutRequest], operations()[message_pb2.SendMessageRequest]
+_SERVICE_VIEW = message_pb2.SEND_VIEW_SERVICE
+
+
+def write_command(batch: pipeline_pb2.WriteBatch, state: StateReader) -> tuple[Write, Sequence[int]]:
+    """Runs all steps of a `ListBuilder` at once."""
+    builder = ListBuilder(batch)
+    while not builder.step(state):
+        pass
+    return builder.result()
+
+
+class ListBuilder:
+    """Validates the commands of a batch and encodes them as a `Command.list`; the hottest loop of the
+    services. Its methods raise RequestError."""
+
+    def __init__(self, batch: pipeline_pb2.WriteBatch) -> None:
+        count = check_count("writes.commands", batch.commands, BATCH_COMMANDS_MAX)
+        encoded = batch.SerializeToString()
+        if len(encoded) > REQUEST_BYTES_MAX:
+            check_request_size("writes.commands", batch)
+        self._number = command_pb2.Command()
+        rules.number(self._number, batch.request_id)
+        self._batch, self._commands = batch, batch.commands
+        self._scanned = plain.of_write_batch(encoded, count)
+        self._position = 0
+        self._has_steps = len(encoded) > STEP_BYTES_MAX
+        self._writer = Writer()
+        self._start = self._writer.begin(7)  # list
+        self._pending = command_pb2.CommandList()
+        """Commands that follow those in `_writer`."""
+        self._has_pending = False
+        self._checks_permissions = CALL.get().judgement is not None
+        self.puts = self.sends = 0
+        """How many have yet to be admitted."""
+        self.work = 0
+        self.freeing: list[int] = []
+
+    def step(self, state: StateReader) -> bool:
+        """Adds the next commands, and estimates their work from `state`. Returns whether all are added."""
+        bytes_left = STEP_BYTES_MAX
+        while self._position < len(self._scanned) and bytes_left > 0:
+            position = self._position
+            scanned = self._scanned[position]
+            if isinstance(scanned, plain.Put) and _is_valid_put(scanned.key, scanned.value):
+                self._flush()
+                self._add_plain_put(scanned)
+            elif isinstance(scanned, plain.Outgoing) and message_requests.is_valid_plain(scanned):
+                self._flush()
+                self._add_plain_send(position, scanned)
+            else:
+                self._has_pending = True
+                self._add_any(position, self._pending.commands.add(), state)
+                if self._has_steps:
+                    bytes_left -= self._commands[position].ByteSize()
+            self._position += 1
+        return self._position == len(self._scanned)
+
+    def result(self) -> tuple[Write, Sequence[int]]:
+        """Returns the command of the batch, and the positions of those that a full disk does not forbid."""
+        if self.puts:
+            gate.admit(_PUT, self._batch, CALL.get(), self.puts)
+        if self.sends:
+            gate.admit(_SEND, self._batch, CALL.get(), self.sends)
+        self._flush()
+        self._writer.end(self._start)
+        command = self._writer.take() + self._number.SerializeToString()
+        grows_state = len(self.freeing) < len(self._scanned)
+        return Write(command, grows_state, min(LIST_WORK_MAX, self.work)), self.freeing
+
+    def _flush(self) -> None:
+        if self._has_pending:
+            self._writer.fields(self._pending.SerializeToString())
+            self._pending, self._has_pending = command_pb2.CommandList(), False
+
+    def _add_plain_put(self, put: plain.Put) -> None:
+        writer = self._writer
+        size = field_size(1, len(put.key)) + (field_size(2, len(put.value)) if put.value else 0)
+        writer.header(1, field_size(1, size))  # commands
+        writer.header(1, size)  # put
+        writer.data(1, put.key)
+        if put.value:
+            writer.data(2, put.value)
+        self.puts += 1
+        self.work += 1
+
+    def _add_plain_send(self, position: int, message: plain.Outgoing) -> None:
+        if self._checks_permissions:
+            try:
+                gate.admit_part(self._commands[position].user_data.send_message)
+            except RequestError as error:
+                raise within(f"writes.commands[{position}].user_data.send_message", error) from None
+        else:
+            self.sends += 1
+        self.work += RECIPIENT_WORK
+        self._writer.header(1, message_requests.plain_command_size(message))  # commands
+        message_requests.write_plain_command(self._writer, message)
+
+    def _add_any(self, position: int, command: command_pb2.Command, state: StateReader) -> None:
+        each = self._commands[position]
+        kind = each.WhichOneof("command")
+        if kind != "put":
+            grows_state, work = _add(command, position, kind, each, state)
+            if not grows_state:
+                self.freeing.append(position)
+            self.work += work
+            return
+        request = each.put
+        key, value = request.key, request.value
+        if not _is_valid_put(key, value):
+            _add(command, position, kind, each, state)  # says what is wrong
+        if request.HasField("request_id"):
+            _refuse_number(position, kind)
+        put = command.put
+        put.key, put.value = key, value
+        if request.lease_id:
+            put.lease_id = request.lease_id
+        if request.return_previous:
+            put.return_previous = True
+        self.puts += 1
+        self.work += 1
+
+
+def _is_valid_put(key: bytes, value: bytes) -> bool:
+    return 0 < len(key) <= KEY_BYTES_MAX and len(value) <= VALUE_BYTES_MAX
+
+
+def _add(
+    command: command_pb2.Command,
+    position: int,
+    kind: str | None,
+    each: pipeline_pb2.WriteCommand,
+    state: StateReader,
+) -> tuple[bool, int]:
+    """Fills in one command. Returns whether a full disk forbids it, and its work."""
+    if kind is None:
+        raise invalid(f"writes.commands[{position}]", "is empty; set one of its fields")
+    request = getattr(each, kind)
+    if kind != "user_data" and request.HasField("request_id"):
+        _refuse_number(position, kind)
+    try:
+        if kind == "user_data":
+            # Its request is the command: nothing is to be translated.
+            return user_requests.fill_pipelined(command.user_data, request), work_of(state, request)
+        gate.admit_part(request)
+        write = TRANSLATIONS[type(request)].to_command(request)
+    except RequestError as error:
+        raise within(f"writes.commands[{position}].{kind}", error) from None
+    command.MergeFromString(write.command)
+    return write.grows_state, of_command(state, command)
+
+
+def _refuse_number(position: int, kind: str) -> None:
+    raise invalid(
+        f"writes.commands[{position}].{kind}.request_id",
+        "must not be set inside a batch; set it on the batch",
+    )
+
+
+def write_results(
+    response: pipeline_pb2.PipelineResponse,
+    commands: Sequence[pipeline_pb2.WriteCommand],
+    answers: Sequence[Answer],
+) -> None:
+    """Fills in the results of a batch that was applied."""
+    add, writer = response.results.add, Writer()
+    has_pending = False
+    for position, answer in enumerate(answers):
+        result = answer.result
+        if isinstance(result, SendResult) and commands[position].user_data.send_message.view != _SERVICE_VIEW:
+            _write_sent(writer, result)
+            has_pending = True
+            continue
+        if has_pending:
+            response.MergeFromString(writer.take())
+            has_pending = False
+        if isinstance(result, PutResult) and result.previous is None:
+            add().revision = answer.revision
+        else:
+            _fill_result(add(), commands[position], answer)
+    if has_pending:
+        response.MergeFromString(writer.take())
+
+
+def _write_sent(writer: Writer, result: SendResult) -> None:
+    """Writes one of `PipelineResponse.results`."""
+    written = writer.begin(3)
+    user_data = writer.begin(11)
+    sent = writer.begin(30)  # send_message
+    revision = result.write_for_sender(writer)
+    writer.end(sent)
+    writer.end(user_data)
+    writer.integer(1, revision)  # a duplicate has the revision of the original
+    writer.end(written)
+
+
+def _fill_result(
+    written: pipeline_pb2.WriteResult, command: pipeline_pb2.WriteCommand, answer: Answer
+) -> None:
+    result, written.revision = answer.result, answer.revision
+    if isinstance(result, SendResult):
+        written.revision = show_sent(command.user_data.send_message, result, written.user_data.send_message)
+    elif isinstance(result, UserDataResult):
+        getattr(written.user_data, result.kind).CopyFrom(result.response)
+    elif isinstance(result, Failed):
+        fill_error(written.error, request_error(result))
+        written.error.metadata.update(dict(result.metadata))
+    else:
+        kind = command.WhichOneof("command")
+        assert kind is not None
+        request = getattr(command, kind)
+        getattr(written, kind).CopyFrom(TRANSLATIONS[type(request)].to_response(request, result))
+
+
+def fill_error(message: pipeline_pb2.PipelineError, error: RequestError) -> None:
+    """Fills in a failure in the words of the pipeline."""
+    message.code = code_number(error.reason)
+    message.reason = error.reason.name
+    message.message = str(visible_error(error))
+    message.maybe_applied = error.applied == "unknown"
+    message.retry_after_ms = error.retry_after_ms or 0
+    message.field = error.field or ""
+
+
+def check_reads(batch: pipeline_pb2.ReadBatch) -> None:
+    """Raises RequestError."""
+    gate.admit_part(batch)
+    check_count("reads.keys", batch.keys, BATCH_KEYS_MAX)
+    for position, key in enumerate(batch.keys):
+        if not 0 < len(key) <= KEY_BYTES_MAX:
+            check_key(f"reads.keys[{position}]", key)

@@ -1,0 +1,251 @@
+"""PipelineService: batches of commands and reads on one stream, many of them under way at a time.
+
+Each batch is a task of its own, so that answers leave as they are ready; one task writes them
+(`kvraft.rpc.batching.outbox` holds them until then).
+"""
+
+# ruff: noqa: N802 - gRPC names the methods
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.machine import keys
+from kvraft.machine.records import HEADER
+from kvraft.machine.results import ListResult, UserDataResult
+from kvraft.node.cells.parts import ListOptions, Order
+from kvraft.node.serving import Serving
+from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.gate import Gate
+from kvraft.rpc.admission.sending import send_held
+from kvraft.rpc.auth import write_quota
+from kvraft.rpc.auth.logout import wait_for_reissue
+from kvraft.rpc.batching import batch_call, pipeline_requests
+from kvraft.rpc.batching.interim import InterimResponses
+from kvraft.rpc.batching.outbox import Outbox
+from kvraft.rpc.core.context import Context
+from kvraft.rpc.core.continuation import BatchWriter
+from kvraft.rpc.core.failures import request_error_of
+from kvraft.rpc.core.freshness import until_fresh
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.core.meters import GIVEN_UP, SUCCEEDED
+from kvraft.rpc.core.rules import check_consistency, invalid
+from kvraft.rpc.users.feeds import push_completion
+from kvraft.v1 import pipeline_pb2
+
+
+class PipelineServicer:
+    """Serves the pipelines of one node."""
+
+    def __init__(
+        self, node: Serving, headers: ResponseHeaders, gate: Gate, *, reader_timeout_s: float
+    ) -> None:
+        self._node = node
+        self._headers = headers
+        self._gate = gate
+        self._batches = BatchWriter(node)
+        self._reader_timeout_s = reader_timeout_s
+
+    async def BatchCall(self, request: pipeline_pb2.BatchCallRequest, context: Context) -> None:
+        await batch_call.serve(self._gate, request, context, self._reader_timeout_s)
+
+    async def Pipeline(self, requests: AsyncIterator[pipeline_pb2.PipelineRequest], context: Context) -> None:
+        call, outbox = CALL.get(), Outbox()
+        reader = asyncio.create_task(self._serve(requests, outbox))
+        reader.add_done_callback(lambda _: outbox.close())
+        try:
+            async for answer, is_final in outbox:
+                await send_held(context, answer, self._reader_timeout_s)
+                outbox.sent(answer)
+                if not is_final:
+                    continue
+                outbox.window.release()
+                call.in_flight -= 1
+                if call.lapse is not None and not call.in_flight:
+                    raise call.lapse_error()
+            reader.result()
+        finally:
+            reader.cancel()
+            await asyncio.wait((reader,))
+            outbox.clear()
+
+    async def _serve(self, requests: AsyncIterator[pipeline_pb2.PipelineRequest], outbox: Outbox) -> None:
+        """Serves a stream until the client asks for nothing more and everything is answered. Raises
+        RequestError for what is no request; what came before it is answered all the same."""
+        failure: RequestError | None = None
+        call, order, validating = CALL.get(), Order(), asyncio.Lock()
+        async with asyncio.TaskGroup() as under_way:
+            try:
+                async for request in requests:
+                    await outbox.window.acquire()
+                    call.in_flight += 1
+                    call.last_tag = request.tag
+                    under_way.create_task(self._answer(request, outbox, order, validating))
+            except RequestError as error:
+                failure = error
+        if failure is not None:
+            raise failure
+
+    async def _answer(
+        self, request: pipeline_pb2.PipelineRequest, outbox: Outbox, order: Order, validating: asyncio.Lock
+    ) -> None:
+        interim = None
+        response = pipeline_pb2.PipelineResponse(tag=request.tag)
+        call, kind = CALL.get(), request.WhichOneof("batch")
+        meter, outcome = call.meters.calls[f"Pipeline.{kind}"], GIVEN_UP
+        running = meter.begin(lambda: request.trace_parents)
+        try:
+            match kind:
+                case "writes":
+                    call.meters.batch_commands.note(len(request.writes.commands))
+                    await outbox.until_room()
+                    if request.writes.allow_interim and self._node.cells.is_sharded:
+                        interim = InterimResponses(request, call, self._headers, outbox)
+                    revision = await self._write(
+                        request.writes, response, ListOptions(order, on_progress=interim), validating
+                    )
+                case "reads":
+                    revision = await self._read(request.reads, response, outbox)
+                case _:
+                    raise invalid("batch", "is empty; set either `writes` or `reads`")
+            outcome = SUCCEEDED
+        except Exception as error:  # noqa: BLE001 - whatever it is, the other batches go on
+            failure = request_error_of(error, self._node.fail, "Pipeline")
+            outcome = failure.reason.name
+            pipeline_requests.fill_error(response.error, failure)
+            revision = self._node.revision
+        finally:
+            meter.end(outcome, running)
+            if interim is not None:
+                interim.is_open = False
+        response.header.CopyFrom(self._headers.at(revision))
+        answer = response.SerializeToString()
+        if not call.hold(len(answer)):
+            answer = _not_kept(request, response, call.refusal())
+        outbox.put(answer)
+
+    async def _write(
+        self,
+        batch: pipeline_pb2.WriteBatch,
+        response: pipeline_pb2.PipelineResponse,
+        options: ListOptions,
+        validating: asyncio.Lock,
+    ) -> int:
+        async with validating:  # later batches of the stream stay behind one that takes several steps
+            _verify_batch()
+            builder = pipeline_requests.ListBuilder(batch)
+            with write_quota.batch():
+                while not builder.step(self._node.state):
+                    await asyncio.sleep(0)
+                    _verify_batch()
+            write, freeing = builder.result()
+        try:
+            answer = await self._batches.write(
+                write,
+                client_id=batch.request_id.client_id,
+                allow_partial=batch.allow_partial,
+                options=options,
+            )
+        except RequestError as error:
+            if error.reason is Reason.NO_SPACE:
+                refused = set(range(len(batch.commands))).difference(freeing)
+                response.error.refused_positions.extend(sorted(refused))
+            elif error.reason is Reason.CALLER_CHANGED:
+                _verify_batch()
+            raise
+        result = answer.result
+        assert isinstance(result, ListResult), result
+        pipeline_requests.write_results(response, batch.commands, result.answers)
+        if freeing:  # as every revocation is
+            await wait_for_reissue(self._node, result.answers)
+            if self._node.cells.is_sharded and (leases := _push_leases(result, freeing)):
+                entries = (
+                    each
+                    for at in leases
+                    for each in response.results[at].user_data.lease_push_entries.entries
+                )
+                await push_completion.complete(self._node.cells.read_available, entries)
+        return answer.revision
+
+    async def _read(
+        self, batch: pipeline_pb2.ReadBatch, response: pipeline_pb2.PipelineResponse, outbox: Outbox
+    ) -> int:
+        _verify_batch()
+        pipeline_requests.check_reads(batch)
+        if self._node.cells.cell_id:
+            return await self._read_from_home(batch, response, outbox)
+        await until_fresh(self._node, batch.consistency, batch.min_revision)
+        await outbox.until_room()
+        _verify_batch()
+        # Nothing is awaited from here on: all values are of one revision.
+        state_get, add = self._node.state.get, response.values.add
+        bytes_left = pipeline_requests.RESPONSE_BYTES_MAX
+        for key in batch.keys:
+            if bytes_left <= 0:
+                add(omitted=True)
+                continue
+            row = state_get(keys.KV + key)
+            if row is None:
+                add()
+            else:
+                bytes_left -= len(row)
+                kv = add().kv  # in place: one that is made apart is copied
+                kv.key, kv.value = key, row[HEADER.size :]
+                kv.create_revision, kv.mod_revision, kv.version, kv.lease_id = HEADER.unpack_from(row)
+        return self._node.revision
+
+    async def _read_from_home(
+        self, batch: pipeline_pb2.ReadBatch, response: pipeline_pb2.PipelineResponse, outbox: Outbox
+    ) -> int:
+        check_consistency(batch.consistency, batch.min_revision)
+        await outbox.until_room()
+        self._node.cells.proxied["read"] += 1
+        found = await self._node.cells.read_home([keys.KV + key for key in batch.keys])
+        _verify_batch()
+        bytes_left = pipeline_requests.RESPONSE_BYTES_MAX
+        for key, row in zip(batch.keys, found.rows, strict=False):
+            if bytes_left <= 0:
+                break
+            bytes_left -= len(row.value)
+            value = response.values.add()
+            if row.HasField("value"):
+                kv = value.kv
+                kv.key, kv.value = key, row.value[HEADER.size :]
+                kv.create_revision, kv.mod_revision, kv.version, kv.lease_id = HEADER.unpack_from(row.value)
+        for _ in batch.keys[len(response.values) :]:
+            response.values.add(omitted=True)
+        return found.revision
+
+
+def _push_leases(result: ListResult, positions: Iterable[int]) -> list[int]:
+    """Returns those of the positions whose commands have leased push entries."""
+    return [
+        at
+        for at in positions
+        if isinstance(each := result.answers[at].result, UserDataResult) and each.kind == "lease_push_entries"
+    ]
+
+
+def _verify_batch() -> None:
+    """Refuses one batch if the stream's credentials have lapsed. Other batches still get their results."""
+    call = CALL.get()
+    try:
+        call.verify()
+    except RequestError:
+        # Retryable if there was a token: the client may open its next stream with a newer one.
+        is_anonymous = call.lapse is not None and call.lapse.reason is Reason.CREDENTIALS_MISSING
+        raise RequestError.of(Reason.CREDENTIALS_MISSING if is_anonymous else Reason.CALLER_CHANGED) from None
+
+
+def _not_kept(
+    request: pipeline_pb2.PipelineRequest, response: pipeline_pb2.PipelineResponse, why: str
+) -> bytes:
+    """Returns the answer instead of one that there is no room for."""
+    failure = errors.answer_not_kept(why) if request.HasField("writes") else errors.overloaded(why)
+    instead = pipeline_pb2.PipelineResponse(tag=response.tag, header=response.header)
+    pipeline_requests.fill_error(instead.error, failure)
+    return instead.SerializeToString()

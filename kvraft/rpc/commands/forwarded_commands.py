@@ -1,0 +1,244 @@
+"""Commands that another node forwards: checked as a client's are, before they are proposed.
+
+What is in the log is applied on every node, and what cannot be applied would stop them all. A correct node
+forwards only what its own services made of requests that they had checked, so whatever fails here is a broken
+node's, or of a version that this leader does not know. The rules are those of the services; a rule of theirs
+that the machine does not rely on (which fields of a request go together) is not asked for again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from google.protobuf.message import DecodeError
+
+from kvraft.api.limits import (
+    BATCH_COMMANDS_MAX,
+    BATCH_OPERATIONS_MAX,
+    BOUND_BYTES_MAX,
+    DELETE_RANGE_LIMIT_MAX,
+    IDEMPOTENCY_KEY_BYTES,
+    KEY_BYTES_MAX,
+    LEASE_TTL_MS_MAX,
+    LEASE_TTL_MS_MIN,
+    PAGE_SIZE_MAX,
+    TXN_DEPTH_MAX,
+    TXN_OPERATIONS_MAX,
+    VALUE_BYTES_MAX,
+)
+from kvraft.api.shards import SHARDS
+from kvraft.internal.v1 import cell_pb2, command_pb2
+from kvraft.machine import plain
+from kvraft.node.expiry import CANDIDATES_MAX
+from kvraft.node.proposals import size_refusal
+from kvraft.raft.types import Term
+from kvraft.rpc.core.rules import invalid
+from kvraft.rpc.kv import lease_requests, renewals
+from kvraft.rpc.kv.kv_requests import check_key
+from kvraft.rpc.users import user_requests
+from kvraft.rpc.users.messages import message_requests
+
+_RELATIONS = frozenset(range(1, 5))
+
+
+def check_commands(commands: Sequence[bytes], term: Term) -> None:
+    """Raises RequestError unless every one may be in the log of a leader of `term`."""
+    for data in commands:
+        if (refusal := size_refusal(data)) is not None:
+            raise refusal
+        scanned = plain.scan(data)
+        is_plain = scanned.is_whole and 0 < len(scanned.commands) <= BATCH_COMMANDS_MAX
+        if is_plain and all(map(_is_valid_plain, scanned.commands)):
+            continue
+        try:
+            command = command_pb2.Command.FromString(data)
+        except DecodeError as error:
+            raise invalid("command", f"of {len(data)} bytes cannot be decoded: {error}") from None
+        if command.client_id:
+            _check_number(command)
+        if (key := command.idempotency_key) and (command.client_id or len(key) not in IDEMPOTENCY_KEY_BYTES):
+            raise invalid("command", f"has an invalid idempotency key of {len(key)} bytes")
+        if command.HasField("renew_leases") and (command.client_id or key):
+            raise invalid("renew_leases", "must not have a request ID")
+        _check(command, term, is_inner=False)
+
+
+def _is_valid_plain(command: plain.Plain | None) -> bool:
+    """Accepts the commands that cells exchange for every message, without parsing them."""
+    if type(command) is plain.Delivery:
+        return command.source < SHARDS and command.destination <= SHARDS
+    return type(command) is plain.Outgoing and message_requests.is_valid_plain(command)
+
+
+def _check_number(command: command_pb2.Command) -> None:
+    if not command.sequence or command.first_unacknowledged > command.sequence:
+        raise invalid(
+            "command",
+            f"has an invalid request ID: sequence {command.sequence}, first unacknowledged "
+            f"{command.first_unacknowledged}",
+        )
+
+
+def _check(command: command_pb2.Command, term: Term, *, is_inner: bool) -> None:
+    kind = command.WhichOneof("command")
+    match kind:
+        case "put":
+            _check_put(command.put)
+        case "delete":
+            check_key("key", command.delete.key)
+        case "delete_range":
+            _check_delete_range(command.delete_range)
+        case "compare_and_set":
+            check_key("key", command.compare_and_set.key)
+            _check_value(command.compare_and_set.value)
+        case "batch_write":
+            _check_batch(command.batch_write)
+        case "txn":
+            _check_txn(command.txn, depth=1, counted=0)
+        case "list" if not is_inner:
+            _check_list(command.list, term)
+        case "grant_lease":
+            _check_ttl(command.grant_lease.ttl_ms)
+        case "renew_leases":
+            lease_requests.check_renewals(command.renew_leases.lease_ids, renewals.LEASES_MAX)
+        case "revoke_lease":
+            lease_requests.check_lease_id("lease_id", command.revoke_lease.lease_id)
+        case "user_data":
+            user_requests.check_command(command.user_data)
+        case "cell":
+            _check_cell(command.cell)
+        case "expire" if not is_inner:
+            _check_expire(command.expire, term)
+        case "register_client" | "unregister_client" if not is_inner:
+            pass
+        case _:
+            raise invalid("command", f"has type {kind}, which cannot be forwarded to this leader")
+
+
+def _check_put(put: command_pb2.PutCommand) -> None:
+    key, value = put.key, put.value
+    if not 0 < len(key) <= KEY_BYTES_MAX:
+        check_key("key", key)
+    if len(value) > VALUE_BYTES_MAX:
+        _check_value(value)
+
+
+def _check_value(value: bytes) -> None:
+    if len(value) > VALUE_BYTES_MAX:
+        raise invalid("value", f"has {len(value):,} bytes; at most {VALUE_BYTES_MAX:,} are allowed")
+
+
+def _check_bounds(start: bytes, end: bytes) -> None:
+    if len(start) > BOUND_BYTES_MAX or len(end) > BOUND_BYTES_MAX or (end and start >= end):
+        raise invalid(
+            "range", f"is empty or has an oversized bound (start: {len(start)} bytes, end: {len(end)} bytes)"
+        )
+
+
+def _check_delete_range(delete: command_pb2.DeleteRangeCommand) -> None:
+    _check_bounds(delete.start, delete.end)
+    if not 0 < delete.limit <= DELETE_RANGE_LIMIT_MAX:
+        raise invalid("limit", f"is {delete.limit}, which is out of range")
+
+
+def _check_batch(batch: command_pb2.BatchWriteCommand) -> None:
+    count = len(batch.keys)
+    deletes, lease_ids = list(batch.deletes), batch.lease_ids
+    if not 0 < count <= BATCH_OPERATIONS_MAX or len(batch.values) != count:
+        raise invalid("batch_write", f"has {count} keys and {len(batch.values)} values")
+    if deletes != sorted(set(deletes)) or (deletes and deletes[-1] >= count):
+        raise invalid("batch_write.deletes", "must be operation indexes in ascending order")
+    if lease_ids and len(lease_ids) != count:
+        raise invalid("batch_write.lease_ids", f"has {len(lease_ids)} entries for {count} operations")
+    for key, value in zip(batch.keys, batch.values, strict=True):
+        check_key("batch_write.keys", key)
+        _check_value(value)
+
+
+def _check_list(commands: command_pb2.CommandList, term: Term) -> None:
+    if not 0 < len(commands.commands) <= BATCH_COMMANDS_MAX:
+        raise invalid("list", f"has {len(commands.commands)} commands, which is out of range")
+    for each in commands.commands:
+        if each.client_id:
+            raise invalid("list", "contains a command with its own request ID")
+        if each.WhichOneof("command") == "put":  # as nearly all are
+            _check_put(each.put)
+        else:
+            _check(each, term, is_inner=True)
+
+
+def _check_txn(txn: command_pb2.TxnCommand, *, depth: int, counted: int) -> int:
+    """Returns how many comparisons and operations were counted."""
+    counted += len(txn.compares) + len(txn.success) + len(txn.failure)
+    if depth > TXN_DEPTH_MAX or counted > TXN_OPERATIONS_MAX:
+        raise invalid(
+            "txn", f"is too large or too deep: {counted} comparisons and operations at depth {depth}"
+        )
+    _check_compares(txn.compares)
+    for branch in (txn.success, txn.failure):
+        for operation in branch:
+            counted = _check_operation(operation, depth, counted)
+    return counted
+
+
+def _check_compares(compares: Sequence[command_pb2.TxnCommand.Compare]) -> None:
+    """A batch can have 128,000, so this reads each field at most once and avoids calls."""
+    for compare in compares[:]:
+        operand, is_range = compare.WhichOneof("operand"), compare.is_range
+        if operand is None or compare.relation not in _RELATIONS or (is_range and operand == "exists"):
+            raise invalid(
+                "txn.compares", f"has an invalid comparison: relation {compare.relation}, operand {operand}"
+            )
+        if is_range:
+            _check_bounds(compare.start, compare.end)
+        elif not 0 < len(compare.start) <= KEY_BYTES_MAX:
+            check_key("txn.compares.start", compare.start)
+        if operand == "value":
+            _check_value(compare.value)
+
+
+def _check_operation(operation: command_pb2.TxnCommand.Operation, depth: int, counted: int) -> int:
+    match operation.WhichOneof("operation"):
+        case "put":
+            _check_put(operation.put)
+        case "delete":
+            check_key("key", operation.delete.key)
+        case "delete_range":
+            _check_delete_range(operation.delete_range)
+        case "get":
+            check_key("key", operation.get.key)
+        case "range":
+            _check_bounds(operation.range.start, operation.range.end)
+            if not 0 < operation.range.limit <= PAGE_SIZE_MAX:
+                raise invalid("txn", f"has a range read with invalid limit {operation.range.limit}")
+        case "txn":
+            return _check_txn(operation.txn, depth=depth + 1, counted=counted)
+        case kind:
+            raise invalid("txn", f"contains an operation of unsupported type {kind}")
+    return counted
+
+
+def _check_cell(command: cell_pb2.CellCommand) -> None:
+    move, entries = command.shard.move, (command.deliver, command.confirm)
+    is_valid = (
+        command.WhichOneof("command") is not None
+        and move.first_shard + move.shard_count <= SHARDS
+        and all(entry.source < SHARDS and entry.destination <= SHARDS for entry in entries)
+        and (not command.HasField("deliver") or command.deliver.effect.WhichOneof("effect") is not None)
+    )
+    if not is_valid:
+        raise invalid("cell", "is empty, or names a shard that does not exist")
+
+
+def _check_ttl(ttl_ms: int) -> None:
+    if not LEASE_TTL_MS_MIN <= ttl_ms <= LEASE_TTL_MS_MAX:
+        raise invalid("ttl_ms", f"is {ttl_ms:,}, which is out of range")
+
+
+def _check_expire(expire: command_pb2.ExpireCommand, term: Term) -> None:
+    """Checks the command of a leader that is one no longer, and which does nothing any more."""
+    candidates = (expire.lease_ids, expire.gateway_lease_ids, expire.client_ids)
+    if expire.term >= term or max(map(len, candidates)) > CANDIDATES_MAX:
+        raise invalid(
+            "expire", f"must be from a term before {term} (found {expire.term}) and within the size limit"
+        )

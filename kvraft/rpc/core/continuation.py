@@ -1,0 +1,132 @@
+"""Completes a batch that exceeds the work budget of one log entry, for clients that cannot do so themselves.
+
+The state machine answers the tail of such a batch with TOO_MUCH_WORK. Clients of the first release do not
+resend it, so the node proposes the tail as further commands; other writes run between them. Each has an
+idempotency key derived from the batch's request ID, so a retry through any node applies nothing twice.
+
+Clients that set `allow_partial` resend the tail themselves. So do authenticated ones: the first release had
+no authentication.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Sequence
+from dataclasses import replace
+from weakref import WeakValueDictionary
+
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX, REMEMBERED_MS, VALUE_BYTES_MAX
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1 import command_pb2
+from kvraft.machine import keys
+from kvraft.machine.results import Answer, Failed, ListResult, returned_bytes
+from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions
+from kvraft.node.serving import Serving
+from kvraft.node.sharing import CALLER
+from kvraft.rpc.core.rules import Write
+
+LEVEL = 2
+"""Below this feature level, a retry could reach an older node, which would report the tail as not applied."""
+RETURNED_BYTES_MAX = 3_584 << 10
+"""Stored data in one response. The rest of gRPC's 4 MiB is left for keys and framing."""
+
+
+class BatchWriter:
+    """Proposes the command lists of one service."""
+
+    __slots__ = ("_node", "_order")
+
+    def __init__(self, node: Serving) -> None:
+        self._node = node
+        self._order = WeakValueDictionary[int, asyncio.Lock]()
+        """By client ID. Keeps later batches behind one that may need several commands."""
+
+    async def write(
+        self, write: Write, *, client_id: int, allow_partial: bool, options: ListOptions = DEFAULT_OPTIONS
+    ) -> Answer:
+        """Proposes a list and returns its answer, a ListResult. Raises RequestError."""
+        if allow_partial:
+            return await self._propose(write, options)
+        if client_id and write.work >= LIST_WORK_MAX // 2 and not CALLER.get().name:  # `work` is an estimate
+            async with self._order.setdefault(client_id, asyncio.Lock()):
+                return await self._complete(write, options)
+        if (order := self._order.get(client_id)) is not None:
+            await order.acquire()
+            order.release()
+        return await self._complete(write, options)
+
+    async def _propose(self, write: Write, options: ListOptions) -> Answer:
+        return await self._node.write(
+            write.command, grows_state=write.grows_state, work=write.work, options=options
+        )
+
+    async def _complete(self, write: Write, options: ListOptions) -> Answer:
+        options = replace(options, on_progress=None)  # its positions would differ
+        answer = await self._propose(write, options)
+        examined = _parts(answer) if self._node.cells.is_sharded else _parts(answer)[-1:]
+        if not any(map(_is_skipped, examined)) or self._node.feature_level < LEVEL:
+            return answer
+        batch, parts = command_pb2.Command.FromString(write.command), list(_parts(answer))
+        # In a sharded cluster only cell 0's commands are skipped, so they need not be consecutive.
+        while (skipped := [at for at, part in enumerate(parts) if _is_skipped(part)]) and _has_room(parts):
+            start = skipped[0]
+            tail = command_pb2.Command(idempotency_key=_key_of(batch, start))
+            if CALLER.get().name:
+                self._check_not_continued(tail.idempotency_key)
+                return answer
+            tail.list.commands.extend(batch.list.commands[at] for at in skipped)
+            try:
+                answer = await self._propose(
+                    Write(tail.SerializeToString(), write.grows_state, write.work), options
+                )
+            except RequestError as error:
+                if error.applied == "unknown":
+                    raise
+                raise errors.outcome_unknown(f"the batch was applied in part ({error.reason.name})") from None
+            for at, part in zip(skipped, _parts(answer), strict=True):
+                parts[at] = part
+        return Answer(answer.revision, ListResult(_fitting(parts)))
+
+    def _check_not_continued(self, key: bytes) -> None:
+        """Raises RequestError if an attempt made before auth was enabled has applied the tail."""
+        rows = keys.keyed_answer_keys(self._node.clock_ms // REMEMBERED_MS, "", key)
+        if any(map(self._node.state.get, rows)):
+            raise RequestError.of(Reason.ANSWER_ERASED, "the batch was applied before auth was enabled")
+
+
+def _parts(answer: Answer) -> Sequence[Answer]:
+    assert isinstance(answer.result, ListResult), answer
+    return answer.result.answers
+
+
+def _is_skipped(part: Answer) -> bool:
+    return isinstance(part.result, Failed) and part.result.reason is Reason.TOO_MUCH_WORK
+
+
+def _key_of(batch: command_pb2.Command, start: int) -> bytes:
+    """Returns the idempotency key of the commands from `start` on; empty if the batch has no request ID."""
+    if not batch.client_id and not batch.idempotency_key:
+        return b""
+    request_id = b"%d %d %b" % (batch.client_id, batch.sequence, batch.idempotency_key)
+    return hashlib.sha256(b"tail %d of %b" % (start, request_id)).digest()
+
+
+def _has_room(parts: Sequence[Answer]) -> bool:
+    """Returns whether the results of one more list are expected to fit in the response."""
+    sizes = [returned_bytes(part.result) for part in parts]
+    return sum(sizes) + LIST_ANSWER_BYTES_MAX + max(VALUE_BYTES_MAX, *sizes) <= RETURNED_BYTES_MAX
+
+
+def _fitting(parts: Sequence[Answer]) -> tuple[Answer, ...]:
+    """Replaces a result that exceeded that expectation, which only a transaction's can."""
+    fitting, bytes_left = [], RETURNED_BYTES_MAX
+    for part in parts:
+        if (size_bytes := returned_bytes(part.result)) > bytes_left:
+            fitting.append(Answer(part.revision, Failed(Reason.ANSWER_TOO_LARGE)))
+        else:
+            fitting.append(part)
+            bytes_left -= size_bytes
+    return tuple(fitting)

@@ -1,0 +1,159 @@
+"""Requests of KvService: checked against the limits, and turned into the commands of the log.
+
+What passes here is stored for ever and applied on every node, so every rule of `kv.proto` is
+enforced here and nowhere else. A refusal names the field as it is called in the request.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from kvraft.api.limits import (
+    BATCH_OPERATIONS_MAX,
+    BOUND_BYTES_MAX,
+    DELETE_RANGE_LIMIT_MAX,
+    KEY_BYTES_MAX,
+    VALUE_BYTES_MAX,
+)
+from kvraft.api.operations import operations
+from kvraft.internal.v1 import command_pb2
+from kvraft.machine.keys import prefix_end
+from kvraft.rpc.admission import gate
+from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.core.rules import Write, check_count, check_request_size, invalid, number, numbered
+from kvraft.v1 import kv_pb2
+
+_OPERATIONS = operations()
+
+
+class Bounds(NamedTuple):
+    """The keys from `start` up to and without `end`; an empty `end` is the end of the space."""
+
+    start: bytes
+    end: bytes
+
+
+def put_command(request: kv_pb2.PutRequest) -> Write:
+    """Returns the command of Put."""
+    key, value = request.key, request.value
+    check_key("key", key)
+    _check_value("value", value)
+    command = command_pb2.Command()
+    put = command.put  # assignments cost less than keyword arguments
+    put.key, put.value = key, value
+    put.return_previous, put.lease_id = request.return_previous, request.lease_id
+    return numbered(command, request, request.request_id, work=1)
+
+
+def delete_command(request: kv_pb2.DeleteRequest) -> Write:
+    """Returns the command of Delete."""
+    check_key("key", request.key)
+    command = command_pb2.Command(delete={"key": request.key, "return_previous": request.return_previous})
+    return numbered(command, request, request.request_id, work=1)
+
+
+def delete_range_command(request: kv_pb2.DeleteRangeRequest) -> Write:
+    """Returns the command of DeleteRange."""
+    start, end = check_range(request.range)
+    limit = request.limit or DELETE_RANGE_LIMIT_MAX
+    if limit > DELETE_RANGE_LIMIT_MAX:
+        raise invalid("limit", f"is {limit:,}; the maximum is {DELETE_RANGE_LIMIT_MAX:,} keys per request")
+    command = command_pb2.Command(delete_range={"start": start, "end": end, "limit": limit})
+    return numbered(command, request, request.request_id)
+
+
+def compare_and_set_command(request: kv_pb2.CompareAndSetRequest) -> Write:
+    """Returns the command of CompareAndSet."""
+    check_key("key", request.key)
+    update = request.WhichOneof("update")
+    if update is None:
+        raise invalid("update", "is not set; set either `value` or `delete`")
+    if update == "value":
+        _check_value("value", request.value)
+    elif not request.delete:
+        raise invalid("delete", "is false; set it to true to delete the key, or set `value`")
+    elif request.lease_id:
+        raise invalid("lease_id", "must not be set together with `delete`")
+    command = command_pb2.Command(
+        compare_and_set={
+            "key": request.key,
+            "expected_revision": request.expected_revision,
+            "value": request.value,
+            "delete": request.delete,
+            "lease_id": request.lease_id,
+        }
+    )
+    write = numbered(command, request, request.request_id, work=1)
+    return write if update == "value" else write._replace(grows_state=False)
+
+
+def batch_write_command(request: kv_pb2.BatchWriteRequest) -> Write:
+    """Returns the command of BatchWrite; the hottest loop of the services, about 1 us an operation."""
+    count = check_count("operations", request.operations, BATCH_OPERATIONS_MAX)
+    check_request_size("operations", request)
+    keys: list[bytes] = []
+    values: list[bytes] = []
+    deletes: list[int] = []
+    lease_ids: list[int] = []
+    for position, operation in enumerate(request.operations):
+        kind = operation.WhichOneof("operation")
+        if kind == "put":
+            put = operation.put
+            key, value = put.key, put.value
+            if not 0 < len(key) <= KEY_BYTES_MAX:
+                check_key(f"operations[{position}].put.key", key)
+            if len(value) > VALUE_BYTES_MAX:
+                _check_value(f"operations[{position}].put.value", value)
+            lease_ids.append(put.lease_id)
+        elif kind == "delete":
+            key, value = operation.delete.key, b""
+            if not 0 < len(key) <= KEY_BYTES_MAX:
+                check_key(f"operations[{position}].delete.key", key)
+            deletes.append(position)
+            lease_ids.append(0)
+        else:
+            raise invalid(f"operations[{position}]", "is empty; set either `put` or `delete`")
+        keys.append(key)
+        values.append(value)
+    call = CALL.get()
+    if deletes:
+        gate.admit(_OPERATIONS[kv_pb2.DeleteOperation], request, call, len(deletes))
+    if len(deletes) < count:
+        gate.admit(_OPERATIONS[kv_pb2.PutOperation], request, call, count - len(deletes))
+    command = command_pb2.Command()
+    batch = command.batch_write
+    batch.keys.extend(keys)
+    batch.values.extend(values)
+    batch.deletes.extend(deletes)
+    if any(lease_ids):
+        batch.lease_ids.extend(lease_ids)
+    number(command, request.request_id)
+    return Write(command.SerializeToString(), grows_state=len(deletes) < count, work=count)
+
+
+def check_key(field: str, key: bytes) -> None:
+    """Raises unless `key` can be a key."""
+    if not 0 < len(key) <= KEY_BYTES_MAX:
+        raise invalid(field, f"has {len(key):,} bytes; 1 to {KEY_BYTES_MAX} are allowed")
+
+
+def _check_value(field: str, value: bytes) -> None:
+    if len(value) > VALUE_BYTES_MAX:
+        raise invalid(field, f"has {len(value):,} bytes; at most {VALUE_BYTES_MAX:,} are allowed")
+
+
+def check_range(key_range: kv_pb2.KeyRange) -> Bounds:
+    """Returns the bounds of a range, whichever way it was given."""
+    start, end, prefix = key_range.start, key_range.end, key_range.prefix
+    if prefix:
+        if start or end:
+            raise invalid("range.prefix", "is set together with `start` or `end`; set one or the other")
+        if len(prefix) > KEY_BYTES_MAX:
+            raise invalid("range.prefix", f"has {len(prefix):,} bytes; at most {KEY_BYTES_MAX} are allowed")
+        return Bounds(prefix, prefix_end(prefix))
+    for field, bound in (("range.start", start), ("range.end", end)):
+        if len(bound) > BOUND_BYTES_MAX:
+            raise invalid(field, f"has {len(bound):,} bytes; at most {BOUND_BYTES_MAX} are allowed")
+    if end and start >= end:
+        raise invalid("range.end", "must be greater than `start`")
+    return Bounds(start, end)

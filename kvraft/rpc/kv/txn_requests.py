@@ -1,0 +1,175 @@
+"""Requests of Txn: checked against the limits, and turned into the command of the log.
+
+What holds for a put, a delete or a deleted range by itself holds inside a transaction, so
+`kv_requests` judges those. A refusal names the field by its whole path, such as `success[2].put.key`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import (
+    PAGE_SIZE_MAX,
+    TXN_DEPTH_MAX,
+    TXN_OPERATIONS_MAX,
+    VALUE_BYTES_MAX,
+)
+from kvraft.internal.v1 import command_pb2
+from kvraft.rpc.admission import gate
+from kvraft.rpc.core import rules
+from kvraft.rpc.core.rules import Write, invalid, within
+from kvraft.rpc.kv import kv_requests
+from kvraft.v1 import kv_pb2
+
+_WRITES: dict[str, Callable[[Any], Write]] = {
+    "put": kv_requests.put_command,
+    "delete": kv_requests.delete_command,
+    "delete_range": kv_requests.delete_range_command,
+}
+
+_RELATIONS = frozenset(kv_pb2.Compare.Relation.values())
+_OF_EXISTENCE = (kv_pb2.Compare.RELATION_EQUAL, kv_pb2.Compare.RELATION_NOT_EQUAL)
+
+
+def txn_command(request: kv_pb2.TxnRequest) -> Write:
+    """Returns the command of Txn. Raises RequestError."""
+    rules.check_request_size("success", request)
+    command = command_pb2.Command()
+    rules.number(command, request.request_id)
+    conversion = _Conversion()
+    conversion.transaction(request, command.txn, depth=1)
+    if not conversion.writes:
+        # Done again it does no harm, and its answer, of any size, need not be kept.
+        for field in ("client_id", "sequence", "first_unacknowledged", "idempotency_key"):
+            command.ClearField(field)
+    return Write(command.SerializeToString(), conversion.grows_state)
+
+
+class _Conversion:
+    """A request on its way to a command."""
+
+    __slots__ = ("_operations", "grows_state", "writes")
+
+    def __init__(self) -> None:
+        self.grows_state = False
+        """Whether any branch can."""
+        self.writes = False
+        """Whether any branch can change something."""
+        self._operations = 0
+
+    def transaction(self, request: kv_pb2.TxnRequest, txn: command_pb2.TxnCommand, *, depth: int) -> None:
+        txn.SetInParent()
+        for position, compare in enumerate(request.compares):
+            try:
+                self._count()
+                gate.admit_part(compare)
+                _fill_compare(compare, txn.compares.add())
+            except RequestError as error:
+                raise within(f"compares[{position}]", error) from None
+        for name, operations, added in (
+            ("success", request.success, txn.success),
+            ("failure", request.failure, txn.failure),
+        ):
+            for position, operation in enumerate(operations):
+                try:
+                    self._operation(operation, added.add(), depth)
+                except RequestError as error:
+                    raise within(f"{name}[{position}]", error) from None
+
+    def _count(self) -> None:
+        self._operations += 1
+        if self._operations > TXN_OPERATIONS_MAX:
+            raise invalid(
+                "", f"exceeds the limit of {TXN_OPERATIONS_MAX} comparisons and operations per transaction"
+            )
+
+    def _operation(
+        self, operation: kv_pb2.TxnOperation, added: command_pb2.TxnCommand.Operation, depth: int
+    ) -> None:
+        self._count()
+        kind = operation.WhichOneof("operation")
+        if kind is None:
+            raise invalid("", "is empty; set one of its fields")
+        request = getattr(operation, kind)
+        try:
+            gate.admit_part(request)
+            match kind:
+                case "get":
+                    _fill_get(operation.get, added.get)
+                case "range":
+                    _fill_range(operation.range, added.range)
+                case "txn":
+                    _refuse_number(operation.txn)
+                    if depth == TXN_DEPTH_MAX:
+                        raise invalid(
+                            "", f"exceeds the maximum nesting depth of {TXN_DEPTH_MAX} transactions"
+                        )
+                    self.transaction(operation.txn, added.txn, depth=depth + 1)
+                case _:
+                    _refuse_number(request)
+                    write = _WRITES[kind](request)
+                    command = command_pb2.Command.FromString(write.command)
+                    getattr(added, kind).CopyFrom(getattr(command, kind))
+                    self.writes = True
+                    self.grows_state |= write.grows_state
+        except RequestError as error:
+            raise within(kind, error) from None
+
+
+def _fill_compare(compare: kv_pb2.Compare, added: command_pb2.TxnCommand.Compare) -> None:
+    target, operand = compare.WhichOneof("target"), compare.WhichOneof("operand")
+    if target is None:
+        raise invalid("target", "is not set; set either `key` or `range`")
+    if operand is None:
+        raise invalid("operand", "is not set; set the field to compare, such as `version`")
+    if compare.relation not in _RELATIONS:
+        raise invalid("relation", f"has unknown value {compare.relation}")
+    relation = compare.relation or kv_pb2.Compare.RELATION_EQUAL
+    if operand == "exists":
+        if target == "range":
+            raise invalid("exists", "requires `key` and cannot be used with `range`")
+        if relation not in _OF_EXISTENCE:
+            raise invalid("relation", "must be EQUAL or NOT_EQUAL when comparing `exists`")
+    if operand == "value" and len(compare.value) > VALUE_BYTES_MAX:
+        raise invalid("value", f"has {len(compare.value):,} bytes; at most {VALUE_BYTES_MAX:,} are allowed")
+    if target == "key":
+        kv_requests.check_key("key", compare.key)
+        added.start = compare.key
+    else:
+        added.start, added.end = kv_requests.check_range(compare.range)
+        added.is_range = True
+    added.relation = relation
+    setattr(added, operand, getattr(compare, operand))
+
+
+def _fill_get(request: kv_pb2.GetRequest, added: command_pb2.TxnCommand.Get) -> None:
+    _refuse_consistency(request)
+    kv_requests.check_key("key", request.key)
+    added.key = request.key
+
+
+def _fill_range(request: kv_pb2.RangeRequest, added: command_pb2.TxnCommand.Range) -> None:
+    _refuse_consistency(request)
+    if request.page_token:
+        raise invalid("page_token", "must not be set inside a transaction")
+    added.start, added.end = kv_requests.check_range(request.range)
+    limit = rules.check_page_size(request.page_size)
+    added.limit = PAGE_SIZE_MAX if request.count_only and not request.page_size else limit
+    added.reverse = request.reverse
+    added.keys_only = request.keys_only
+    added.count_only = request.count_only
+
+
+def _refuse_number(
+    request: kv_pb2.PutRequest | kv_pb2.DeleteRequest | kv_pb2.DeleteRangeRequest | kv_pb2.TxnRequest,
+) -> None:
+    if request.HasField("request_id"):
+        raise invalid("request_id", "may be set only on the outermost transaction")
+
+
+def _refuse_consistency(request: kv_pb2.GetRequest | kv_pb2.RangeRequest) -> None:
+    for field in ("consistency", "min_revision"):
+        if getattr(request, field):
+            raise invalid(field, "must not be set inside a transaction, which always reads the latest state")

@@ -1,0 +1,1 @@
+"""Contacts and blocks (`contact_*`), prekeys (`prekey_*`, `directory_pages`) and `settings_*`."""

@@ -1,0 +1,143 @@
+"""ContactService: contacts, what changed in them, and block lists, through any node.
+
+Pages of contacts are read one after the other from a state that goes on. Whichever way they are ordered, what
+changes meanwhile is after the revision of the first page, which the token carries to the last one: that is
+where the next synchronisation begins, so nothing is missed and little comes twice.
+"""
+
+# ruff: noqa: N802 - gRPC names the methods
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.machine.users.accounts import blocks, contacts
+from kvraft.machine.users.accounts.contacts import ContactChange
+from kvraft.rpc.core.context import Context
+from kvraft.rpc.core.page_tokens import unknown_token
+from kvraft.rpc.core.pages import Page, last_id
+from kvraft.rpc.users.user_service import UserService, user_of
+from kvraft.rpc.validation.checks import check_user_id
+from kvraft.v1 import common_pb2, contact_pb2
+
+_REVISIONS = struct.Struct(">QQ")
+_MAY_BE_OLD = (common_pb2.CONSISTENCY_AT_LEAST, common_pb2.CONSISTENCY_STALE)
+"""Reads that are not fresh; but what is new since a revision is known only to who has come that far."""
+
+
+class ContactServicer(UserService):
+    """Serves contacts and block lists of one node."""
+
+    # --- contacts -----------------------------------------------------------------------------
+
+    async def GetContact(
+        self, request: contact_pb2.GetContactRequest, _context: Context
+    ) -> contact_pb2.GetContactResponse:
+        check_user_id("user_id", request.user_id)
+        check_user_id("contact_id", request.contact_id)
+        state = await self._fresh(request.consistency, request.min_revision)
+        user_of(state, request.user_id)
+        contact = contacts.find(state, request.user_id, request.contact_id)
+        if contact is None:
+            raise RequestError.of(Reason.CONTACT_NOT_FOUND)
+        return contact_pb2.GetContactResponse(header=self._header(), contact=contact)
+
+    async def ListContacts(
+        self, request: contact_pb2.ListContactsRequest, _context: Context
+    ) -> contact_pb2.ListContactsResponse:
+        check_user_id("user_id", request.user_id)
+        since = request.since_revision if request.HasField("since_revision") else None
+        page = Page(request, "ListContacts", request.user_id, str(since))
+        place = _Place.of(page.after)
+        known = page.revision
+        if request.consistency in _MAY_BE_OLD:
+            known = max(known, since or 0)
+        state = await self._fresh(request.consistency, request.min_revision, known)
+        user = user_of(state, request.user_id)
+        header = self._header()
+        changes: Iterator[ContactChange]
+        if since is None:
+            every = contacts.scan(state, request.user_id, place.contact_id)
+            changes = (ContactChange(0, contact.contact_id, contact) for contact in every)
+        else:
+            after = max(since, place.revision)
+            if since > header.revision:
+                raise _resync_required(since, f"but the cluster is only at revision {header.revision}")
+            # A copy that begins with nothing lacks no deletion.
+            floor = contacts.floor_revision(user)
+            if since and after < floor:
+                raise _resync_required(since, f"but deletions up to revision {floor} may have been compacted")
+            changes = contacts.changes_after(state, request.user_id, after, place.contact_id)
+        sync_revision = place.sync_revision or header.revision
+        found, token = page.take(
+            changes,
+            header.revision,
+            size_of=_size_of,
+            last_of=lambda last: _Place(sync_revision, last.revision, last.contact_id).packed,
+        )
+        return contact_pb2.ListContactsResponse(
+            header=header,
+            contacts=[each.contact for each in found if each.contact is not None],
+            deleted_ids=[each.contact_id for each in found if each.contact is None],
+            next_page_token=token,
+            sync_revision=0 if token else sync_revision,
+        )
+
+    # --- blocks -------------------------------------------------------------------------------
+
+    async def ListBlockedUsers(
+        self, request: contact_pb2.ListBlockedUsersRequest, _context: Context
+    ) -> contact_pb2.ListBlockedUsersResponse:
+        check_user_id("user_id", request.user_id)
+        page = Page(request, "ListBlockedUsers", request.user_id)
+        state = await self._fresh(request.consistency, request.min_revision, page.revision)
+        user_of(state, request.user_id)
+        header = self._header()
+        blocked, token = page.take(
+            blocks.scan(state, request.user_id, page.after_id),
+            header.revision,
+            size_of=contact_pb2.BlockedUser.ByteSize,
+            last_of=lambda user: user.user_id,
+        )
+        return contact_pb2.ListBlockedUsersResponse(
+            header=header, blocked_users=blocked, next_page_token=token
+        )
+
+
+class _Place(NamedTuple):
+    """Where a further page of contacts begins."""
+
+    sync_revision: int
+    """Of the first page."""
+    revision: int
+    """Of the last change in the page before; 0: by id."""
+    contact_id: str
+    """The last one in the page before."""
+
+    @classmethod
+    def of(cls, after: bytes) -> _Place:
+        """Reads the place from a token; zeros: the first page. Raises RequestError."""
+        if not after:
+            return cls(0, 0, "")
+        contact_id = last_id(after[_REVISIONS.size :])
+        if not contact_id:
+            raise unknown_token()
+        sync_revision, revision = _REVISIONS.unpack_from(after)
+        return cls(sync_revision, revision, contact_id)
+
+    @property
+    def packed(self) -> bytes:
+        return _REVISIONS.pack(self.sync_revision, self.revision) + self.contact_id.encode()
+
+
+def _size_of(change: ContactChange) -> int:
+    return len(change.contact_id) if change.contact is None else change.contact.ByteSize()
+
+
+def _resync_required(since_revision: int, why: str) -> RequestError:
+    what = f"changes after revision {since_revision} were requested, {why}"
+    return RequestError.of(Reason.RESYNC_REQUIRED, what)

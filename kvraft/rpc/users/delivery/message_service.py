@@ -1,0 +1,186 @@
+"""MessageService: messages are sent, received, acknowledged and managed, through any node."""
+
+# ruff: noqa: N802 - gRPC names the methods
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from typing import Any
+
+from google.protobuf.message import Message
+
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1 import command_pb2
+from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.machine.send_result import SendResult
+from kvraft.machine.users.core.rows import has_device
+from kvraft.machine.users.queues import queues
+from kvraft.node.cells.parts import ListOptions
+from kvraft.node.deliveries import silence
+from kvraft.node.refusals import request_error
+from kvraft.node.serving import Serving
+from kvraft.rpc.cells.lists import list_across_cells
+from kvraft.rpc.cells.router import Router
+from kvraft.rpc.core import rules
+from kvraft.rpc.core.context import Context
+from kvraft.rpc.core.continuation import BatchWriter
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.users.delivery import ephemeral, pulling
+from kvraft.rpc.users.delivery.queue_pages import DeadLetterPage, QueuePage
+from kvraft.rpc.users.delivery.receive_service import ReceiveService
+from kvraft.rpc.users.messages import message_responses
+from kvraft.rpc.users.messages.message_requests import check_batch, check_send
+from kvraft.rpc.users.messages.message_responses import show_sent
+from kvraft.rpc.users.user_requests import fill_batched_send
+from kvraft.rpc.users.user_service import UserService
+from kvraft.rpc.validation.field_rules import check_fields
+from kvraft.v1 import message_pb2
+from kvraft.wire.status import code_number
+
+_LIST_QUEUES = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["ListQueues"]
+_BATCH_OPTIONS = ListOptions(partial_after_s=1.5)
+"""Longer than an election, and shorter than a client's first attempt, whose timeout loses all results."""
+
+
+class MessageServicer(UserService):
+    """Serves the messages of one node."""
+
+    def __init__(
+        self,
+        node: Serving,
+        headers: ResponseHeaders,
+        write: Callable[[Message], Awaitable[Any]],
+        router: Router,
+    ) -> None:
+        """`write` serves requests that are one command of the log."""
+        super().__init__(node, headers)
+        self._write = write
+        self._batches = BatchWriter(node)
+        self._receive = ReceiveService(node, headers, router.proxy)
+        self._router = router
+
+    # --- sending ------------------------------------------------------------------------------
+
+    async def SendMessage(
+        self, request: message_pb2.SendMessageRequest, context: Context
+    ) -> message_pb2.SendMessageResponse:
+        if request.ephemeral:
+            check_send(request)
+            return await ephemeral.send(self._router, self._headers, request, context)
+        response: message_pb2.SendMessageResponse = await self._write(request)
+        return response
+
+    async def BatchSendMessages(
+        self, request: message_pb2.BatchSendMessagesRequest, _context: Context
+    ) -> message_pb2.BatchSendMessagesResponse:
+        check_batch(request)
+        batch = command_pb2.Command()
+        rules.number(batch, request.request_id)
+        refused: dict[int, RequestError] = {}
+        commands = batch.list.commands
+        for position, each in enumerate(request.requests):
+            try:
+                fill_batched_send(commands.add(), each)
+            except RequestError as error:  # unlike in a Pipeline batch, an invalid message fails alone
+                del commands[-1]
+                refused[position] = error
+        revision = self._node.revision
+        applied: Iterator[Answer] = iter(())
+        if commands:
+            answer = await self._batches.write(
+                rules.Write(batch.SerializeToString(), grows_state=True),
+                client_id=batch.client_id,
+                allow_partial=request.allow_partial,
+                options=_BATCH_OPTIONS,
+            )
+            assert isinstance(answer.result, ListResult), answer
+            revision, applied = answer.revision, iter(answer.result.answers)
+        response = message_pb2.BatchSendMessagesResponse()
+        for position, each in enumerate(request.requests):
+            outcome = refused[position] if position in refused else next(applied)
+            _fill(response.results.add(), each, outcome)
+        accepted = max(result.response.header.revision for result in response.results)
+        response.header.CopyFrom(self._headers.at(accepted or revision))
+        return response
+
+    # --- receiving ----------------------------------------------------------------------------
+
+    async def ReceiveMessages(
+        self, requests: AsyncIterator[message_pb2.ReceiveMessagesRequest], context: Context
+    ) -> None:
+        await self._receive.serve(requests, context)
+
+    async def PullMessages(
+        self, request: message_pb2.PullMessagesRequest, _context: Context
+    ) -> message_pb2.PullMessagesResponse:
+        return await pulling.pull(self._node, self._headers, request)
+
+    # --- queues -------------------------------------------------------------------------------
+
+    async def GetQueue(
+        self, request: message_pb2.GetQueueRequest, _context: Context
+    ) -> message_pb2.GetQueueResponse:
+        check_fields(request)
+        user_id, device_id = request.user_id, request.device_id
+        state = await self._fresh(request.consistency, request.min_revision)
+        if not has_device(state, user_id, device_id):
+            raise RequestError.of(Reason.DEVICE_NOT_FOUND)
+        row = queues.find(state, user_id, device_id)
+        return message_pb2.GetQueueResponse(
+            header=self._header(), queue=message_responses.queue(user_id, device_id, row)
+        )
+
+    async def ListQueues(
+        self, request: message_pb2.ListQueuesRequest, context: Context
+    ) -> message_pb2.ListQueuesResponse:
+        response: message_pb2.ListQueuesResponse = await list_across_cells(
+            self._router,
+            _LIST_QUEUES,
+            self._queues_here,
+            request,
+            context,
+            span_of=lambda each: QueuePage(each).span,
+            empty=lambda: message_pb2.ListQueuesResponse(header=self._header()),
+        )
+        return response
+
+    async def _queues_here(
+        self, request: message_pb2.ListQueuesRequest, _context: Context
+    ) -> message_pb2.ListQueuesResponse:
+        page = QueuePage(request)
+        state = await self._fresh(request.consistency, request.min_revision, page.revision)
+        header = self._header()
+        found, token = page.read(state, header.revision)
+        return message_pb2.ListQueuesResponse(header=header, queues=found, next_page_token=token)
+
+    # --- dead letters -------------------------------------------------------------------------
+
+    async def ListDeadLetters(
+        self, request: message_pb2.ListDeadLettersRequest, _context: Context
+    ) -> message_pb2.ListDeadLettersResponse:
+        page = DeadLetterPage(request)
+        state = await self._fresh(request.consistency, request.min_revision, page.revision)
+        header = self._header()
+        found, token = page.read(state, header.revision)
+        for letter in () if request.silent_messages else found:
+            silence.mask(letter.message)
+        return message_pb2.ListDeadLettersResponse(header=header, dead_letters=found, next_page_token=token)
+
+
+def _fill(
+    result: message_pb2.BatchSendMessagesResponse.Result,
+    request: message_pb2.SendMessageRequest,
+    outcome: Answer | RequestError,
+) -> None:
+    """Fills in what one message of a batch is answered."""
+    if isinstance(outcome, Answer):
+        if isinstance(outcome.result, SendResult):
+            show_sent(request, outcome.result, result.response)
+            return
+        assert isinstance(outcome.result, Failed), outcome
+        outcome = request_error(outcome.result)
+    result.error.code = code_number(outcome.reason)
+    result.error.reason = outcome.reason.name
+    result.error.message = str(outcome)
+    result.error.metadata.update(outcome.metadata)

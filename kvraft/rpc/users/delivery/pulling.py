@@ -1,0 +1,80 @@
+"""The PullMessages call: the oldest messages of a queue, from any node, waited for if there is none."""
+
+from __future__ import annotations
+
+import asyncio
+
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.machine.users.core.rows import find_device, find_user
+from kvraft.machine.users.history import conversations
+from kvraft.machine.users.queues import queues
+from kvraft.node.deliveries import silence
+from kvraft.node.serving import Serving
+from kvraft.rpc.core.freshness import check_served
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.core.meters import idle
+from kvraft.rpc.users.messages.receive_requests import PULL_WAIT_S_MAX, pull_size, seconds
+from kvraft.v1 import message_pb2
+
+RESPONSE_BYTES_MAX = 3 << 20
+
+
+async def pull(
+    node: Serving, headers: ResponseHeaders, request: message_pb2.PullMessagesRequest
+) -> message_pb2.PullMessagesResponse:
+    """Returns what there is, as soon as there is something. Raises RequestError."""
+    size = pull_size(request)
+    ends_at_s = asyncio.get_running_loop().time() + seconds("wait", request.wait, PULL_WAIT_S_MAX)
+    await node.fresh()
+    await node.cells.read_turns.take()
+    response = _look(node, request, size)
+    if not response.deliveries and request.HasField("wait"):
+        device = request.user_id, request.device_id
+        changed = asyncio.Event()
+        waiters = node.queue_waiters
+        on_change = changed.set
+        waiters.add(device, on_change)
+        try:
+            while not response.deliveries:
+                changed.clear()
+                async with asyncio.timeout_at(ends_at_s):
+                    with idle():
+                        await changed.wait()
+                await node.cells.read_turns.take()
+                if node.is_stopping:
+                    raise errors.shutting_down()
+                response = _look(node, request, size)
+        except TimeoutError:
+            pass  # it stays empty
+        finally:
+            waiters.remove(device, on_change)
+    response.header.CopyFrom(headers.at(node.revision))
+    return response
+
+
+def _look(
+    node: Serving, request: message_pb2.PullMessagesRequest, size: int
+) -> message_pb2.PullMessagesResponse:
+    """Returns the messages that are there. Nothing is awaited, so that they are of one revision."""
+    check_served(node)
+    state, clock_ms = node.state, node.clock_ms
+    user_id, device_id = request.user_id, request.device_id
+    found = find_user(state, user_id)
+    if found is None or find_device(found[0], device_id) is None:
+        raise RequestError.of(Reason.DEVICE_NOT_FOUND)
+    row = queues.find(state, user_id, device_id)
+    response = message_pb2.PullMessagesResponse()
+    bytes_left = RESPONSE_BYTES_MAX
+    for queued in queues.live_after(state, user_id, device_id, request.after_seq, clock_ms):
+        bytes_left -= queued.entry.size_bytes
+        if len(response.deliveries) >= size or (response.deliveries and bytes_left < 0):
+            response.more = True
+            break
+        delivery, message = queues.delivery(row, queued), queues.encoded_message(state, queued.entry)
+        delivery.MergeFromString(conversations.encoded_unread(state, user_id, message))
+        if not request.silent_messages:
+            silence.mask(delivery.message)
+        response.deliveries.append(delivery)
+    return response

@@ -1,0 +1,1 @@
+"""GroupService: validation (`group_requests`) and reads (`group_service`)."""

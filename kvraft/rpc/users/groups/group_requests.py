@@ -1,0 +1,72 @@
+"""Requests of GroupService against the rules of `group.proto`. Each check raises RequestError."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kvraft.api.limits import AHEAD_MS_MAX, MEMBERS_MAX
+from kvraft.machine import features
+from kvraft.machine.users.core import group_rows
+from kvraft.rpc.core.rules import check_count, invalid
+from kvraft.rpc.users.accounts.settings_requests import check_retention
+from kvraft.rpc.validation import feature_level
+from kvraft.rpc.validation.checks import check_bytes, check_group_id, check_new_id, check_user_id
+from kvraft.rpc.validation.edit_checks import check_different, check_duration, check_etag, check_mask
+from kvraft.rpc.validation.field_rules import check_fields, validator
+from kvraft.v1 import group_pb2
+
+TITLE_BYTES_MAX = 256
+DATA_BYTES_MAX = 4_096
+
+
+@validator(group_pb2.CreateGroupRequest)
+def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
+    """Checks a CreateGroup."""
+    _check_group(request.group)
+    check_new_id("group.group_id", request.group.group_id)
+    check_user_id("owner_id", request.owner_id)
+    _check_user_ids("member_ids", request.member_ids, 0, MEMBERS_MAX - 1)
+    if request.owner_id in request.member_ids:
+        raise invalid("member_ids", "must not contain the owner, who is added automatically")
+
+
+@validator(group_pb2.UpdateGroupRequest)
+def check_update_group(request: group_pb2.UpdateGroupRequest) -> None:
+    """Checks an UpdateGroup."""
+    _check_group(request.group)
+    check_mask("update_mask", request.update_mask, (*group_rows.FIELDS, *group_rows.OPTIONS))
+    if any(path in group_rows.CONTROLS for path in request.update_mask.paths):
+        feature_level.require(features.CONVERSATION_CONTROLS, "admins_only or disappear_after")
+    if any(path in group_rows.OPTIONS for path in request.update_mask.paths):
+        feature_level.require(features.MESSENGER_OPTIONS, "membership events or a history retention")
+    check_etag("etag", request.etag)
+    check_fields(request)
+
+
+@validator(group_pb2.AddGroupMembersRequest, group_pb2.RemoveGroupMembersRequest)
+def check_change_members(
+    request: group_pb2.AddGroupMembersRequest | group_pb2.RemoveGroupMembersRequest,
+) -> None:
+    """Checks an AddGroupMembers or a RemoveGroupMembers."""
+    check_fields(request)
+    _check_user_ids("user_ids", request.user_ids, 1, MEMBERS_MAX)
+
+
+def _check_group(group: group_pb2.Group) -> None:
+    check_group_id("group.group_id", group.group_id)
+    check_bytes("group.title", group.title, TITLE_BYTES_MAX)
+    check_bytes("group.data", group.data, DATA_BYTES_MAX)
+    if group.admins_only or group.HasField("disappear_after"):
+        feature_level.require(features.CONVERSATION_CONTROLS, "admins_only or disappear_after")
+    if group.HasField("disappear_after"):
+        check_duration("group.disappear_after", group.disappear_after, 1, AHEAD_MS_MAX // 1_000)
+    if group.membership_events or group.HasField("history_retention"):
+        feature_level.require(features.MESSENGER_OPTIONS, "membership events or a history retention")
+        check_retention("group.history_retention", group.history_retention)
+
+
+def _check_user_ids(field: str, user_ids: Sequence[str], at_least: int, at_most: int) -> None:
+    check_count(field, user_ids, at_most, least=at_least)
+    for position, user_id in enumerate(user_ids):
+        check_user_id(f"{field}[{position}]", user_id)
+    check_different(field, user_ids)

@@ -1,0 +1,354 @@
+"""HistoryService: the reads of conversations, on any node."""
+
+# ruff: noqa: N802 - gRPC names the methods
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Set
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import MEMBERS_MAX, PAGE_SIZE_MAX, USER_ID_BYTES_MAX
+from kvraft.api.reasons import Reason
+from kvraft.machine import features, shards
+from kvraft.machine.machine import read_memory
+from kvraft.machine.users.core import conversation_rows, group_rows, keys, previews
+from kvraft.machine.users.history import conversations, history_rows, reaction_reads, unread
+from kvraft.rpc.core.context import Context
+from kvraft.rpc.core.page_tokens import unknown_token
+from kvraft.rpc.core.pages import PAGE_BYTES_MAX, PAGE_SIZE_DEFAULT, Page, last_id
+from kvraft.rpc.core.rules import check_page_size
+from kvraft.rpc.users.history import history_reads, sync_cursor, synchronization
+from kvraft.rpc.users.user_service import UserService, user_of
+from kvraft.rpc.validation.checks import check_user_id
+from kvraft.rpc.validation.field_rules import check_fields
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1 import common_pb2, history_pb2, message_pb2
+
+_REVISION_BYTES = 8
+_POSITION_BYTES_MAX = _REVISION_BYTES + 1 + USER_ID_BYTES_MAX
+_SETTLED_MS = 10_000
+"""By then, a concurrent send has ended."""
+_LOOKUP_BYTES = 400
+"""What a row that is read because of a block counts towards the size of a page, which bounds its work."""
+
+
+_Previewing = Callable[[StateReader], StateReader]
+"""Returns the state with a user's previews, for each run of one read."""
+
+
+class _Sum(NamedTuple):
+    """An unread total after some of its steps."""
+
+    unread_count: int
+    is_approximate: bool
+    uncounted: bytes
+    """The name from which the user's stored sum lacked direct conversations at the first step."""
+    next_name: bytes
+    """Where the next step begins; empty after the last one."""
+
+
+class HistoryServicer(UserService):
+    """Serves the history of one node."""
+
+    def _previewing(self, user_id: str) -> _Previewing:
+        own = history_reads.OwnRows(user_id)
+        return lambda state: own.over(previews.including(state, user_id, self._node.time_ms()))
+
+    async def ListConversations(
+        self, request: history_pb2.ListConversationsRequest, _context: Context
+    ) -> history_pb2.ListConversationsResponse:
+        check_user_id("user_id", request.user_id)
+        page = Page(request, "ListConversations", request.user_id)
+        if len(page.after) > _POSITION_BYTES_MAX:
+            raise unknown_token()
+        await self._await_few_previews(request.user_id)
+        await self._fresh(request.consistency, request.min_revision, page.revision)
+        return await self._read_available(
+            partial(self._conversations, request, page, self._previewing(request.user_id))
+        )
+
+    def _conversations(
+        self,
+        request: history_pb2.ListConversationsRequest,
+        page: Page,
+        previewed: _Previewing,
+        state: StateReader,
+        unavailable: Set[int],
+    ) -> history_pb2.ListConversationsResponse:
+        user_of(state, request.user_id)
+        state = history_reads.Metered(previewed(state))
+        response = history_pb2.ListConversationsResponse(header=self._header())
+        size_bytes, last = 0, b""
+        views = conversations.by_activity(state, request.user_id, page.after)
+        for examined, (position, place) in enumerate(islice(views, PAGE_SIZE_MAX + 1)):
+            if (
+                len(response.conversations) == page.size
+                or size_bytes > PAGE_BYTES_MAX
+                or examined == PAGE_SIZE_MAX
+                or state.is_exhausted()
+            ):
+                response.next_page_token = page.token(response.header.revision, last)
+                break
+            last = position
+            conversation, is_unavailable = _find(state, place, unavailable)
+            if conversation is not None:
+                summary = conversation.summary()
+                summary.unavailable = is_unavailable
+                response.conversations.append(summary)
+                size_bytes += summary.ByteSize()
+        return response
+
+    async def GetConversation(
+        self, request: history_pb2.GetConversationRequest, _context: Context
+    ) -> history_pb2.GetConversationResponse:
+        check_fields(request)
+        names = request.user_id, request.peer_id, request.group_id
+        page = Page(request, "GetConversation", *names, size_default=MEMBERS_MAX)
+        await self._await_few_previews(request.user_id)
+        await self._fresh(request.consistency, request.min_revision, page.revision)
+        response = await self._read(
+            partial(self._conversation, request, page, self._previewing(request.user_id))
+        )
+        if request.group_id and response.read_markers:
+            markers, response.read_markers_incomplete = await self._read_available(
+                partial(history_reads.unblocked, request.user_id, list(response.read_markers))
+            )
+            del response.read_markers[:]
+            response.read_markers.extend(markers)
+        return response
+
+    def _conversation(
+        self,
+        request: history_pb2.GetConversationRequest,
+        page: Page,
+        previewed: _Previewing,
+        state: StateReader,
+    ) -> history_pb2.GetConversationResponse:
+        user_id, group_id = request.user_id, request.group_id
+        user_of(state, user_id)
+        state = previewed(state)
+        conversation = conversations.find(state, history_rows.view_of(user_id, request.peer_id, group_id))
+        if conversation is None:
+            raise RequestError.of(Reason.CONVERSATION_NOT_FOUND)
+        response = history_pb2.GetConversationResponse(
+            header=self._header(), conversation=conversation.summary()
+        )
+        if request.omit_read_markers or (group_id and group_rows.member(state, group_id, user_id) is None):
+            return response
+        markers, response.next_page_token = page.take(
+            (each for each in conversation.markers(page.after_id) if each[0] != user_id),
+            response.header.revision,
+            size_of=lambda _: 0,
+            last_of=lambda each: each[0],
+        )
+        for reader_id, revision in markers:
+            response.read_markers.add(user_id=reader_id, read_revision=revision)
+        return response
+
+    async def GetUnreadTotal(
+        self, request: history_pb2.GetUnreadTotalRequest, _context: Context
+    ) -> history_pb2.GetUnreadTotalResponse:
+        check_fields(request)
+        await self._await_few_previews(request.user_id)
+        await self._fresh(request.consistency, request.min_revision)
+        total = await self._read_available(
+            partial(_add_unread, request.user_id, self._previewing(request.user_id), None)
+        )
+        while total.next_name:
+            await asyncio.sleep(0)
+            await self._node.cells.read_turns.take()
+            total = await self._read_available(
+                partial(_add_unread, request.user_id, self._previewing(request.user_id), total)
+            )
+        return history_pb2.GetUnreadTotalResponse(
+            header=self._header(), unread_count=total.unread_count, approximate=total.is_approximate
+        )
+
+    async def ListConversationSettings(
+        self, request: history_pb2.ListConversationSettingsRequest, _context: Context
+    ) -> history_pb2.ListConversationSettingsResponse:
+        user_id = request.user_id
+        check_user_id("user_id", user_id)
+        page = Page(request, "ListConversationSettings", user_id)
+        after = page.after[:1] + last_id(page.after[1:]).encode()
+        state = await self._fresh(request.consistency, request.min_revision, page.revision)
+        user_of(state, user_id)
+        response = history_pb2.ListConversationSettingsResponse(header=self._header())
+        names, response.next_page_token = page.take(
+            (name for name, row in conversation_rows.scan(state, user_id, after) if row.settings.ByteSize()),
+            response.header.revision,
+            size_of=len,
+            last_of=lambda name: name,
+        )
+        for name in names:
+            peer_id, group_id = conversation_rows.ids_of(name)
+            settings = conversation_rows.find(state, user_id, peer_id, group_id)
+            response.conversations.add(peer_id=peer_id or None, group_id=group_id or None, settings=settings)
+        return response
+
+    async def Synchronize(
+        self, request: history_pb2.SynchronizeRequest, _context: Context
+    ) -> history_pb2.SynchronizeResponse:
+        check_fields(request)
+        user_id, size = request.user_id, check_page_size(request.page_size, PAGE_SIZE_DEFAULT)
+        cursor = sync_cursor.decode(user_id, request.cursor)
+        await self._await_few_previews(user_id)
+        start = sync_cursor.Position(*read_memory(await self._fresh(common_pb2.CONSISTENCY_LINEARIZABLE, 0)))
+        query = synchronization.Query(user_id, cursor, size, start, self._node.time_ms(), request.snapshot)
+        query.wants_reactions = request.reactions and self._node.feature_level >= features.REACTIONS
+        response = await self._read_available(partial(synchronization.read_page, query))
+        response.header.CopyFrom(self._header())
+        return response
+
+    async def ListHistory(
+        self, request: history_pb2.ListHistoryRequest, _context: Context
+    ) -> history_pb2.ListHistoryResponse:
+        check_fields(request)
+        is_forward = request.direction == history_pb2.HISTORY_DIRECTION_FORWARD
+        names = request.user_id, request.peer_id, request.group_id
+        page = Page(request, "ListHistory", *names, str(is_forward))
+        if len(page.after) not in (0, _REVISION_BYTES):
+            raise unknown_token()
+        await self._await_few_previews(request.user_id)
+        await self._fresh(request.consistency, request.min_revision, page.revision)
+        newest, is_complete = None, True
+        if request.peer_id and (is_forward or not (page.after or request.from_revision)):
+            newest, is_complete = await self._settle(request)
+        previewed = self._previewing(request.user_id)
+        response = await self._read(partial(self._history, request, page, newest, previewed))
+        response.incomplete = not is_complete
+        return response
+
+    async def _settle(self, request: history_pb2.ListHistoryRequest) -> tuple[int | None, bool]:
+        """Makes sure that no entry will be inserted before the newest one, and returns its revision if it had
+        to. A message that the user sent at the same time may still be on its way from the peer's cell.
+        Also returns whether that cell has responded, if it was needed."""
+        cells, user_id, peer_id = self._node.cells, request.user_id, request.peer_id
+        if cells.serves(peer_id) or request.consistency == common_pb2.CONSISTENCY_STALE:
+            return None, True
+        state = self._previewing(user_id)(self._node.state)
+        conversation = conversations.find(state, history_rows.direct(user_id, peer_id))
+        last = None if conversation is None else next(conversation.entries(reverse=True), None)
+        is_failing = not cells.breaker.optional_wait_s(cells.owner_of(peer_id))
+        if last is None or (last.accept_ms < cells.time_ms() - _SETTLED_MS and not is_failing):
+            return None, True
+        if message_pb2.Message.FromString(last.message).sender_id == user_id:
+            return None, True  # the user's messages arrive in order
+        is_complete = await cells.exchange(user_id, peer_id)
+        await self._fresh(request.consistency, request.min_revision)
+        return last.revision, is_complete
+
+    def _history(
+        self,
+        request: history_pb2.ListHistoryRequest,
+        page: Page,
+        newest: int | None,
+        previewed: _Previewing,
+        state: StateReader,
+    ) -> history_pb2.ListHistoryResponse:
+        start = int.from_bytes(page.after) or request.from_revision
+        user_of(state, request.user_id)
+        state = previewed(state)
+        header = self._header()
+        place = history_rows.view_of(request.user_id, request.peer_id, request.group_id)
+        reactions = reaction_reads.Viewer(state, place)
+        conversation = conversations.find(state, place)
+        if conversation is None:
+            return history_pb2.ListHistoryResponse(header=header)
+        if request.direction == history_pb2.HISTORY_DIRECTION_FORWARD:
+            entries = conversation.entries(start, newest)
+        else:
+            entries = conversation.entries(0, start - 1 if start else newest, reverse=True)
+
+        def size_with_reactions(entry: history_rows.Entry) -> int:
+            lookups, seen[entry.revision] = reactions.lookups, reactions.add_to(conversations.shown(entry))
+            return seen[entry.revision].ByteSize() + _LOOKUP_BYTES * (reactions.lookups - lookups)
+
+        seen: dict[int, history_pb2.HistoryEntry] = {}
+        found, token = page.take(
+            entries,
+            header.revision,
+            size_of=size_with_reactions if reactions.last_change else lambda entry: len(entry.message),
+            last_of=lambda entry: entry.revision.to_bytes(_REVISION_BYTES),
+        )
+        response = history_pb2.ListHistoryResponse(header=header, next_page_token=token)
+        for entry in found:
+            if seen:
+                response.entries.append(seen[entry.revision])
+            else:
+                conversations.show(entry, response.entries.add())
+        return response
+
+    async def ListReactions(
+        self, request: history_pb2.ListReactionsRequest, _context: Context
+    ) -> history_pb2.ListReactionsResponse:
+        check_fields(request)
+        names = request.user_id, request.peer_id, request.group_id
+        page = Page(request, "ListReactions", *names, str(request.revision))
+        await self._await_few_previews(request.user_id)
+        await self._fresh(request.consistency, request.min_revision, page.revision)
+        return await self._read(partial(self._reactions, request, page, self._previewing(request.user_id)))
+
+    def _reactions(
+        self,
+        request: history_pb2.ListReactionsRequest,
+        page: Page,
+        previewed: _Previewing,
+        state: StateReader,
+    ) -> history_pb2.ListReactionsResponse:
+        user_id, group_id, revision = request.user_id, request.group_id, request.revision
+        user_of(state, user_id)
+        state = previewed(state)
+        place = history_rows.view_of(user_id, request.peer_id, group_id)
+        reactions, conversation = reaction_reads.Viewer(state, place), conversations.find(state, place)
+        if not reactions.is_participant:
+            is_known = state.get(keys.group_key(group_id)) is not None
+            raise RequestError.of(Reason.NOT_MEMBER if is_known else Reason.GROUP_NOT_FOUND)
+        entry = None if conversation is None else next(conversation.entries(revision - 1, revision), None)
+        if entry is None or entry.kind != history_rows.MESSAGE:
+            raise RequestError.of(Reason.MESSAGE_NOT_FOUND)
+        response = history_pb2.ListReactionsResponse(header=self._header())
+        found, response.next_page_token = page.take(
+            reactions.users(revision, page.after_id),
+            response.header.revision,
+            size_of=lambda _: 0,
+            last_of=lambda each: each[0],
+        )
+        for reactor_id, value in found:
+            response.reactions.add(user_id=reactor_id, value=value)
+        return response
+
+
+def _find(
+    state: StateReader, place: history_rows.Place, unavailable: Set[int]
+) -> tuple[conversations.Conversation | None, bool]:
+    """Returns a conversation, and whether its log is unavailable. It then has what the view records."""
+    if not unavailable or shards.of_row(place.log().thread()) not in unavailable:
+        return conversations.find(state, place), False
+    view = history_rows.decode_thread(state.get(place.thread()) or b"")
+    conversation = conversations.Conversation(state, place, view, place.log(), history_rows.Thread())
+    return conversation if view.last_revision > view.cleared_revision else None, True
+
+
+def _add_unread(
+    user_id: str, previewed: _Previewing, before: _Sum | None, state: StateReader, unavailable: Set[int]
+) -> _Sum:
+    """Returns an unread total after its next step."""
+    user_of(state, user_id)
+    state = history_reads.Metered(previewed(state))
+    if before is None:
+        stored, uncounted = unread.find(state, keys.user_key(user_id))
+        before = _Sum(stored, False, uncounted, history_rows.GROUP)
+    count, is_approximate, uncounted, first = before
+    for place, view in conversations.without_stored_counts(state, user_id, first, uncounted):
+        if state.is_exhausted():
+            return _Sum(count, is_approximate, uncounted, place.name)
+        if view.last_number > view.seen_number:
+            conversation, is_unavailable = _find(state, place, unavailable)
+            count += 0 if conversation is None else conversation.unread_count()
+            is_approximate |= is_unavailable
+    return _Sum(count, is_approximate, uncounted, b"")

@@ -1,0 +1,395 @@
+"""One page of HistoryService.Synchronize.
+
+Two indexes name the changed conversations: the conversation list those with new entries, and the `journal`
+all others. A pass returns each conversation at its latest position in either, with everything that changed
+since the previous pass. One that changes again moves ahead of the pass, so pages need no common revision.
+
+A device that has to reload can ask for a snapshot, a pass over all conversations (`sync_snapshot`). A pass
+can end with the entries whose reactions have changed (`sync_reactions`).
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Set
+from dataclasses import dataclass, field
+from heapq import merge
+from itertools import chain, islice
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import CURSOR_AGE_MS_MAX, SYNCHRONIZED_ENTRIES_MAX
+from kvraft.api.reasons import Reason
+from kvraft.api.shards import shard_of
+from kvraft.machine.users.core import conversation_rows, group_rows, journal, keys, placement, previews
+from kvraft.machine.users.history import conversations, history_rows, reaction_reads
+from kvraft.machine.users.history.conversations import Conversation
+from kvraft.machine.users.history.history_rows import Entry, Place
+from kvraft.rpc.core.pages import PAGE_BYTES_MAX
+from kvraft.rpc.users.history import history_reads, sync_cursor, sync_reactions, sync_snapshot
+from kvraft.rpc.users.history.sync_cursor import Cursor, Position, Stage
+from kvraft.rpc.users.history.sync_reactions import Records
+from kvraft.rpc.users.user_service import user_of
+from kvraft.storage.interfaces import StateReader
+from kvraft.v1.group_pb2 import GroupRole
+from kvraft.v1.history_pb2 import (
+    ConversationChange,
+    GroupSummary,
+    HistoryEntry,
+    ReadMarker,
+    SynchronizeResponse,
+)
+
+_ENTRY_BYTES_MAX = 1 << 20
+"""Of one conversation."""
+_RECENT_ENTRIES_MAX = 1_000
+"""Examined to find where the changes of a conversation begin."""
+
+
+@dataclass
+class Query:
+    """A validated request, and what the runs of its read share."""
+
+    user_id: str
+    cursor: Cursor | None
+    page_size: int
+    start: Position
+    """Of the user's cell before any other cell was read. The rows of a group can be older than the user's
+    own, so the cursor must not advance beyond it."""
+    time_ms: int
+    wants_snapshot: bool = False
+    wants_reactions: bool = False
+    stored_rows: history_reads.OwnRows = field(init=False)
+    previewed_rows: history_reads.OwnRows = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.stored_rows = history_reads.OwnRows(self.user_id)
+        self.previewed_rows = history_reads.OwnRows(self.user_id)
+
+
+class _Page:
+    """A response while it is filled."""
+
+    def __init__(self, query: Query, cursor: Cursor, state: StateReader, unavailable: Set[int]) -> None:
+        self.response, self.cursor, self.state = SynchronizeResponse(), cursor, history_reads.Metered(state)
+        self._query, self._unavailable, self._size_bytes = query, unavailable, 0
+
+    def has_room(self) -> bool:
+        """Returns whether another conversation may be read. Otherwise the page gets a successor."""
+        is_full = len(self.response.changes) == self._query.page_size
+        self.response.has_more = is_full or self.state.is_exhausted()
+        return not self.response.has_more
+
+    def add(self, change: ConversationChange) -> bool:
+        """Adds a change, or defers it if its cell is unavailable. Returns False if it needs the next page."""
+        group_id = change.group_id
+        self.state.count_entries(len(change.entries) + len(change.updated_entries))
+        if group_id and not _add_group(self.state, self._query.user_id, change, self._unavailable):
+            self.omit(group_id)
+        elif self.response.changes and self._size_bytes + change.ByteSize() > PAGE_BYTES_MAX:
+            self.response.has_more = True
+            return False
+        if not group_id or shard_of(group_id) not in self._unavailable:
+            self.response.changes.append(change)
+            self._size_bytes += change.ByteSize()
+        return True
+
+    def omit(self, group_id: str) -> None:
+        """Defers the groups of a shard to a later pass."""
+        self.cursor = self.cursor._replace(omitted=self.cursor.omitted | 1 << shard_of(group_id))
+
+    def update(self, change: ConversationChange, entries: list[HistoryEntry]) -> bool:
+        """Like `add`, for further entries of a change that is on the page."""
+        self._size_bytes += sum(each.ByteSize() for each in entries)
+        self.response.has_more = self._size_bytes > PAGE_BYTES_MAX
+        if not self.response.has_more:
+            sync_reactions.merge(change, entries)
+        return not self.response.has_more
+
+
+def read_page(query: Query, stored: StateReader, unavailable: Set[int]) -> SynchronizeResponse:
+    """Returns the response without its header. Raises RequestError."""
+    user_id, cursor, now = query.user_id, query.cursor, query.start
+    if not placement.is_served(stored, user_id):  # the user's own rows must be of one revision
+        raise RequestError.of(Reason.SHARD_MOVED)
+    floor = _floor(stored, user_id, now)
+    must_reload = cursor is None or not _is_usable(cursor, floor, now)
+    if cursor is None or must_reload:
+        if not query.wants_snapshot:
+            return SynchronizeResponse(cursor=sync_cursor.encode(user_id, Cursor(now)), reload=True)
+        cursor = Cursor(now, stage=Stage.SNAPSHOT)
+    previewed = query.previewed_rows.over(previews.including(stored, user_id, query.time_ms))
+    page = _Page(query, cursor, previewed, unavailable)
+    response, is_overtaken = page.response, False
+    if cursor.stage == Stage.SNAPSHOT:
+        _add_snapshot(page, user_id)
+        response.reload, response.snapshot = must_reload, True
+    else:
+        # A preview has the revision of its arrival, so its record can replace or hide a later one.
+        states = (stored,) if previewed is stored else (query.stored_rows.over(stored), previewed)
+        records = _records(states, user_id, cursor)
+        if cursor.until is None:
+            _add_changes(page, query, sync_reactions.without_own_records(records))
+            if query.wants_reactions and not response.has_more:
+                page.cursor = page.cursor._replace(until=now, after=(0, b""))
+        if page.cursor.until is not None:
+            now = page.cursor.until
+            _add_reactions(page, user_id, records, now, unavailable)
+            is_overtaken = (
+                now != query.start and not response.has_more and _has_changed(page, query, records, now)
+            )
+    cursor, response.incomplete = page.cursor, page.cursor.omitted != 0
+    if not response.has_more:
+        cursor = cursor.after_pass(cursor.since if response.snapshot else now)
+        if response.snapshot and not must_reload:
+            cursor, response.has_more = cursor._replace(stage=Stage.OVERTAKEN), True
+    response.has_more |= is_overtaken
+    response.cursor = sync_cursor.encode(user_id, cursor)
+    return response
+
+
+def _has_changed(page: _Page, query: Query, records: Records, since: Position) -> bool:
+    """Returns whether anything has changed during the pages of reactions, which needs another pass."""
+    return (
+        any(each.revision > since.revision for found in records.values() for each in found)
+        or any(conversations.active_from(page.state, query.user_id, since.revision + 1))
+        or sync_reactions.in_groups_since(page.state, query.user_id, since)
+    )
+
+
+def _floor(state: StateReader, user_id: str, now: Position) -> Position:
+    """Returns the oldest usable position. A restore registers every device again. A cluster that is created
+    again repeats its ID and revisions, so only the time tells it from the earlier one."""
+    devices = user_of(state, user_id).devices
+    created = min(device.create_revision for device in devices)
+    created_ms = min(device.create_time.ToMilliseconds() for device in devices)
+    return Position(
+        max(created, journal.floor_revision(state, user_id)), created_ms if created_ms <= now.clock_ms else 0
+    )
+
+
+def _is_usable(cursor: Cursor, floor: Position, now: Position) -> bool:
+    oldest = cursor.oldest()
+    is_recent = floor.clock_ms <= oldest.clock_ms and now.clock_ms - oldest.clock_ms < CURSOR_AGE_MS_MAX
+    return is_recent and floor.revision <= oldest.revision <= cursor.since.revision <= now.revision
+
+
+def _add_snapshot(page: _Page, user_id: str) -> None:
+    for position, name in sync_snapshot.names(page.state, user_id, page.cursor.after[1]):
+        if not page.has_room():
+            return
+        if name is not None:
+            change, conversation = _summary(page.state, Place(keys.user_key(user_id), name))
+            change.reset_timeline = True
+            if change.conversation.HasField("last_entry"):
+                change.entries.append(change.conversation.last_entry)
+            if conversation is not None and change.peer_id:
+                _add_markers(change, conversation, user_id)
+            if not page.add(change):
+                return
+        page.cursor = page.cursor._replace(after=(0, position))
+
+
+def _records(states: tuple[StateReader, ...], user_id: str, cursor: Cursor) -> Records:
+    records: Records = defaultdict(list)
+    for state in states:
+        for record in journal.after(state, user_id, cursor.oldest().revision):
+            records[record.name].append(record)
+    for name in sync_snapshot.group_names(states[-1], user_id) if cursor.lacks_deferred else ():
+        if cursor.lacks(shard_of(conversation_rows.ids_of(name)[1])):
+            records[name].append(journal.Record(cursor.oldest().revision, name, journal.RESET, 0))
+    return records
+
+
+def _add_changes(page: _Page, query: Query, records: Records) -> None:
+    cursor = page.cursor
+    for revision, name in _changed(page.state, query, cursor, records):
+        if not page.has_room():
+            return
+        group_id = conversation_rows.ids_of(name)[1]
+        since = cursor.of_group(shard_of(group_id)) if group_id else cursor.since
+        is_lacking = bool(group_id) and cursor.lacks(shard_of(group_id))
+        if revision > since.revision or is_lacking:
+            recorded = [each for each in records.get(name, ()) if each.revision > since.revision]
+            if is_lacking or cursor.stage == Stage.OVERTAKEN:
+                recorded.append(journal.Record(revision, name, journal.RESET, 0))
+            if not page.add(_change(page.state, Place(keys.user_key(query.user_id), name), since, recorded)):
+                return
+        if revision <= query.start.revision:
+            page.cursor = page.cursor._replace(after=(revision, name))
+
+
+def _add_reactions(
+    page: _Page, user_id: str, records: Records, until: Position, unavailable: Set[int]
+) -> None:
+    on_page = {conversation_rows.name_of(each.peer_id, each.group_id): each for each in page.response.changes}
+    first = page.cursor.after
+    for log in sync_reactions.logs(page.state, user_id, page.cursor, records):
+        change = on_page.get(log.place.name)
+        if page.state.is_exhausted() and page.cursor.after != first:
+            page.response.has_more = True
+            return
+        if log.group_id and shard_of(log.group_id) in unavailable:
+            page.omit(log.group_id)
+        elif log.has_changed():
+            if change is None and page.response.changes and not page.has_room():
+                return
+            entries, after = log.next_entries()
+            if entries and change is None:
+                if not page.add(sync_reactions.merge(_change(page.state, log.place, until, []), entries)):
+                    return
+            elif change is not None and not page.update(change, entries):
+                return
+            if after is not None:
+                page.cursor, page.response.has_more = page.cursor._replace(after=after), True
+                return
+        page.cursor = page.cursor._replace(after=log.end())
+
+
+def _changed(
+    state: StateReader, query: Query, cursor: Cursor, records: Records
+) -> Iterator[tuple[int, bytes]]:
+    """Yields the latest revision and the name of each changed conversation after `cursor.after`, in order."""
+    recorded = {name: max(found).revision for name, found in records.items()}
+    owner = keys.user_key(query.user_id)
+    first = max(cursor.oldest().revision + (not cursor.lacks_deferred), cursor.after[0])
+    active = conversations.active_from(state, query.user_id, first)
+    for revision, name, is_record in merge(
+        ((revision, name, False) for revision, name in active),
+        sorted((revision, name, True) for name, revision in recorded.items()),
+    ):
+        if (revision, name) <= cursor.after:
+            continue
+        if is_record:
+            view = history_rows.decode_thread(state.get(Place(owner, name).thread()) or b"")
+            # `active` may be from before the view moved beyond the start.
+            is_latest = not revision <= view.listed_revision() <= query.start.revision
+        else:
+            is_latest = revision >= recorded.get(name, 0)
+        if is_latest:
+            yield revision, name
+
+
+def _summary(state: StateReader, place: Place) -> tuple[ConversationChange, Conversation | None]:
+    """Returns a change without entries and markers, and its conversation if that has entries."""
+    user_id, (peer_id, group_id) = keys.owner_of_row(place.owner), conversation_rows.ids_of(place.name)
+    change = ConversationChange(
+        peer_id=peer_id or None,
+        group_id=group_id or None,
+        settings=conversation_rows.find(state, user_id, peer_id, group_id),
+    )
+    conversation = conversations.find(state, place)
+    if conversation is None:
+        change.reset_timeline = True
+    else:
+        change.conversation.CopyFrom(conversation.summary())
+        change.removed_through_revision = conversation.floor_revision()
+    return change, conversation
+
+
+def _change(
+    state: history_reads.Metered, place: Place, since: Position, records: list[journal.Record]
+) -> ConversationChange:
+    (change, conversation), kinds = _summary(state, place), {each.kind for each in records}
+    if conversation is None:
+        return change
+    revised = {each.entry_revision for each in records if each.kind == journal.ENTRY}
+    if journal.RESET in kinds or not _add_changed_entries(change, conversation, since, revised):
+        change.reset_timeline = True
+        change.entries.extend(
+            map(conversations.shown, reversed(_fitting(conversation.entries(reverse=True))[0]))
+        )
+        if journal.RESET not in kinds:
+            appended_after = _appended_after(state, conversation, since)
+            change.unchanged_through_revision = min([appended_after, *(each - 1 for each in revised)])
+    if change.entries or change.updated_entries:
+        reactions = reaction_reads.Viewer(state, place)
+        for entry in chain(change.entries, change.updated_entries) if reactions.last_change else ():
+            reactions.add_to(entry)
+    if change.peer_id or journal.MARKERS in kinds or change.reset_timeline:
+        _add_markers(change, conversation, keys.owner_of_row(place.owner))
+    return change
+
+
+def _add_markers(change: ConversationChange, conversation: Conversation, user_id: str) -> None:
+    markers = (each for each in conversation.markers() if each[0] != user_id)
+    change.read_markers.extend(ReadMarker(user_id=each, read_revision=read) for each, read in markers)
+
+
+def _appended_after(state: history_reads.Metered, conversation: Conversation, since: Position) -> int:
+    """Returns a revision below all entries that have arrived since a position, except for the late ones."""
+    if placement.table(state) is None:
+        return since.revision
+    for entry in islice(conversation.entries(0, since.revision, reverse=True), _RECENT_ENTRIES_MAX):
+        state.count_entries(1)
+        if entry.accept_ms < since.clock_ms - journal.LATE_MS:
+            return entry.revision
+    return 0
+
+
+def _add_changed_entries(
+    change: ConversationChange, conversation: Conversation, since: Position, revised: set[int]
+) -> bool:
+    """Adds the appended and the revised entries, unless they are too many."""
+    # An entry from another cell has that cell's revision, which may be below the cursor.
+    is_sharded = placement.table(conversation.state) is not None
+    first_ms = since.clock_ms - journal.LATE_MS
+    appended: set[int] = set()
+
+    def newest() -> Iterator[Entry]:
+        if conversation.view.listed_revision() <= since.revision:
+            return
+        for entry in conversation.entries(0 if is_sharded else since.revision, reverse=True):
+            if (
+                entry.revision <= since.revision
+                and entry.accept_ms < first_ms
+                and entry.revision not in revised
+            ):
+                return
+            appended.add(entry.revision)
+            yield entry
+
+    def older() -> Iterator[Entry]:
+        for revision in sorted(revised - appended, reverse=True):
+            yield from conversation.entries(revision - 1, revision)
+
+    entries, is_complete = _fitting(chain(newest(), older()))
+    for entry in reversed(entries) if is_complete else ():
+        part = change.entries if entry.revision in appended else change.updated_entries
+        part.append(conversations.shown(entry))
+    return is_complete
+
+
+def _fitting(entries: Iterator[Entry]) -> tuple[list[Entry], bool]:
+    """Returns the first entries that fit into one change, and whether these are all."""
+    found: list[Entry] = []
+    size_bytes = 0
+    for entry in entries:
+        size_bytes += len(entry.message)
+        if len(found) == SYNCHRONIZED_ENTRIES_MAX or size_bytes > _ENTRY_BYTES_MAX:
+            return found, False
+        found.append(entry)
+    return found, True
+
+
+def _add_group(state: StateReader, user_id: str, change: ConversationChange, unavailable: Set[int]) -> bool:
+    """Adds the group for a member, and removes the markers that the user must not see. Returns whether every
+    cell was available."""
+    group = group_rows.find(state, change.group_id)
+    member = group_rows.member(state, change.group_id, user_id)
+    markers: list[ReadMarker] = []
+    lacks_markers = False
+    if group is not None and member is not None:
+        summary = GroupSummary(
+            title=group.title,
+            data=group.data,
+            member_count=group.member_count,
+            mod_revision=group.mod_revision,
+            admins_only=group.admins_only,
+            disappear_after=group.disappear_after if group.HasField("disappear_after") else None,
+            role=GroupRole.Name(member.role),
+        )
+        change.group.CopyFrom(summary)
+        markers, lacks_markers = history_reads.unblocked(user_id, change.read_markers, state, unavailable)
+    del change.read_markers[:]
+    change.read_markers.extend(markers)
+    return not lacks_markers and shard_of(change.group_id) not in unavailable

@@ -1,0 +1,1 @@
+"""Validation of messages (`message_requests`, `receive_requests`), and `message_responses`."""

@@ -1,0 +1,321 @@
+"""Requests of MessageService, checked against their proto. Each check raises RequestError.
+
+What passes is applied on every node, so nothing may be left that a node could stumble over: times, for
+example, are within what a Timestamp can hold.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from kvraft.api.errors import RequestError
+from kvraft.api.limits import DEVICES_MAX, NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, PAYLOAD_BYTES_MAX
+from kvraft.machine import features
+from kvraft.machine.plain import Outgoing, of_send_request
+from kvraft.machine.protowire import Writer, field_size
+from kvraft.rpc.core.rules import check_count, check_request_size, invalid
+from kvraft.rpc.users.messages.receive_requests import SEQS_MAX, seconds
+from kvraft.rpc.validation import feature_level
+from kvraft.rpc.validation.checks import (
+    check_bytes,
+    check_device_id,
+    check_group_id,
+    check_message_id,
+    check_new_id,
+    check_user_id,
+)
+from kvraft.rpc.validation.field_rules import check_fields, validator
+from kvraft.v1 import message_pb2
+
+CONVERSATION_ID_BYTES_MAX = 64
+COLLAPSE_KEY_BYTES_MAX = 64
+DIRECTORY_VERSION_BYTES_MAX = 64
+URI_BYTES_MAX = 2_048
+MIME_TYPE_BYTES_MAX = 128
+FILE_NAME_BYTES_MAX = 255
+_NOT_IN_FILE_NAME = re.compile(r"[/\\\x00-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]")
+"""Includes the directional overrides, which can disguise an extension."""
+SHA256_BYTES = 32
+TTL_S_MIN = 1
+TTL_S_MAX = 366 * 24 * 60 * 60
+BATCH_MESSAGES_MAX = 100
+# From the year 1 to the year 9999, as google.protobuf.Timestamp says.
+_TIMESTAMP_S = range(-62_135_596_800, 253_402_300_800)
+_NANOS = range(1_000_000_000)
+# Asked of every message: the enums themselves would make a list each time.
+_VIEWS = frozenset(message_pb2.SendView.values())
+_CONTENT_TYPES = frozenset(message_pb2.ContentType.values())
+
+
+@validator(message_pb2.SendMessageRequest)
+def check_stored_send(request: message_pb2.SendMessageRequest) -> None:
+    """Checks a SendMessage whose message is stored."""
+    check_send(request)
+    if request.ephemeral:
+        raise invalid("ephemeral", "is supported only by a unary SendMessage call")
+
+
+def check_send(request: message_pb2.SendMessageRequest) -> None:
+    """Checks a SendMessage."""
+    if not request.HasField("message"):
+        raise invalid("message", "is not set")
+    _check_message(request.message)
+    match request.WhichOneof("expiration"):
+        case "ttl":
+            _check_ttl(request.ttl)
+        case "expire_time":
+            _check_timestamp("expire_time", request.expire_time)
+    if request.HasField("deliver_time"):
+        _check_timestamp("deliver_time", request.deliver_time)
+    if request.collapse_key:
+        check_bytes("collapse_key", request.collapse_key, COLLAPSE_KEY_BYTES_MAX)
+    if request.view not in _VIEWS:
+        raise invalid("view", f"has unknown value {request.view}")
+    if request.keep_history or request.copy_to_sender or request.device_payloads:
+        _check_options(request)
+    if request.directory_version:
+        _check_version(request.directory_version)
+    message = request.message
+    if message.reply_to_revision or message.silent or message.scope_group_id or message.system:
+        _check_role(request)
+    if not request.ephemeral:
+        return
+    for field, is_set in (
+        ("deliver_time", request.HasField("deliver_time")),
+        ("collapse_key", bool(request.collapse_key)),
+        ("message.request_receipt", request.message.request_receipt),
+        ("keep_history", request.keep_history),
+        ("copy_to_sender", request.copy_to_sender),
+        ("device_payloads", bool(request.device_payloads)),
+        ("directory_version", bool(request.directory_version)),
+    ):
+        if is_set:
+            raise invalid(field, "must not be set for an ephemeral message")
+
+
+def _check_options(request: message_pb2.SendMessageRequest) -> None:
+    feature_level.require(features.MESSENGER_OPTIONS, "history, sender copies or device payloads")
+    if request.keep_history and request.HasField("deliver_time"):
+        raise invalid("keep_history", "must not be set for a scheduled message")
+    _check_device_payloads(request.device_payloads, request.message.group_id)
+
+
+def _check_version(version: str) -> None:
+    feature_level.require(features.DEVICE_DIRECTORY, "directory_version")
+    check_bytes("directory_version", version, DIRECTORY_VERSION_BYTES_MAX)
+
+
+def _check_role(request: message_pb2.SendMessageRequest) -> None:
+    message = request.message
+    for name in ("reply_to_revision", "silent", "scope_group_id", "system"):
+        if getattr(message, name):
+            feature_level.require(features.MESSAGE_ROLES, f"message.{name}")
+    if message.silent and request.keep_history:
+        raise invalid("keep_history", "must not be set for a silent message")
+    if message.system and not message.group_id:
+        raise invalid("message.system", "needs a group; the sender of a direct message need not be a user")
+    if message.scope_group_id:
+        check_group_id("message.scope_group_id", message.scope_group_id)
+        if message.group_id or not message.silent:
+            raise invalid("message.scope_group_id", "must be set only for a silent message to a user")
+        if request.ephemeral or request.HasField("deliver_time"):
+            raise invalid("message.scope_group_id", "must not be set for an ephemeral or scheduled message")
+
+
+def _check_device_payloads(payloads: Sequence[message_pb2.DevicePayload], group_id: str) -> None:
+    if payloads and group_id:
+        raise invalid("device_payloads", "must not be set for a group message")
+    check_count("device_payloads", payloads, 2 * DEVICES_MAX, least=0)
+    for position, each in enumerate(payloads):
+        check_user_id(f"device_payloads[{position}].user_id", each.user_id)
+        check_device_id(f"device_payloads[{position}].device_id", each.device_id)
+        check_bytes(f"device_payloads[{position}].payload", each.payload, PAYLOAD_BYTES_MAX)
+    if len({(each.user_id, each.device_id) for each in payloads}) < len(payloads):
+        raise invalid("device_payloads", "names a device twice")
+
+
+@validator(message_pb2.EditMessageRequest)
+def check_edit(request: message_pb2.EditMessageRequest) -> None:
+    """Checks an EditMessage."""
+    check_fields(request)
+    check_bytes("payload", request.payload, PAYLOAD_BYTES_MAX)
+    _check_device_payloads(request.device_payloads, request.group_id)
+    if request.directory_version:
+        _check_version(request.directory_version)
+
+
+@validator(message_pb2.DeleteMessageRequest)
+def check_delete(request: message_pb2.DeleteMessageRequest) -> None:
+    """Checks a DeleteMessage."""
+    check_fields(request)
+    if request.actor_id:
+        feature_level.require(features.CONVERSATION_CONTROLS, "actor_id")
+
+
+def is_valid_plain(message: Outgoing) -> bool:
+    """Returns whether a plain send (`kvraft.machine.plain`) passes `check_stored_send`."""
+    try:
+        _check_origin(message.message_id, message.sender_id, message.sender_device_id)
+        check_user_id("message.user_id", message.user_id)
+        _check_content(message.content_type, message.payload)
+        check_bytes("message.conversation_id", message.conversation_id, CONVERSATION_ID_BYTES_MAX)
+        if message.keep_history or message.copy_to_sender:
+            feature_level.require(features.MESSENGER_OPTIONS)
+        if message.reply_to_revision:
+            feature_level.require(features.MESSAGE_ROLES)
+    except RequestError:
+        return False
+    return True
+
+
+def plain_command(request: message_pb2.SendMessageRequest) -> bytes | None:
+    """Returns the encoded `Command` of a valid plain send; None for any other."""
+    message = of_send_request(request)
+    if message is None or not is_valid_plain(message):
+        return None
+    writer = Writer()
+    write_plain_command(writer, message)
+    return writer.take()
+
+
+def write_plain_command(writer: Writer, message: Outgoing) -> None:
+    """Writes the fields of the `Command` of a plain send."""
+    writer.header(14, field_size(30, _request_size(message)))  # user_data
+    writer.header(30, _request_size(message))  # send_message
+    writer.data(1, message.encoded)
+    writer.integer(7, message.view)
+    writer.integer(9, message.keep_history)
+    writer.integer(10, message.copy_to_sender)
+
+
+def plain_command_size(message: Outgoing) -> int:
+    """Returns how many bytes `write_plain_command` writes."""
+    return field_size(14, field_size(30, _request_size(message)))
+
+
+def _request_size(message: Outgoing) -> int:
+    options = (1 if message.view else 0) + message.keep_history + message.copy_to_sender
+    return field_size(1, len(message.encoded)) + 2 * options
+
+
+def _check_message(message: message_pb2.Message) -> None:
+    _check_origin(message.message_id, message.sender_id, message.sender_device_id)
+    match message.WhichOneof("destination"):
+        case "user_id":
+            check_user_id("message.user_id", message.user_id)
+        case "group_id":
+            check_group_id("message.group_id", message.group_id)
+        case _:
+            raise invalid("message.destination", "is not set; set `user_id` or `group_id`")
+    _check_content(message.content_type, message.payload)
+    if message.HasField("media"):
+        _check_media(message.media)
+    if message.conversation_id:
+        check_bytes("message.conversation_id", message.conversation_id, CONVERSATION_ID_BYTES_MAX)
+    if message.HasField("client_time"):
+        _check_timestamp("message.client_time", message.client_time)
+    if message.HasField("event"):
+        raise invalid("message.event", "must not be set; only the server generates events")
+    if message.HasField("receipt"):
+        raise invalid("message.receipt", "must not be set; only the server generates receipts")
+    if message.HasField("edit_time"):
+        raise invalid("message.edit_time", "must not be set; use EditMessage")
+    if message.HasField("disappear_time"):
+        raise invalid("message.disappear_time", "must not be set; set the conversation's disappear_after")
+
+
+def _check_origin(message_id: str, sender_id: str, sender_device_id: str) -> None:
+    check_message_id("message.message_id", message_id)
+    check_new_id("message.message_id", message_id)
+    check_user_id("message.sender_id", sender_id)
+    check_new_id("message.sender_id", sender_id)
+    if sender_device_id:
+        check_device_id("message.sender_device_id", sender_device_id)
+        check_new_id("message.sender_device_id", sender_device_id)
+
+
+def _check_content(kind: int, payload: bytes) -> None:
+    if kind == message_pb2.CONTENT_TYPE_RECEIPT:
+        raise invalid(
+            "message.content_type", "must not be RECEIPT, which is reserved for server-generated receipts"
+        )
+    if kind == message_pb2.CONTENT_TYPE_EVENT:
+        raise invalid(
+            "message.content_type", "must not be EVENT, which is reserved for server-generated events"
+        )
+    if not kind or kind not in _CONTENT_TYPES:
+        raise invalid("message.content_type", f"has unknown value {kind}")
+    check_bytes("message.payload", payload, PAYLOAD_BYTES_MAX)
+
+
+def _check_media(media: message_pb2.MediaRef) -> None:
+    if not media.uri:
+        raise invalid("message.media.uri", "is empty")
+    check_bytes("message.media.uri", media.uri, URI_BYTES_MAX)
+    check_bytes("message.media.mime_type", media.mime_type, MIME_TYPE_BYTES_MAX)
+    if len(media.sha256) not in (0, SHA256_BYTES):
+        raise invalid(
+            "message.media.sha256", f"has {len(media.sha256)} bytes; {SHA256_BYTES} or none are allowed"
+        )
+    if media.file_name:
+        feature_level.require(features.RESUMABLE_UPLOADS, "message.media.file_name")
+        check_file_name("message.media.file_name", media.file_name)
+
+
+def check_file_name(field: str, name: str) -> None:
+    """Checks a name under which a reader may save a file."""
+    check_bytes(field, name, FILE_NAME_BYTES_MAX)
+    if _NOT_IN_FILE_NAME.search(name) or not name.strip(". "):
+        raise invalid(field, "must be a name without a directory or control characters")
+
+
+def _check_ttl(ttl: Duration) -> None:
+    is_between = (TTL_S_MIN, 0) <= (ttl.seconds, ttl.nanos) <= (TTL_S_MAX, 0)
+    if ttl.nanos not in _NANOS or not is_between:
+        raise invalid("ttl", f"is {ttl.seconds:,} s {ttl.nanos:,} ns; 1 s to 366 days are allowed")
+
+
+def _check_timestamp(field: str, time: Timestamp) -> None:
+    if time.seconds not in _TIMESTAMP_S or time.nanos not in _NANOS:
+        raise invalid(field, "is not a valid Timestamp")
+
+
+def check_batch(request: message_pb2.BatchSendMessagesRequest) -> None:
+    """Checks a BatchSendMessages; its messages are checked one by one."""
+    check_count("requests", request.requests, BATCH_MESSAGES_MAX)
+    check_request_size("requests", request)
+
+
+@validator(message_pb2.AcknowledgeMessagesRequest)
+def check_acknowledge(request: message_pb2.AcknowledgeMessagesRequest) -> None:
+    """Checks an AcknowledgeMessages."""
+    check_gathered(request)
+    _check_seqs("seqs", request.seqs)
+    _check_seqs("nacks", [nack.seq for nack in request.nacks])
+
+
+def check_gathered(request: message_pb2.AcknowledgeMessagesRequest) -> None:
+    """Checks what a node has gathered from a receiver: as many as its window lets."""
+    check_fields(request)
+    for position, nack in enumerate(request.nacks):
+        seconds(f"nacks[{position}].delay", nack.delay, NACK_DELAY_S_MAX)
+        check_bytes(f"nacks[{position}].reason", nack.reason, NACK_REASON_BYTES_MAX)
+
+
+@validator(message_pb2.RedriveDeadLettersRequest, message_pb2.DeleteDeadLettersRequest)
+def check_dead_letters(
+    request: message_pb2.RedriveDeadLettersRequest | message_pb2.DeleteDeadLettersRequest,
+) -> None:
+    """Checks a RedriveDeadLetters or a DeleteDeadLetters."""
+    check_fields(request)
+    _check_seqs("seqs", request.seqs)
+
+
+def _check_seqs(field: str, seqs: Sequence[int]) -> None:
+    check_count(field, seqs, SEQS_MAX, least=0)
+    if 0 in seqs:
+        raise invalid(f"{field}[{list(seqs).index(0)}]", "is 0; sequence numbers start at 1")

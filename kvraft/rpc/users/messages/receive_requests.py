@@ -1,0 +1,72 @@
+"""What receivers ask for, checked. Each raises RequestError, which names the field."""
+
+from __future__ import annotations
+
+from google.protobuf.duration_pb2 import Duration
+
+from kvraft.api.limits import NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, WINDOW_BYTES_MAX, WINDOW_MESSAGES_MAX
+from kvraft.node.deliveries.attachment import AttachOrder, Nack
+from kvraft.node.serving import Serving
+from kvraft.rpc.core.rules import check_count, check_most, invalid
+from kvraft.rpc.validation import feature_level
+from kvraft.rpc.validation.checks import check_bytes, check_device_id, check_user_id
+from kvraft.v1 import admin_pb2, message_pb2
+
+WINDOW_MESSAGES_DEFAULT = 100
+SEQS_MAX = 1_000
+PULL_MESSAGES_MAX = 256
+PULL_MESSAGES_DEFAULT = 50
+PULL_WAIT_S_MAX = 60
+
+
+def attach_order(node: Serving, attach: message_pb2.ReceiveCommand.Attach) -> AttachOrder:
+    """Returns what is to be attached."""
+    check_user_id("attach.user_id", attach.user_id)
+    check_device_id("attach.device_id", attach.device_id)
+    check_most("attach.window_messages", attach.window_messages, WINDOW_MESSAGES_MAX)
+    check_most("attach.window_bytes", attach.window_bytes, WINDOW_BYTES_MAX)
+    return AttachOrder(
+        attachment_id=attach.attachment_id,
+        user_id=attach.user_id,
+        device_id=attach.device_id,
+        epoch=attach.epoch,
+        window_messages=attach.window_messages or WINDOW_MESSAGES_DEFAULT,
+        window_bytes=attach.window_bytes or WINDOW_BYTES_MAX,
+        fail_on_disconnect=attach.fail_on_disconnect
+        or feature_level.lifetime_policy(node) == admin_pb2.LIFETIME_POLICY_LEGACY,
+        fail_on_detach=attach.fail_on_disconnect,
+        wants_reactions=attach.reaction_events,
+        wants_silent=attach.silent_messages,
+    )
+
+
+def checked_acknowledgement(
+    acknowledge: message_pb2.ReceiveCommand.Acknowledge,
+) -> tuple[list[int], list[Nack]]:
+    """Returns the individually acknowledged sequence numbers and the rejected messages."""
+    seqs, nacks = acknowledge.seqs[:], acknowledge.nacks[:]
+    if not seqs and not nacks:
+        return [], []
+    check_count("acknowledge.seqs", seqs, SEQS_MAX, least=0)
+    check_count("acknowledge.nacks", nacks, SEQS_MAX, least=0)
+    for position, nack in enumerate(nacks):
+        field = f"acknowledge.nacks[{position}]"
+        seconds(f"{field}.delay", nack.delay, NACK_DELAY_S_MAX)
+        check_bytes(f"{field}.reason", nack.reason, NACK_REASON_BYTES_MAX)
+    return seqs, [Nack(nack.seq, nack.delay.ToMilliseconds(), nack.reason) for nack in nacks]
+
+
+def pull_size(request: message_pb2.PullMessagesRequest) -> int:
+    """Returns how many messages are wanted."""
+    check_user_id("user_id", request.user_id)
+    check_device_id("device_id", request.device_id)
+    check_most("max_messages", request.max_messages, PULL_MESSAGES_MAX)
+    return request.max_messages or PULL_MESSAGES_DEFAULT
+
+
+def seconds(field: str, duration: Duration, seconds_max: int) -> float:
+    """Returns a time span from 0 to `seconds_max`."""
+    found = duration.seconds + duration.nanos / 1e9
+    if not 0 <= found <= seconds_max:
+        raise invalid(field, f"is {found:,} s; 0 to {seconds_max:,} are allowed")
+    return found

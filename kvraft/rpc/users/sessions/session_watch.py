@@ -1,0 +1,152 @@
+"""WatchSessions: what happens to the sessions of some users, or of a lease, in the order of the revisions.
+
+A call is one watch of the node's `WatchHub`, over a range of rows for each user, and ends with it.
+What the hub queues becomes responses here, when the call can take them (`kvraft.rpc.core.watch_responses`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import aclosing
+
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.machine.users.accounts import sessions
+from kvraft.machine.users.core import placement
+from kvraft.machine.users.core.space import SessionEnd
+from kvraft.node.serving import Serving
+from kvraft.node.watches.watching import Canceled, Created, Delivery, Events, Progress, WatchOrder
+from kvraft.rpc.admission.sending import send
+from kvraft.rpc.core.context import Context
+from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.core.watch_responses import PROGRESS_INTERVAL_S, deliveries, pages
+from kvraft.rpc.users.sessions.session_requests import watched_rows
+from kvraft.storage.interfaces import Change
+from kvraft.v1 import session_pb2
+
+Kind = session_pb2.SessionEvent.Kind
+
+_KINDS: dict[SessionEnd, Kind] = {
+    SessionEnd.CLOSED: session_pb2.SessionEvent.KIND_CLOSED,
+    SessionEnd.REMOVED: session_pb2.SessionEvent.KIND_CLOSED,
+    SessionEnd.REVOKED: session_pb2.SessionEvent.KIND_REVOKED,
+    SessionEnd.EXPIRED: session_pb2.SessionEvent.KIND_EXPIRED,
+}
+
+
+class SessionWatch:
+    """Serves the watches of one node."""
+
+    def __init__(
+        self,
+        node: Serving,
+        headers: ResponseHeaders,
+        *,
+        reader_timeout_s: float,
+        progress_interval_s: float = PROGRESS_INTERVAL_S,
+    ) -> None:
+        """A caller that takes nothing for `reader_timeout_s` is refused the rest."""
+        self._node = node
+        self._headers = headers
+        self._reader_timeout_s = reader_timeout_s
+        self._progress_interval_s = progress_interval_s
+
+    async def serve(self, request: session_pb2.WatchSessionsRequest, context: Context) -> None:
+        """Serves a watch until the caller is gone. Raises RequestError, also when the node stops."""
+        bounds, *more_bounds = watched_rows(request)
+        hub = self._node.watches
+        first_revision = request.from_revision or self._node.revision + 1
+        ready = asyncio.Event()
+        stream = hub.open_stream(ready.set)
+        taken = deliveries(
+            hub, stream, ready, progress_interval_s=self._progress_interval_s, is_over=lambda: False
+        )
+        try:
+            stream.create(
+                WatchOrder(
+                    watch_id=1,
+                    bounds=bounds,
+                    more_bounds=tuple(more_bounds),
+                    start_revision=request.from_revision,
+                    progress=True,
+                )
+            )
+            async with aclosing(taken):
+                async for delivery in taken:
+                    self._check_complete(first_revision)
+                    for response in self._responses(delivery, request.from_revision):
+                        await self._send(context, response)
+        finally:
+            stream.close()
+
+    def _check_complete(self, first_revision: int) -> None:
+        """A cell that was restored alone has lost sessions without an event, so watchers must list again."""
+        if first_revision <= (incarnation := placement.latest_incarnation(self._node.state)):
+            message = "a cell has been restored, and the events before that are incomplete"
+            raise RequestError.of(
+                Reason.COMPACTED, message, metadata={"oldest_revision": str(incarnation + 1)}
+            )
+
+    async def _send(self, context: Context, response: session_pb2.WatchSessionsResponse) -> None:
+        try:
+            await send(context, response, self._reader_timeout_s)
+        except RequestError as error:
+            if error.reason is not Reason.SLOW_READER:
+                raise
+            waited = f"the client did not read the stream for {self._reader_timeout_s:.0f} s"
+            raise RequestError.of(Reason.SLOW_CONSUMER, waited) from None
+
+    def _responses(
+        self, delivery: Delivery, from_revision: int
+    ) -> Iterator[session_pb2.WatchSessionsResponse]:
+        match delivery:
+            case Created(revision=revision):
+                before = from_revision - 1 if from_revision else revision
+                yield session_pb2.WatchSessionsResponse(header=self._headers.at(before))
+            case Progress(revision=revision):
+                yield session_pb2.WatchSessionsResponse(header=self._headers.at(revision))
+            case Canceled():
+                raise _error_of(delivery)
+            case Events(revisions=revisions):
+                for revision, is_fragment, events in pages(revisions, _event):
+                    yield session_pb2.WatchSessionsResponse(
+                        header=self._headers.at(revision), events=events, fragment=is_fragment
+                    )
+
+
+def _error_of(canceled: Canceled) -> RequestError:
+    match canceled.reason:
+        case Reason.COMPACTED:
+            return RequestError.of(
+                Reason.COMPACTED,
+                f"this node retains history only from revision {canceled.oldest_revision}",
+                metadata={"oldest_revision": str(canceled.oldest_revision)},
+            )
+        case Reason.SHUTTING_DOWN:
+            return errors.shutting_down()
+        case _:
+            # Too many watches: nothing else ends one that its caller has not given up.
+            return errors.overloaded(canceled.message)
+
+
+def _event(revision: int, change: Change) -> tuple[session_pb2.SessionEvent, int]:
+    """`kvraft.machine.users.accounts.sessions` says what the rows are."""
+    _, row, previous = change
+    assert row is not None, "the end of a session was recorded without a reason"
+    event = session_pb2.SessionEvent(revision=revision)
+    before = None if previous is None else session_pb2.Session.FromString(previous)
+    ended = sessions.end_of_row(row)
+    if ended is not None:
+        event.kind = _KINDS[ended]
+        if before is not None:
+            event.session.CopyFrom(before)
+    else:
+        event.session.ParseFromString(row)
+        if before is None:
+            event.kind = session_pb2.SessionEvent.KIND_OPENED
+        else:
+            event.kind = session_pb2.SessionEvent.KIND_REPLACED
+            event.replaced_epoch = before.epoch
+    return event, len(row) + len(previous or b"")

@@ -1,0 +1,52 @@
+"""Rules for requests that edit something: which fields, which state of it, and the values of fields. Each
+raises RequestError, which names the field."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.field_mask_pb2 import FieldMask
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from kvraft.rpc.core.rules import invalid
+from kvraft.rpc.validation.checks import check_bytes
+
+ETAG_BYTES_MAX = 20
+"""Of a decimal number of 64 bits."""
+_YEAR_1_S, _YEAR_10000_S = -62_135_596_800, 253_402_300_800
+"""What google.protobuf.Timestamp can say."""
+
+
+def check_etag(field: str, etag: str) -> None:
+    """Checks an etag, which may be empty."""
+    check_bytes(field, etag, ETAG_BYTES_MAX)
+
+
+def check_mask(field: str, mask: FieldMask, fields: Sequence[str]) -> None:
+    """Checks a mask of these fields, which may be empty."""
+    for path in mask.paths:
+        if path not in fields:
+            raise invalid(field, f"contains {path[:100]!r}; the updatable fields are {', '.join(fields)}")
+
+
+def check_different(field: str, ids: Sequence[str | int]) -> None:
+    """Checks that nothing is twice in a list."""
+    if len(set(ids)) < len(ids):
+        raise invalid(field, "contains a duplicate")
+
+
+def check_duration(field: str, duration: Duration, least_s: int, most_s: int) -> None:
+    """Checks that a duration is valid and within these bounds."""
+    is_within = (least_s, 0) <= (duration.seconds, duration.nanos) <= (most_s, 0)
+    if not is_within or not 0 <= duration.nanos < 1_000_000_000:
+        given = (
+            f"{duration.seconds:,} s {duration.nanos:,} ns" if duration.nanos else f"{duration.seconds:,} s"
+        )
+        raise invalid(field, f"is {given}; {least_s} to {most_s:,} s are allowed")
+
+
+def check_timestamp(field: str, timestamp: Timestamp) -> None:
+    """Checks a time by the rules of its type."""
+    if not (_YEAR_1_S <= timestamp.seconds < _YEAR_10000_S and 0 <= timestamp.nanos < 1_000_000_000):
+        raise invalid(field, "must be a time between the years 1 and 9999")

@@ -1,0 +1,354 @@
+"""The settings of issuers: whose user a token names, and which logins a revocation covers."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from datetime import timedelta
+from typing import Any
+
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from jwt.algorithms import ECAlgorithm, RSAAlgorithm
+from structlog.testing import capture_logs
+
+from kvraft.client import FailedPrecondition, SyncClient, user_id_of
+from kvraft.commands.init.secrets import generate
+from kvraft.machine import features
+from kvraft.machine.new_beginning import begin_anew
+from kvraft.rpc.auth import token_clock
+from kvraft.rpc.auth.auth_alarms import AuthAlarms
+from kvraft.server import initial_auth
+from kvraft.v1 import auth_pb2, cluster_pb2, session_pb2
+from tests.cli.served import serving
+from tests.cli.test_repeated_options import JWKS
+from tests.unit.rpc.auth.test_end_users import ISSUER, NOW_S, jwk, signed
+from tests.unit.rpc.secured_port import ISSUER_SETTINGS, SecuredPort, secured_port
+
+PARTNER = "https://partner.example.org"
+DIGEST = "~635361c48bb9eab14198e76ea8ab7f1a"
+"""From `printf 'a%.0s' {1..65} | sha256sum`."""
+
+
+@pytest.fixture(autouse=True)
+def clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(token_clock, "wall_clock_ms", lambda: NOW_S * 1_000)
+
+
+async def register(
+    port: SecuredPort, name: str = PARTNER, *, as_released: bool = False, **settings: Any
+) -> str:
+    """Returns the reason of a refusal, or ""."""
+    issuer = {**ISSUER_SETTINGS, "name": name, **settings}
+    request = auth_pb2.UpdateIssuerRequest(issuer=issuer, secure_defaults=not as_released)
+    return str(getattr(await port.ask("admin", request), "reason", ""))
+
+
+async def user_of(port: SecuredPort, **claims: Any) -> str:
+    return str((await port.ask(signed(**claims), auth_pb2.WhoAmIRequest())).user_id)
+
+
+async def refusal(port: SecuredPort, token: str, user_id: str = "ann") -> str:
+    return str(getattr(await port.ask(token, session_pb2.ListDevicesRequest(user_id=user_id)), "reason", ""))
+
+
+def overlaps(port: SecuredPort) -> list[str]:
+    found = AuthAlarms(port.node, port.port.authority).find()
+    return [each.message for each in found if each.kind == cluster_pb2.ALARM_KIND_ISSUERS_OVERLAP]
+
+
+def test_a_second_issuer_needs_a_choice() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            assert await register(port) == "ISSUER_CONFLICT"
+            assert await register(port, subject_claim="email") == "ISSUER_CONFLICT"
+            assert await refusal(port, signed(iss=PARTNER)) == "CREDENTIALS_INVALID"
+            assert await register(port, shared_users=True) == ""
+            assert (await refusal(port, signed(iss=PARTNER)), overlaps(port)) == ("", [])
+            assert await register(port, "third", as_released=True) == "ISSUER_CONFLICT"
+
+    asyncio.run(story())
+
+
+def test_a_prefix_separates_users_in_both_directions() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            posing = signed(sub="partner:ann")
+            assert await refusal(port, posing, "partner:ann") != "CREDENTIALS_INVALID"  # it is now cached
+            assert await register(port, user_id_prefix="partner:") == ""
+            assert (await user_of(port), await user_of(port, iss=PARTNER)) == ("ann", "partner:ann")
+            assert await refusal(port, signed(iss=PARTNER)) == "FORBIDDEN"
+            assert await refusal(port, posing, "partner:ann") == "CREDENTIALS_INVALID"
+
+            assert (
+                await register(port, "eu", user_id_prefix="partner:", as_released=True) == "ISSUER_CONFLICT"
+            )
+            assert await register(port, "eu", user_id_prefix="partner:eu:") == ""
+            assert await user_of(port, iss="eu") == "partner:eu:ann"
+            nested = signed(iss=PARTNER, sub="eu:ann")
+            assert await refusal(port, nested, "partner:eu:ann") == "CREDENTIALS_INVALID"
+            assert await register(port, "short", user_id_prefix="a") == "INVALID_ARGUMENT"
+            assert overlaps(port) == []
+
+    asyncio.run(story())
+
+
+def test_a_key_rotation_cannot_change_user_ids() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            settings: dict[str, Any] = {"user_id_prefix": "partner:", "subject_claim": "uid"}
+            assert await register(port, **settings) == ""
+            for forgotten in settings:
+                assert (
+                    await register(port, as_released=True, **settings | {forgotten: ""}) == "ISSUER_CONFLICT"
+                )
+            assert await register(port, operations_per_second=50, **settings) == ""
+            assert await user_of(port, iss=PARTNER, uid=1042) == "partner:1042"
+            assert await refusal(port, signed(iss=PARTNER)) == "CREDENTIALS_INVALID"
+
+    asyncio.run(story())
+
+
+def test_the_issuers_of_a_released_program_keep_working_with_an_alarm() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            assert await register(port, as_released=True) == ""
+            assert await register(port, operations_per_second=50) == ""
+            assert await refusal(port, signed(iss=PARTNER)) == ""
+            (message,) = overlaps(port)
+            assert f"{ISSUER}, {PARTNER}" in message
+            assert await register(port, shared_users=True) == ""
+            assert overlaps(port) == []
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("as_released", [True, False])
+def test_a_script_rotates_the_keys_of_two_issuers_through_an_upgrade(as_released: bool) -> None:
+    async def rotate(port: SecuredPort) -> None:
+        key = ec.generate_private_key(ec.SECP256R1())
+        jwks = json.dumps({"keys": [jwk(ECAlgorithm.to_jwk(key.public_key()))]})
+        for name in (ISSUER, PARTNER):
+            assert await register(port, name, as_released=as_released, jwks=jwks) == ""
+            assert await refusal(port, signed(key=key, iss=name)) == ""
+
+    async def story() -> None:
+        async with secured_port() as port:
+            port.node.told.feature_level = 3
+            port.node.do(update_issuer={"issuer": {**ISSUER_SETTINGS, "name": PARTNER}})
+            await rotate(port)
+            with capture_logs() as logged:  # an alarm would fail the checks of a rolling upgrade
+                assert overlaps(port) == []
+            assert [each["issuers"] for each in logged] == [[ISSUER, PARTNER]]
+            port.node.told.feature_level = 4
+            await rotate(port)
+            assert len(overlaps(port)) == 1
+            assert await register(port, shared_users=True) == ""
+            await rotate(port)
+            assert overlaps(port) == []
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(
+    ("subject", "user_id"),
+    [("a" * 64, "a" * 64), ("a" * 65, DIGEST), ("auth0|zoë@example.org/1", "auth0|zoë@example.org/1")],
+)
+def test_only_a_long_subject_is_replaced(subject: str, user_id: str) -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            assert await user_of(port, sub=subject) == user_id_of(subject) == user_id
+
+    asyncio.run(story())
+
+
+def test_different_subjects_are_different_users() -> None:
+    subjects = ["a" * 65, DIGEST, "a" * 254 + "b", "a" * 255, "é" * 127, "a" * 64]
+    for prefix in ("", "p" * 23 + ":"):
+        user_ids = {user_id_of(each, prefix) for each in subjects}
+        assert len(user_ids) == len(subjects)
+        assert all(each.startswith(prefix) and len(each.encode()) <= 64 for each in user_ids)
+
+
+@pytest.mark.parametrize("prefix", ["~", "partner:~"])
+def test_a_prefix_cannot_take_over_the_users_with_long_subjects(prefix: str) -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            assert await register(port, user_id_prefix=prefix) == "INVALID_ARGUMENT"
+
+    asyncio.run(story())
+
+
+def test_an_initial_auth_file_is_checked_before_it_is_applied() -> None:
+    document = generate(timedelta(days=1), {**ISSUER_SETTINGS, "user_id_prefix": "own:"}).initial_auth
+    document["issuers"].append({**ISSUER_SETTINGS, "name": PARTNER, "user_id_prefix": "own:"})
+    with pytest.raises(ValueError, match="would give access to the users of the issuer"):
+        initial_auth.commands_of(document)
+    document["issuers"][1]["shared_users"] = True
+    assert initial_auth.commands_of(document)
+
+
+def test_kvctl_explains_the_choice() -> None:
+    with serving() as served:
+        served.node.node.told.feature_level = features.LATEST
+        assert served.run("issuer", "set", "own", str(JWKS), "--audience=chat").exit_code == 0
+        second = ("issuer", "set", "partner", str(JWKS), "--audience=chat")
+        refused = served.run(*second)
+        assert (refused.exit_code, "its own user ID prefix" in refused.stderr) == (1, True)
+        assert served.run(*second, "--user-id-prefix=partner:").exit_code == 0
+        printed = served.run("issuer", "user-id", "partner", "a" * 65, "-o", "json").stdout
+    assert json.loads(printed) == {"user_id": f"partner:{DIGEST}"}
+
+
+def test_the_library_does_not_send_a_prefix_that_a_released_node_would_ignore() -> None:
+    with serving() as served, SyncClient(served.node.endpoints) as client:
+        served.node.node.told.feature_level = 3
+        with pytest.raises(FailedPrecondition, match="feature level 4"):
+            client.auth.update_issuer("partner", JWKS.read_text(), audience="chat", user_id_prefix="partner:")
+        assert not client.auth.get().issuers
+
+
+def issued(port: SecuredPort, **claims: Any) -> str:
+    now_s = port.node.wall_ms // 1_000
+    return signed(iss=PARTNER, iat=now_s, exp=now_s + 60, **claims)
+
+
+def wait(port: SecuredPort, seconds: int) -> None:
+    port.node.wall_ms += seconds * 1_000
+    port.node.do(register_device={"user_id": "other", "device_id": "phone"})
+
+
+@pytest.mark.parametrize(
+    "logout",
+    [
+        {"revoke_sessions": {"user_id": "ann"}},
+        {"revoke_sessions": {"user_id": "ann", "device_id": "phone"}},
+        {"remove_device": {"user_id": "ann", "device_id": "phone"}},
+        {"erase_user": {"user_id": "ann"}},
+    ],
+)
+def test_a_refreshed_token_stays_out_and_a_new_login_works(logout: dict[str, Any]) -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            assert await register(port, shared_users=True, login_time_claim="auth_time") == ""
+            assert await register(port, shared_users=True, as_released=True) == ""  # a key rotation
+            port.node.do(**logout)
+            wait(port, 1)
+            port.node.do(register_device={"user_id": "ann", "device_id": "phone"})
+            assert await refusal(port, issued(port, dev="phone", auth_time=NOW_S)) == "SESSION_REVOKED"
+            assert await refusal(port, issued(port, dev="phone", auth_time=NOW_S + 1)) == ""
+            assert await refusal(port, issued(port, dev="phone")) == ""
+            assert await refusal(port, issued(port, auth_time="yesterday")) == "CREDENTIALS_INVALID"
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(("as_released", "claim"), [(True, ""), (False, ""), (False, "iat")])
+def test_an_issuer_of_a_released_program_is_judged_by_iat(as_released: bool, claim: str) -> None:
+    """The manual of 0.4.0 promises that a token issued after a revocation is valid."""
+
+    async def story() -> None:
+        async with secured_port() as port:
+            assert (
+                await register(port, as_released=as_released, shared_users=True, login_time_claim=claim) == ""
+            )
+            assert await register(port, shared_users=True) == ""
+            port.node.do(revoke_sessions={"user_id": "ann"})
+            wait(port, 1)
+            assert await refusal(port, issued(port, auth_time=NOW_S)) == ""
+            assert await register(port, shared_users=True, login_time_claim="auth_time") == ""
+            assert await refusal(port, issued(port, auth_time=NOW_S)) == "SESSION_REVOKED"
+
+    asyncio.run(story())
+
+
+def test_a_refresh_is_enough_after_a_restore() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            assert await register(port, shared_users=True, login_time_claim="auth_time") == ""
+            before = issued(port, auth_time=NOW_S - 100)
+            begin_anew(port.node.state, port.node.revision, port.node.wall_ms)
+            wait(port, 1)
+            assert await refusal(port, before) == "CREDENTIALS_INVALID"
+            assert await refusal(port, issued(port, auth_time=NOW_S - 100)) == ""
+
+    asyncio.run(story())
+
+
+UUID = "123e4567-e89b-12d3-a456-426614174000"
+PROVIDERS: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
+    "https://tenant.auth0.com/": (
+        {"audience": "https://api"},
+        {"sub": "samlp|corp|" + "x" * 55, "aud": ["https://api", "https://userinfo"], "exp": NOW_S + 86_400},
+    ),
+    "https://securetoken.google.com/app": (
+        {"audience": "app", "login_time_claim": "auth_time"},
+        {"sub": "Kx3" * 9, "aud": "app", "auth_time": NOW_S - 9, "firebase": {"sign_in_provider": "phone"}},
+    ),
+    "https://cognito-idp.eu-west-1.amazonaws.com/eu-west-1_pool": (
+        {"audience": "app", "audience_claim": "client_id", "login_time_claim": "auth_time"},
+        {"sub": UUID, "aud": None, "client_id": "app", "token_use": "access", "auth_time": NOW_S - 9},
+    ),
+    "https://app.supabase.co/auth/v1": (
+        {"audience": "authenticated", "login_time_claim": "amr"},
+        {
+            "sub": UUID,
+            "aud": "authenticated",
+            "amr": [
+                {"method": "totp", "timestamp": NOW_S + 1},
+                {"method": "password", "timestamp": NOW_S - 9},
+            ],
+        },
+    ),
+    "https://clerk.example.org": (
+        {"audience": "https://example.org", "audience_claim": "azp"},
+        {"sub": "user_2ab", "aud": None, "azp": "https://example.org", "nbf": NOW_S - 10, "exp": NOW_S + 60},
+    ),
+}
+"""The settings of each recipe in the manual, and the claims that its provider documents."""
+
+
+@pytest.mark.parametrize("name", PROVIDERS)
+def test_the_recipes_accept_the_tokens_of_their_providers(name: str) -> None:
+    settings, claims = PROVIDERS[name]
+    signing: dict[str, Any] = {}
+    if "supabase" not in name:
+        key = rsa.generate_private_key(65_537, 2_048)
+        signing = {"key": key, "algorithm": "RS256"}
+        settings = {**settings, "jwks": json.dumps({"keys": [jwk(RSAAlgorithm.to_jwk(key.public_key()))]})}
+
+    async def story() -> None:
+        async with secured_port() as port:
+            assert await register(port, name, shared_users=True, **settings) == ""
+            user_id = user_id_of(claims["sub"])
+            port.node.do(register_device={"user_id": user_id, "device_id": "phone"})
+            assert await refusal(port, signed(**signing, iss=name, **claims), user_id) == ""
+            port.node.do(revoke_sessions={"user_id": user_id})
+            wait(port, 1)
+            refreshed = signed(**signing, iss=name, iat=NOW_S + 1, **claims)
+            has_login_time = claims.keys() & {"auth_time", "amr"}
+            assert await refusal(port, refreshed, user_id) == ("SESSION_REVOKED" if has_login_time else "")
+
+    asyncio.run(story())
+
+
+def test_a_shared_secret_is_named_as_the_cause() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            token = signed("s" * 64, algorithm="HS256", headers={"kid": "legacy"})
+            refused = await port.ask(token, session_pb2.ListDevicesRequest(user_id="ann"))
+            assert "shared secret" in refused.metadata["message"]
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(("level", "reason"), [(3, "FEATURE_LEVEL"), (4, "")])
+def test_a_uuid_is_a_device_id_once_every_node_accepts_it(level: int, reason: str) -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            port.node.told.feature_level = level
+            response = await port.ask(signed(dev=UUID), session_pb2.RegisterDeviceRequest(user_id="ann"))
+            assert getattr(response, "reason", "") == reason
+            assert reason or response.device.device_id == UUID
+
+    asyncio.run(story())

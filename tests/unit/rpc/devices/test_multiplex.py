@@ -1,0 +1,123 @@
+"""What one token can hold at a node, on a Multiplex stream of its own."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from kvraft.api.limits import DEVICE_READERS_MAX
+from kvraft.machine.users.accounts import sessions
+from kvraft.rpc.admission import calls, sending
+from kvraft.rpc.devices.sessions import lease_of
+from kvraft.v1 import history_pb2
+from kvraft.v1.device_pb2 import ConnectDeviceResponse
+from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
+from kvraft.wire.status import from_status
+from tests.unit.rpc.auth.test_end_users import clock, signed
+from tests.unit.rpc.secured_port import SecuredPort, secured_port
+
+__all__ = ["clock"]
+
+
+class Stream:
+    def __init__(self, call: Any) -> None:
+        self.call = call
+        self._events: list[MultiplexResponse.Event] = []
+
+    @classmethod
+    async def to(cls, port: SecuredPort, key: bytes = b"k") -> Stream:
+        return cls(await port.open("", MultiplexRequest(gateway_key=key * 32)))
+
+    async def ask(self, handle: int, **command: Any) -> MultiplexResponse.Event:
+        """Sends a command, and returns the next event of its handle, other than `queue_empty`."""
+        await self.call.write(MultiplexRequest(commands=[{"handle": handle, **command}]))
+        while True:
+            while not self._events:
+                self._events = list((await self.call.read()).events)
+            event = self._events.pop(0)
+            if event.handle == handle and not ConnectDeviceResponse.FromString(event.frame).queue_empty:
+                return event
+
+    async def open(self, handle: int, device_id: str = "phone", *, is_reader: bool = True) -> str:
+        """Returns the reason of the refusal, or ""."""
+        hello = {"token": signed(), "device_id": device_id}
+        event = await self.ask(handle, open={"hello": hello, "is_reader": is_reader})
+        return "" if event.HasField("opened") else from_status(event.closed_status).reason.name
+
+
+def test_a_device_has_a_limited_number_of_readers_on_all_streams() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            first, second = await Stream.to(port), await Stream.to(port, b"l")
+            assert {await first.open(n + 1) for n in range(DEVICE_READERS_MAX)} == {""}
+            entries = len(port.node.log)
+            assert (await first.open(100), await second.open(100)) == ("RATE_LIMITED", "RATE_LIMITED")
+            assert len(port.node.log) == entries
+            assert await second.open(101, "laptop") == ""
+            await first.ask(1, close={})
+            assert (await second.open(102), await second.open(103)) == ("", "RATE_LIMITED")
+            await first.call.done_writing()
+            await first.call.code()
+            assert await second.open(104) == ""
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("gateway", [b"k", b"l"], ids=["same gateway", "another gateway"])
+@pytest.mark.parametrize(("leaving", "staying"), [(1, 2), (2, 1)], ids=["older leaves", "newer leaves"])
+def test_readers_continue_one_session_until_the_last_leaves(
+    gateway: bytes, leaving: int, staying: int
+) -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            keys = {1: b"k", 2: gateway}
+            streams = {handle: await Stream.to(port, key) for handle, key in keys.items()}
+            assert await streams[1].open(1) == ""
+            continued = sessions.find(port.node.state, "ann", "phone")
+            continued.lease_id = lease_of(keys[staying] * 32)
+            assert await streams[2].open(2) == ""
+            for handle, expected in ((leaving, continued), (staying, None)):
+                await streams[handle].ask(handle, close={})
+                await streams[handle].open(10 + handle, "laptop", is_reader=False)  # a later write
+                assert sessions.find(port.node.state, "ann", "phone") == expected
+
+    asyncio.run(story())
+
+
+def test_a_replaced_presence_subscription_holds_no_unread_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The subscription is replaced while its first response waits for the stream."""
+    monkeypatch.setattr(calls, "SMALL_ANSWER_BYTES", 0)
+    write = sending.write
+
+    async def write_slowly(context: Any, answer: bytes, timeout_s: float) -> None:
+        await write(context, answer, timeout_s)
+        if b"bob" in answer and calls.CALL.get().is_end_user:
+            await asyncio.Event().wait()
+
+    monkeypatch.setattr(sending, "write", write_slowly)
+
+    async def story() -> None:
+        async with secured_port() as port:
+            stream = await Stream.to(port)
+            assert await stream.open(1, is_reader=False) == ""
+            for user_id in ("bob", "eve"):
+                event = await stream.ask(1, watch_presence={"user_ids": [user_id]})
+                assert ConnectDeviceResponse.FromString(event.frame).presences[0].user_id == user_id
+            assert port.calls.answer_bytes.taken == 0
+
+    asyncio.run(story())
+
+
+def test_an_end_user_is_not_advised_to_run_kvctl() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            port.node.told.feature_level = 2
+            request = history_pb2.GetUnreadTotalRequest(user_id="ann")
+            refusal = await port.ask(signed(), request)
+            assert refusal.reason == "FEATURE_LEVEL"
+            assert "kvctl" not in refusal.metadata["message"]
+            assert "kvctl upgrade" in (await port.ask("admin", request)).metadata["message"]
+
+    asyncio.run(story())
