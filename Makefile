@@ -106,7 +106,7 @@ docs: install ## Regenerate the reference pages and build the site in dist/docs/
 # Files that the pages link to.
 SITE = README.md CHANGELOG.md SECURITY.md LICENSE docs deploy protos kvraft/api/reasons.py kvraft/server/ops/metrics.py \
 	kvraft/api/limits.py kvraft/gateway/http.yaml kvraft/gateway/metrics.py kvraft/gateway/openapi.json \
-	tests/cluster/client_faults.py $(wildcard clients/*/README.md) $(shell git ls-files examples)
+	tests/cluster/client_faults.py bench/README.md $(wildcard clients/*/README.md) $(shell git ls-files examples)
 
 .PHONY: site
 site: install tools

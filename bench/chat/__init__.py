@@ -7,5 +7,5 @@
     generator   controls the simulated users (`bench/generator/chat`)
     report      medians, ratios and tables
 
-docs/reference/benchmarks.md describes the method.
+bench/README.md describes the method.
 """
