@@ -2,6 +2,9 @@
 
 All rows of an event go through it together, on one secured cluster. `make test` covers every pair of
 values; the nightly run covers every combination.
+
+The unary calls of `AdminService` must be forbidden to services and end users on every route, and an
+administrator's write must have one audit entry.
 """
 
 from __future__ import annotations

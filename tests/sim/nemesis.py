@@ -1,5 +1,14 @@
 """What goes wrong, when, and for how long: drawn from one stream of chance, kinds chosen anew for each
-run, so that some runs see much of a few faults and others a little of all."""
+run, so that some runs see much of a few faults and others a little of all.
+
+    network     loss, duplication, delay, reordering, congestion, broken connections, forged peer messages
+    partitions  symmetric, pairwise, one-way, isolated leader, shifting majority
+    disks       slow, hung, failing or full; in-flight writes lost or kept at a crash
+    processes   any number killed between any two effects; pauses; upgrades and rollbacks
+    snapshots   interrupted at any chunk, response lost, resent during installation
+    clocks      5% drift; wall clock steps
+    membership  joins, promotions, removals, leader transfers; removed members that request votes
+"""
 
 from __future__ import annotations
 

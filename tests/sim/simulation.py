@@ -4,6 +4,13 @@ Everything between the ports is the real thing: `Replica`, `Raft`, `Machine`, `L
 disks, processes and clocks are simulated, and everything that can go wrong with them goes wrong for
 most of the run. Then all heals, and the cluster has to serve, at every node, soon. At the end all
 nodes must hold the same, and the whole history is checked.
+
+A run has 3 or 5 voters and sometimes a learner. Small limits force frequent snapshots and compactions. The
+seed's last digit selects the workload:
+
+    0, 5    messaging (`mail`), and from level 2 also `chat`; the runs upgrade to different feature levels
+    8       leases, with clock steps and leader transfers
+    others  reads, retried writes, transactions and watches; a quarter of these runs change the membership
 """
 
 from __future__ import annotations

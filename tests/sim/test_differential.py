@@ -1,4 +1,8 @@
-"""The differential test (`tests.sim.differential`), with fixed seeds."""
+"""The differential test (`tests.sim.differential`), with fixed seeds.
+
+Some seeds must find the faults of feature level 2: a reply before its question, a message for the next owner
+of an erased ID, a lost file, and a file that a blocking member can read.
+"""
 
 from __future__ import annotations
 

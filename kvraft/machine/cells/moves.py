@@ -8,6 +8,10 @@ one, so a delayed command cannot create a second owner.
 
 A body that several users share belongs to the cell, not to a shard. The entries of shards that are arriving
 or have left hold references to it like any other.
+
+A body from before sharding or feature level 3 has an ID derived from the revision. An entry that returns to
+that cell finds it by its own revision. If an edit or the outbox created the body, the cell stores one more
+copy. If either cell is below level 3, the source first copies the body into each entry (`STEP_LOCALIZE`).
 """
 
 from __future__ import annotations

@@ -1,6 +1,14 @@
 """Three users chat on five devices while devices, networks and the cluster fail.
 
 The seed decides the actions and the faults. Their timing is that of real processes.
+
+The devices are Node processes, behind a gateway of 2 secured cells. The faults include lost responses, late
+frames, killed and suspended apps, wrong clocks, full storage, a slow link, token expiry, removal from a
+group, a full queue, leader kills, a shard move and a restore.
+
+After each fault, every device must show no error and the server's conversations, timelines, members, unread
+counts, read markers and mutes. Every typed message must be in the history once and in its device's order, or
+be shown as failed and arrive when it is retried.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """A cell's clock jumps by hours or a year, in either direction, and is then set right. The cell must heal.
 
 The cells run the production `LeaderClock`, and tokens go through the production `JwtCache`.
+
+Every cell must then accept new tokens, and refuse expired and revoked ones. Shards must be able to leave the
+cell, no move may expire a message, and replicated time must not go back.
 """
 
 from __future__ import annotations

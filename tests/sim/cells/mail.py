@@ -1,4 +1,8 @@
-"""Invariants 4 and 5: queues and requests, and what steady users must end up with."""
+"""Invariants 4 and 5: queues and requests, and what steady users must end up with.
+
+A retry need not return the first result if that was a refused send or has been erased. A send is accepted
+again only if its sender's ID was both erased and reused since, and is then checked as a new message.
+"""
 
 from __future__ import annotations
 

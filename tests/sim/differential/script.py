@@ -2,6 +2,10 @@
 
 The generator has a model of its own, in which effects stay in flight until a step waits for them. A step
 refers only to what is certain in that model, so it means the same on any number of cells.
+
+A script has about 120 operations. The author of a write is checked when it returns, and every user when the
+channels have drained. Scheduled messages carry no files, and become due when the script advances all clocks
+by an hour, with no effect in flight.
 """
 
 from __future__ import annotations
