@@ -1,11 +1,13 @@
 """The manual's generated clients fail over on one channel between the nodes of `kvraft init`, under mTLS.
 
 Each program is the manual's code and a loop. For each line of input, the loop writes that line to a key and
-reads it back, with retries, and prints the ID of the member that answered and the value.
+reads it back, with retries, and prints the ID of the member that answered and the value. The Python program
+uses stubs from the manual's command, and ends with the manual's calls while a node is down.
 """
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 import sys
@@ -26,11 +28,15 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8"),
 ]
 
+BLOCKS = blocks_of(ROOT / "docs" / "clients" / "grpc.md")
+
 PYTHON = """
 MANUAL
 import sys, time
 from kvraft.v1.kv_pb2 import GetRequest, PutRequest
+from kvraft.v1.kv_pb2_grpc import KvServiceStub
 
+kv = KvServiceStub(channel)
 for line in sys.stdin:
     while True:
         try:
@@ -75,6 +81,7 @@ import (
 
     "google.golang.org/grpc"
     "google.golang.org/grpc/credentials"
+    "google.golang.org/grpc/keepalive"
     "google.golang.org/grpc/metadata"
     "google.golang.org/grpc/resolver"
     "google.golang.org/grpc/resolver/manual"
@@ -119,14 +126,22 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
         yield deployment
 
 
+def block(language: str, marker: str) -> str:
+    (code,) = (each.code for each in BLOCKS if each.language == language and marker in each.code)
+    return code
+
+
 def build(language: str, code: str, directory: Path) -> list[str | Path]:
     """Returns the command that runs the manual's code in the directory."""
+    (directory / "protos").symlink_to(ROOT / "protos")
     if language == "python":
-        return [sys.executable, "-c", PYTHON.replace("MANUAL", code)]
+        path = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+        subprocess.run(["bash", "-ec", block("sh", "protoc")], cwd=directory, env=path, check=True)
+        (directory / "kvraft" / "__init__.py").touch()  # hides the installed package
+        return [sys.executable, "-c", PYTHON.replace("MANUAL", code) + block("python", "SendMessage")]
     if language == "js":
         shutil.copytree(Path(__file__).with_name("grpc_js"), directory, dirs_exist_ok=True)
         subprocess.run(["npm", "ci", "--no-audit", "--ignore-scripts"], cwd=directory, check=True)
-        (directory / "protos").symlink_to(ROOT / "protos")
         (directory / "main.js").write_text(JS.replace("MANUAL", code))
         return ["node", "main.js"]
     (directory / "main.go").write_text(GO.replace("MANUAL", code))
@@ -144,11 +159,11 @@ def build(language: str, code: str, directory: Path) -> list[str | Path]:
     ],
 )
 def test_a_generated_client_fails_over(language: str, cluster: Deployment, tmp_path: Path) -> None:
-    blocks = blocks_of(ROOT / "docs" / "clients" / "languages.md")
-    (code,) = (each.code for each in blocks if each.language == language and "kvraft.internal" in each.code)
-    for number, address in enumerate(cluster.endpoints, 1):
-        assert f"10.0.0.{number}:7001" in code
-        code = code.replace(f"10.0.0.{number}:7001", address)
+    code = block(language, "kvraft.internal")
+    shown = ("127.0.0.1:7001", "127.0.0.1:7003", "127.0.0.1:7005")
+    for example, address in zip(shown, cluster.endpoints, strict=True):
+        assert example in code
+        code = code.replace(example, address)
     shutil.copytree(cluster.directory / "service", tmp_path, dirs_exist_ok=True)
     command, pipe = build(language, code, tmp_path), subprocess.PIPE
 
@@ -168,6 +183,8 @@ def test_a_generated_client_fails_over(language: str, cluster: Deployment, tmp_p
             cluster.nodes[first - 1].wait()
             try:
                 assert served_by("after") != first
+                if language == "python":
+                    assert client.communicate(timeout=PATIENCE_S)[0] == "hi\n"
             finally:
                 cluster.start(f"--config={cluster.directory}/node{first}/kvraft.toml")
                 cluster.nodes[first - 1] = cluster.nodes.pop()

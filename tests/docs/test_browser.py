@@ -179,7 +179,7 @@ def test_chat_without_auth_survives_a_restore(tmp_path: Path, release: str | Non
 
 
 def test_the_example_of_the_device_protocol(tmp_path: Path) -> None:
-    (block,) = blocks_of(ROOT / "docs" / "clients" / "devices.md")
+    block, *_ = blocks_of(ROOT / "docs" / "clients" / "devices.md")
 
     async def story() -> None:
         async with Cluster(tmp_path, nodes=1, auth=True) as cluster, AsyncExitStack() as stack:

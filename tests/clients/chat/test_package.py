@@ -71,7 +71,7 @@ def test_the_tarball_works_in_an_empty_project(tmp_path: Path, monkeypatch: pyte
     tsc = PACKAGE / "node_modules" / ".bin" / "tsc"
     run(tmp_path, tsc, "--strict", "--noEmit", "--target", "es2022", "--module", "nodenext", "types.ts")
 
-    (example,) = blocks_of(ROOT / "docs" / "clients" / "chat.md")
+    example, *_ = blocks_of(ROOT / "docs" / "clients" / "chat.md")
     (tmp_path / "app.js").write_text(example.code)
     with LocalCluster(1, auth=True) as cluster:
         monkeypatch.setenv("GATEWAY", cluster.gateway_url)
