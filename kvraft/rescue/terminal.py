@@ -32,7 +32,7 @@ WORDS = "acknowledged writes may be lost"
 """What somebody has to type before a new cluster is made out of a survivor."""
 _SHARDED_WARNING = """
 In a sharded cluster below feature level 3, lost changes can also stop delivery between this cell and the
-others. Prefer to restore all cells from a backup (docs/operating/sharding.md).
+others. Prefer to restore all cells from a backup (docs/operating/recovery.md).
 """
 
 

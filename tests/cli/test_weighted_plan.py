@@ -19,6 +19,7 @@ from kvraft.api.shards import SHARDS, shard_of
 from kvraft.client import RegionRange, ShardMap
 from tests.cli.served import run_at
 from tests.cli.test_shard_plan import map_of, random_map
+from tests.docs.blocks import ROOT, blocks_of
 from tests.fakes.cell_service import fake_cells
 
 FOUR = map_of([shard // 256 for shard in range(SHARDS)], 4)
@@ -214,7 +215,8 @@ def test_kvctl_plans_only_with_reliable_figures() -> None:
 def test_the_setup_in_the_guide_puts_every_shard_in_its_region(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    guide = (Path(__file__).parents[2] / "docs" / "operating" / "regions.md").read_text()
+    blocks = blocks_of(ROOT / "docs" / "operating" / "placement.md")
+    (guide,) = (block.code for block in blocks if "cell label" in block.code)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("kvctl.moving.POLL_S", 0)
     with fake_cells() as cells:

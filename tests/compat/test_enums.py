@@ -36,7 +36,7 @@ OPEN = {
     "AuditEntry.Action": "admin_pb2.AuditEntry(action=99)",
 }
 """Enums that may grow, because every released library decodes an unknown value. The exception, the audit
-actions of 0.1.0, is listed in upgrades.md."""
+actions of 0.1.0, is listed in CHANGELOG.md."""
 
 DECODE = """
 import kvraft.client

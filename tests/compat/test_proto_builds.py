@@ -16,7 +16,7 @@ from tests.compat.releases import COMMITS, ROOT, Tree
 from tests.compat.surface import FROZEN
 
 VERSIONS = [version for version in COMMITS if version != "0.1.0"]
-"""The list of 0.1.0 names two internal files that 0.2.0 removed; upgrades.md says how to update it."""
+"""The list of 0.1.0 names two internal files that 0.2.0 removed; CHANGELOG.md says how to update it."""
 
 MISSING_NAMES = """
 import importlib, json, sys

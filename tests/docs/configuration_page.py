@@ -38,7 +38,7 @@ _GUIDES = {
     "Cluster": "operating/membership.md",
     "Network": "operating/deploying.md",
     "Security": "operating/security.md",
-    "Storage": "operating/disk-space.md",
+    "Storage": "operating/capacity.md",
     "Watch history": "guides/watch.md",
     "Backups": "operating/backups.md",
     "Monitoring": "operating/monitoring.md",

@@ -1,9 +1,10 @@
-"""Follows docs/operating/recovery.md to restore a deployment of `kvraft init`."""
+"""Follows the manual to add a cell to a deployment of `kvraft init`, and to restore it."""
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -123,12 +124,16 @@ def test_two_cells_return_after_the_loss_of_their_machines(shell: Workstation) -
     config = shell.root / "chat/node1/kvraft.toml"
     text = config.read_text().replace("/srv/BACKUPS", f"{shell.root}/backups")
     config.write_text(text.replace("/srv/MEDIA", f"{shell.root}/media"))
-    shell.run(f"chat/node1/install.sh root@127.0.0.11; kvraft init chat --add cell {other}")
+    shell.run("chat/node1/install.sh root@127.0.0.11")
     admin, old = shell.client("admin"), shell.client("service")
     shell.run(f"kvraft init chat --add node {joined}")
-    shell.run("chat/node2/install.sh root@127.0.0.12; chat/cell1/node1/install.sh root@127.0.0.13")
+    shell.run("chat/node2/install.sh root@127.0.0.12")
     until(lambda: not any(each.learner for each in admin.cluster.status().members), "node 2 votes")
-    admin.cells.add(1, [f"127.0.0.13:{shell.port + 1}"])
+    adding = re.sub(r" 10\.0\.1\.[23](:7002)?", "", documented("sharding.md", "--add cell"))
+    adding = adding.replace("10.0.1.1:7002", f"127.0.0.13:{shell.port + 1}").replace(" 10.0.1.1", f" {other}")
+    for command, _ in commands_of(adding.replace("@10.0.1.1", "@127.0.0.13")):
+        if "10.0.1." not in command and "shard apply" not in command:  # one node and one shard suffice
+            shell.run(command)
     admin.cells.move(shard_of("bob"), 1)
     until(lambda: not admin.cells.shard_map().moves, "the shard has moved")
     old.sessions.register_device("bob", "phone")
@@ -146,7 +151,9 @@ def test_two_cells_return_after_the_loss_of_their_machines(shell: Workstation) -
     for machine in ("127.0.0.11", "127.0.0.13"):
         shutil.rmtree(shell.root / "hosts" / machine)
     (shell.root / "hosts/127.0.0.12/pid").unlink()
-    commands = commands_of(documented("recovery.md", "--restore latest"))
+    commands = commands_of(
+        re.sub(r"--restore \S+", "--restore latest", documented("recovery.md", "--restore"))
+    )
     assert len(commands) <= 6
     for command, shown in commands:
         if not command.startswith(("scp", "chat/gateway")):  # test_deploying.py installs a gateway

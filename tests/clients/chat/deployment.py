@@ -48,7 +48,7 @@ class Deployment:
             await cell.kill(*cell.node_ids)
 
     async def restore(self) -> None:
-        """Replaces the destroyed cluster with the last backup, as docs/operating/sharding.md describes."""
+        """Replaces the destroyed cluster with the last backup, as docs/operating/recovery.md describes."""
         old = self.cells
         new = Cells(self._directory / f"restored{self._restores}", cells=CELLS, nodes=3, joined=False)
 

@@ -17,7 +17,7 @@ APIDIFF = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f"
 ACCEPTED = re.compile(
     # A new RPC adds a method to the generated client interface.
     r"\./kvraft/v1\.\w+ServiceClient\.\w+: added"
-    # Promoted from `Details`, which keeps `Error` comparable. See upgrades.md.
+    # Promoted from `Details`, which keeps `Error` comparable. See CHANGELOG.md.
     r"|\./kvraft\.Error\.Metadata: removed"
 )
 
