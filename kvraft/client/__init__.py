@@ -22,6 +22,7 @@ Modules:
 
     client, errors       `Client` and its exceptions
     results, listing     shared result types and pagination
+    conversion           conversion of protobuf messages to results
     consistency          read consistency levels
     arguments            argument validation based on type annotations
     coercions            other argument types, accepted for compatibility

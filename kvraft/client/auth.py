@@ -14,6 +14,7 @@ from kvraft.api.authorization import new_token
 from kvraft.api.subjects import user_id_of as user_id_of  # noqa: PLC0414 - `kvraft.client` exports it
 from kvraft.client.arguments import checked
 from kvraft.client.cluster import Cluster
+from kvraft.client.conversion import convert
 from kvraft.client.errors import FailedPrecondition
 from kvraft.client.kv.keys import KeyRange
 from kvraft.client.results import Header
@@ -200,13 +201,7 @@ class Token:
 
     @classmethod
     def of(cls, message: auth_pb2.Token) -> Token:
-        return cls(
-            message.token_id,
-            message.principal,
-            message.create_time.ToDatetime(UTC),
-            message.expire_time.ToDatetime(UTC),
-            message.note,
-        )
+        return convert(cls, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -259,15 +254,7 @@ class Auth:
     async def who_am_i(self) -> WhoAmIResult:
         """Returns this client's identity and permissions."""
         response = await self._failover.call(_WHO_AM_I, auth_pb2.WhoAmIRequest())
-        return WhoAmIResult(
-            Header.of(response.header),
-            response.enabled,
-            response.principal,
-            tuple(response.roles),
-            tuple(map(Grant.of, response.grants)),
-            response.expire_time.ToDatetime(UTC) if response.HasField("expire_time") else None,
-            response.user_id,
-        )
+        return convert(WhoAmIResult, response)
 
     async def can(self, grant: Grant) -> bool:
         """Asks a node whether this client has the given permissions in full. Raises InvalidArgument for an

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import datetime
 
+from kvraft.client.conversion import convert
 from kvraft.v1 import cell_pb2
 
 
@@ -47,19 +48,4 @@ class CellRestore:
 
     @classmethod
     def of(cls, message: cell_pb2.CellRestore) -> CellRestore:
-        return cls(
-            message.cell_id,
-            message.incarnation,
-            message.state_time.ToDatetime(UTC),
-            message.restore_time.ToDatetime(UTC),
-            message.waiting,
-            tuple(message.repairing_cell_ids),
-            tuple(
-                CellLoss(each.cell_id, each.counted, each.received_effects, each.sent_effects)
-                for each in message.losses
-            ),
-            tuple(message.empty_shards),
-            tuple(message.released_shards),
-            message.erased_users,
-            {each.kind: each.count for each in message.repairs},
-        )
+        return convert(cls, message, repairs={each.kind: each.count for each in message.repairs})

@@ -11,6 +11,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from kvraft.client.arguments import checked
+from kvraft.client.conversion import convert
 from kvraft.client.errors import KvraftError
 from kvraft.client.results import Header
 from kvraft.client.wire.failover import Failover
@@ -85,20 +86,7 @@ class Member:
 
     @classmethod
     def of(cls, message: cluster_pb2.Member) -> Member:
-        return cls(
-            message.id,
-            message.client_address,
-            message.peer_address,
-            message.learner,
-            message.match_index,
-            message.active,
-            message.standby,
-            dict(message.labels),
-            message.incarnation,
-            message.version,
-            message.feature_level_min,
-            message.feature_level_max,
-        )
+        return convert(cls, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,12 +195,8 @@ class Alarm:
 
     @classmethod
     def of(cls, message: cluster_pb2.Alarm, *, advisory: bool = False) -> Alarm:
-        return cls(
-            _ALARM_KINDS.get(message.kind, AlarmKind.UNKNOWN),
-            message.member_id,
-            message.message,
-            message.since.ToDatetime(UTC),
-            advisory,
+        return convert(
+            cls, message, kind=_ALARM_KINDS.get(message.kind, AlarmKind.UNKNOWN), advisory=advisory
         )
 
 
@@ -234,14 +218,7 @@ class Load:
 
     @classmethod
     def of(cls, message: cluster_pb2.Load) -> Load:
-        return cls(
-            message.operations,
-            message.calls_open,
-            tuple(message.command_counts),
-            tuple(message.command_seconds_max),
-            message.receivers,
-            message.watches,
-        )
+        return convert(cls, message)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -353,13 +330,7 @@ class LogHash:
 
     @classmethod
     def of(cls, message: cluster_pb2.HashLogResponse) -> LogHash:
-        return cls(
-            Header.of(message.header),
-            message.first_index,
-            message.last_index,
-            message.log_hash,
-            message.state_digest if message.HasField("state_digest") else None,
-        )
+        return convert(cls, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -492,10 +463,7 @@ class Cluster:
             client_address=client_address, peer_address=peer_address, labels=labels, standby=standby
         )
         response = await self._failover.call(_ADD, request)
-        member = Member.of(response.member)
-        return AddMemberResult(
-            Header.of(response.header), member, response.invitation, tuple(response.serve_flags)
-        )
+        return convert(AddMemberResult, response)
 
     async def update_member(
         self,
@@ -546,6 +514,4 @@ class Cluster:
         """
         request = cluster_pb2.FinalizeUpgradeRequest(dry_run=dry_run)
         response = await self._failover.call(_FINALIZE, request)
-        return FinalizeUpgradeResult(
-            Header.of(response.header), response.previous_level, response.feature_level
-        )
+        return convert(FinalizeUpgradeResult, response)

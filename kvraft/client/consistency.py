@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import assert_never
+from typing import TypedDict, assert_never
 
 from kvraft.client.arguments import checked
 from kvraft.v1 import common_pb2
@@ -34,14 +34,19 @@ LINEARIZABLE = Linearizable()
 STALE = Stale()
 
 
-def consistency_fields(consistency: Consistency) -> tuple[common_pb2.Consistency, int]:
-    """Returns the fields `consistency` and `min_revision` of a request."""
+class _Fields(TypedDict):
+    consistency: common_pb2.Consistency
+    min_revision: int
+
+
+def consistency_fields(consistency: Consistency) -> _Fields:
+    """Returns the fields of a read request, as keyword arguments."""
     match consistency:
         case Linearizable():
-            return common_pb2.CONSISTENCY_LINEARIZABLE, 0
+            return {"consistency": common_pb2.CONSISTENCY_LINEARIZABLE, "min_revision": 0}
         case AtLeast(revision):
-            return common_pb2.CONSISTENCY_AT_LEAST, revision
+            return {"consistency": common_pb2.CONSISTENCY_AT_LEAST, "min_revision": revision}
         case Stale():
-            return common_pb2.CONSISTENCY_STALE, 0
+            return {"consistency": common_pb2.CONSISTENCY_STALE, "min_revision": 0}
         case _:
             assert_never(consistency)

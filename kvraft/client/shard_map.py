@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import datetime
 from enum import StrEnum
 
 from kvraft.api.shards import new_id, shard_of
+from kvraft.client.conversion import convert
 from kvraft.v1 import cell_pb2
 
 
@@ -83,11 +84,8 @@ class Cell:
 
     @classmethod
     def of(cls, message: cell_pb2.Cell) -> Cell:
-        members = (
-            CellMember(each.node_id, each.client_address, each.peer_address) for each in message.members
-        )
         state = _STATES.get(message.state, CellState.UNKNOWN)
-        return cls(message.cell_id, state, tuple(members), message.region, message.incarnation)
+        return convert(cls, message, state=state)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,15 +110,7 @@ class ShardMove:
 
     @classmethod
     def of(cls, message: cell_pb2.ShardMove) -> ShardMove:
-        return cls(
-            message.move_id,
-            message.first_shard,
-            message.shard_count,
-            message.source,
-            message.destination,
-            message.committed,
-            message.retries,
-        )
+        return convert(cls, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,13 +178,7 @@ class ShardMap:
 
     @classmethod
     def of(cls, message: cell_pb2.ShardMap) -> ShardMap:
-        return cls(
-            message.version,
-            tuple(map(Cell.of, message.cells)),
-            tuple(message.owners),
-            tuple(map(ShardMove.of, message.moves)),
-            tuple(RegionRange(each.first_shard, each.shard_count, each.region) for each in message.regions),
-        )
+        return convert(cls, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,14 +196,7 @@ class MoveProgress:
 
     @classmethod
     def of(cls, message: cell_pb2.MoveProgress) -> MoveProgress:
-        return cls(
-            message.move_id,
-            message.first_shard,
-            message.shard_count,
-            _PHASES.get(message.phase, MovePhase.UNKNOWN),
-            message.rows,
-            message.phase_time.ToDatetime(UTC),
-        )
+        return convert(cls, message, phase=_PHASES.get(message.phase, MovePhase.UNKNOWN))
 
 
 @dataclass(frozen=True, slots=True)
@@ -243,18 +220,7 @@ class CellStatus:
 
     @classmethod
     def of(cls, message: cell_pb2.CellStatus) -> CellStatus:
-        return cls(
-            Cell.of(message.cell),
-            message.error,
-            message.shard_count,
-            message.leader_id,
-            message.revision,
-            message.feature_level,
-            message.time.ToDatetime(UTC),
-            message.outbox_entries,
-            tuple(map(MoveProgress.of, message.moves)),
-            message.mismatched,
-        )
+        return convert(cls, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -304,14 +270,7 @@ class CellUsage:
             )
             for each in message.shards
         )
-        return cls(
-            cell_id,
-            shards,
-            message.other_bytes,
-            message.other_commands_per_second,
-            message.available_bytes,
-            message.is_counting,
-        )
+        return convert(cls, message, cell_id=cell_id, shards=shards)
 
 
 @dataclass(frozen=True, slots=True)

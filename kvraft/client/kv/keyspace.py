@@ -68,14 +68,14 @@ class Kv:
 
     async def get(self, key: bytes, *, consistency: Consistency = LINEARIZABLE) -> GetResult:
         """Reads one key. The result's `kv` is None if the key does not exist."""
-        level, min_revision = consistency_fields(consistency)
         response: kv_pb2.GetResponse | pipeline_pb2.ReadResult
-        if min_revision or (self._failover.near is not None and consistency is not LINEARIZABLE):
-            request = kv_pb2.GetRequest(key=key, consistency=level, min_revision=min_revision)
+        fields = consistency_fields(consistency)
+        if fields["min_revision"] or (self._failover.near is not None and consistency is not LINEARIZABLE):
+            request = kv_pb2.GetRequest(key=key, **fields)
             response = await self._failover.call(_GET, request)
             header = Header.of(response.header)
         else:
-            header, response = await self._pipeline.read(key, level)
+            header, response = await self._pipeline.read(key, fields["consistency"])
         kv = KeyValue.of(response.kv) if response.HasField("kv") else None
         return GetResult(header, kv)
 
@@ -115,15 +115,13 @@ class Kv:
         a whole range, `stream_range` is simpler and faster."""
         from kvraft.client.kv.results import RangePage
 
-        level, min_revision = consistency_fields(consistency)
         request = kv_pb2.RangeRequest(
             range=keys.to_message(),
             page_size=page_size,
             page_token=page_token,
             reverse=reverse,
             keys_only=keys_only,
-            consistency=level,
-            min_revision=min_revision,
+            **consistency_fields(consistency),
         )
         response = await self._failover.call(_RANGE, request)
         kvs = tuple(map(KeyValue.of, response.kvs))
@@ -135,9 +133,8 @@ class Kv:
         """Counts the keys of a range."""
         from kvraft.client.kv.results import CountResult
 
-        level, min_revision = consistency_fields(consistency)
         request = kv_pb2.RangeRequest(
-            range=keys.to_message(), count_only=True, consistency=level, min_revision=min_revision
+            range=keys.to_message(), count_only=True, **consistency_fields(consistency)
         )
         response = await self._failover.call(_RANGE, request)
         return CountResult(Header.of(response.header), response.count)

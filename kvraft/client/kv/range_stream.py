@@ -74,14 +74,12 @@ class RangeStream:
                 call.cancel()
 
     def _request(self) -> kv_pb2.StreamRangeRequest:
-        consistency, min_revision = consistency_fields(self.consistency)
         return kv_pb2.StreamRangeRequest(
             range=self.keys.to_message(),
             limit=self.limit,
             reverse=self.reverse,
             keys_only=self.keys_only,
-            consistency=consistency,
-            min_revision=min_revision,
+            **consistency_fields(self.consistency),
         )
 
     def _after(self, page: tuple[KeyValue, ...], revision: int) -> RangeStream | None:

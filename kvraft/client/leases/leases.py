@@ -23,6 +23,7 @@ from typing import Literal, Self
 
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.conversion import convert
 from kvraft.client.errors import (
     ClientClosed,
     DeadlineExceeded,
@@ -103,10 +104,7 @@ class Leases:
         self, lease_id: int, *, keys: bool = False, consistency: Consistency = LINEARIZABLE
     ) -> GetLeaseResult:
         """Returns a lease's remaining TTL and, with `keys`, its attached keys."""
-        level, min_revision = consistency_fields(consistency)
-        request = lease_pb2.GetLeaseRequest(
-            lease_id=lease_id, keys=keys, consistency=level, min_revision=min_revision
-        )
+        request = lease_pb2.GetLeaseRequest(lease_id=lease_id, keys=keys, **consistency_fields(consistency))
         response = await self._failover.call(_GET, request)
         return GetLeaseResult(
             Header.of(response.header),
@@ -120,14 +118,11 @@ class Leases:
     ) -> LeasePage:
         """Lists leases in ID order. Returns up to `page_size` (1 to 1,000) items; pass the result's
         `next_page_token` as `page_token` to continue."""
-        level, min_revision = consistency_fields(consistency)
         request = lease_pb2.ListLeasesRequest(
-            page_size=page_size, page_token=page_token, consistency=level, min_revision=min_revision
+            page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_LIST, request)
-        return LeasePage(
-            Header.of(response.header), tuple(map(Lease.of, response.leases)), response.next_page_token
-        )
+        return convert(LeasePage, response)
 
     def hold(self, ttl_s: float = 10.0) -> HeldLease:
         """Returns a context manager that grants a lease and renews it in the background.

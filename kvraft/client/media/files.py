@@ -12,6 +12,7 @@ from pathlib import Path
 from kvraft.api import media_uris
 from kvraft.client.arguments import check_number, checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.conversion import convert
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.media.download import Download
 from kvraft.client.media.local import Readable, Writable, content_of, output_to
@@ -117,15 +118,13 @@ class MediaFiles:
         """
         self._failover.check_open()
         user_id, media_id = _ids_of(media)
-        level, min_revision = consistency_fields(consistency)
         request = media_pb2.DownloadMediaRequest(
             user_id=user_id,
             media_id=media_id,
             viewer_id=viewer_id,
             offset=offset,
             length=length,
-            consistency=level,
-            min_revision=min_revision,
+            **consistency_fields(consistency),
         )
         sha256 = media.sha256 if isinstance(media, Media) else b""
         async with output_to(destination) as output:
@@ -152,13 +151,8 @@ class MediaFiles:
     ) -> MediaResult:
         """Returns a file's metadata."""
         user_id, media_id = _ids_of(media)
-        level, min_revision = consistency_fields(consistency)
         request = media_pb2.GetMediaRequest(
-            user_id=user_id,
-            media_id=media_id,
-            viewer_id=viewer_id,
-            consistency=level,
-            min_revision=min_revision,
+            user_id=user_id, media_id=media_id, viewer_id=viewer_id, **consistency_fields(consistency)
         )
         response = await self._failover.call(_GET, request)
         return MediaResult(Header.of(response.header), MediaFile.of(response.media))
@@ -173,23 +167,11 @@ class MediaFiles:
     ) -> MediaPage:
         """Lists a user's files with their usage and quota. Returns up to `page_size` (1 to 1,000) items; pass
         the result's `next_page_token` as `page_token` to continue."""
-        level, min_revision = consistency_fields(consistency)
         request = media_pb2.ListMediaRequest(
-            user_id=user_id,
-            page_size=page_size,
-            page_token=page_token,
-            consistency=level,
-            min_revision=min_revision,
+            user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_LIST, request)
-        return MediaPage(
-            Header.of(response.header),
-            tuple(map(MediaFile.of, response.media)),
-            response.next_page_token,
-            response.used_bytes,
-            response.used_files,
-            response.quota_bytes,
-        )
+        return convert(MediaPage, response, files=tuple(map(MediaFile.of, response.media)))
 
     def all(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[MediaFile]:
         """Iterates over all of a user's files in ID order."""

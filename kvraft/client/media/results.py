@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import datetime
 
+from kvraft.client.conversion import convert
 from kvraft.client.messaging.message import Media
 from kvraft.client.results import Header
 from kvraft.v1 import media_pb2
@@ -30,15 +31,7 @@ class MediaFile:
 
     @classmethod
     def of(cls, message: media_pb2.Media) -> MediaFile:
-        return cls(
-            message.user_id,
-            message.media_id,
-            Media.of(message.ref),
-            message.create_time.ToDatetime(UTC),
-            message.expire_time.ToDatetime(UTC) if message.HasField("expire_time") else None,
-            message.references,
-            message.file_name,
-        )
+        return convert(cls, message)
 
 
 @dataclass(frozen=True, slots=True)

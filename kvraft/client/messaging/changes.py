@@ -9,6 +9,7 @@ from enum import StrEnum
 
 from kvraft.api.limits import CHANGE_AGE_MS_MAX, CHANGE_LEASE_S_MAX
 from kvraft.client.arguments import check_number, checked
+from kvraft.client.conversion import convert
 from kvraft.client.messaging import long_polls
 from kvraft.client.messaging.message import Message
 from kvraft.client.results import Header
@@ -69,12 +70,11 @@ class Subscription:
 
     @classmethod
     def of(cls, subscription: message_pb2.Subscription) -> Subscription:
-        return cls(
-            subscription.name,
-            tuple(_KIND_OF.get(each, ChangeKind.UNKNOWN) for each in subscription.kinds),
-            subscription.include_payloads,
-            subscription.max_age.ToMilliseconds() / 1000,
-            subscription.max_bytes,
+        return convert(
+            cls,
+            subscription,
+            kinds=tuple(_KIND_OF.get(each, ChangeKind.UNKNOWN) for each in subscription.kinds),
+            max_age_s=subscription.max_age.ToMilliseconds() / 1000,
         )
 
 

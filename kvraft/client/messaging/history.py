@@ -8,6 +8,7 @@ from functools import partial
 
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.conversion import convert
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.messaging.message import Message
 from kvraft.client.messaging.reactions import NO_REACTIONS, Reaction, ReactionPage, Reactions, ReactResult
@@ -78,16 +79,7 @@ class Conversation:
 
     @classmethod
     def of(cls, message: history_pb2.Conversation) -> Conversation:
-        last = HistoryEntry.of(message.last_entry) if message.HasField("last_entry") else None
-        return cls(
-            message.peer_id,
-            message.group_id,
-            last,
-            message.unread_count,
-            message.read_revision,
-            message.unavailable,
-            ConversationSettings.of(message.settings),
-        )
+        return convert(cls, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,14 +147,11 @@ class GroupSummary:
 
     @classmethod
     def of(cls, group: history_pb2.GroupSummary) -> GroupSummary:
-        return cls(
-            group.title,
-            group.data,
-            group.member_count,
-            group.mod_revision,
-            group.admins_only,
-            lifetime_of(group.disappear_after),
-            role_of(_ROLE_NUMBERS.get(group.role, 0)) or GroupRole.MEMBER,
+        return convert(
+            cls,
+            group,
+            disappear_after_s=lifetime_of(group.disappear_after),
+            role=role_of(_ROLE_NUMBERS.get(group.role, 0)) or GroupRole.MEMBER,
         )
 
 
@@ -193,18 +182,7 @@ class ConversationChange:
 
     @classmethod
     def of(cls, change: history_pb2.ConversationChange) -> ConversationChange:
-        return cls(
-            change.peer_id,
-            change.group_id,
-            Conversation.of(change.conversation) if change.HasField("conversation") else None,
-            ConversationSettings.of(change.settings),
-            GroupSummary.of(change.group) if change.HasField("group") else None,
-            change.reset_timeline,
-            change.removed_through_revision,
-            tuple(map(HistoryEntry.of, change.entries)),
-            tuple(map(HistoryEntry.of, change.updated_entries)),
-            tuple(ReadMarker(each.user_id, each.read_revision) for each in change.read_markers),
-        )
+        return convert(cls, change)
 
 
 @dataclass(frozen=True, slots=True)
@@ -262,17 +240,11 @@ class History:
     ) -> ConversationPage:
         """Lists a user's conversations, most recently active first. Returns up to `page_size` (1 to 1,000)
         items; pass the result's `next_page_token` as `page_token` to continue."""
-        level, min_revision = consistency_fields(consistency)
         request = history_pb2.ListConversationsRequest(
-            user_id=user_id,
-            page_size=page_size,
-            page_token=page_token,
-            consistency=level,
-            min_revision=min_revision,
+            user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_CONVERSATIONS, request)
-        conversations = tuple(map(Conversation.of, response.conversations))
-        return ConversationPage(Header.of(response.header), conversations, response.next_page_token)
+        return convert(ConversationPage, response)
 
     def all_conversations(
         self, user_id: str, *, consistency: Consistency = LINEARIZABLE
@@ -297,7 +269,6 @@ class History:
         `conversations` if `page_size` is set. Raises NotFound (CONVERSATION_NOT_FOUND) if the user has
         no history there."""
         check_conversation(peer, group)
-        level, min_revision = consistency_fields(consistency)
         request = history_pb2.GetConversationRequest(
             user_id=user_id,
             peer_id=peer or None,
@@ -305,25 +276,14 @@ class History:
             page_size=page_size,
             page_token=page_token,
             omit_read_markers=omit_read_markers,
-            consistency=level,
-            min_revision=min_revision,
+            **consistency_fields(consistency),
         )
         response = await self._failover.call(_CONVERSATION, request)
-        markers = tuple(ReadMarker(each.user_id, each.read_revision) for each in response.read_markers)
-        return ConversationResult(
-            Header.of(response.header),
-            Conversation.of(response.conversation),
-            markers,
-            response.read_markers_incomplete,
-            response.next_page_token,
-        )
+        return convert(ConversationResult, response)
 
     async def unread_total(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> UnreadTotal:
         """Returns the number of unread messages in all of a user's conversations. Needs feature level 3."""
-        level, min_revision = consistency_fields(consistency)
-        request = history_pb2.GetUnreadTotalRequest(
-            user_id=user_id, consistency=level, min_revision=min_revision
-        )
+        request = history_pb2.GetUnreadTotalRequest(user_id=user_id, **consistency_fields(consistency))
         response = await self._failover.call(_UNREAD_TOTAL, request)
         return UnreadTotal(Header.of(response.header), response.unread_count, response.approximate)
 
@@ -347,7 +307,6 @@ class History:
         """
         check_conversation(peer, group)
         _check_range(before, after)
-        level, min_revision = consistency_fields(consistency)
         request = history_pb2.ListHistoryRequest(
             user_id=user_id,
             peer_id=peer or None,
@@ -356,12 +315,10 @@ class History:
             from_revision=before or after,
             page_size=page_size,
             page_token=page_token,
-            consistency=level,
-            min_revision=min_revision,
+            **consistency_fields(consistency),
         )
         response = await self._failover.call(_HISTORY, request)
-        entries = tuple(map(HistoryEntry.of, response.entries))
-        return HistoryPage(Header.of(response.header), entries, response.next_page_token, response.incomplete)
+        return convert(HistoryPage, response)
 
     def all_messages(
         self,
@@ -401,14 +358,7 @@ class History:
             user_id=user_id, cursor=cursor, page_size=page_size, reactions=reactions
         )
         response = await self._failover.call(_SYNCHRONIZE, request)
-        return SynchronizeResult(
-            Header.of(response.header),
-            tuple(map(ConversationChange.of, response.changes)),
-            response.cursor,
-            response.has_more,
-            response.reload,
-            response.incomplete,
-        )
+        return convert(SynchronizeResult, response)
 
     async def react(
         self,
@@ -471,7 +421,6 @@ class History:
         """Lists who has reacted to a message in a user's history, paginated like `conversations`. Raises
         NotFound (MESSAGE_NOT_FOUND). Needs feature level 4."""
         check_conversation(peer, group)
-        level, min_revision = consistency_fields(consistency)
         request = history_pb2.ListReactionsRequest(
             user_id=user_id,
             peer_id=peer or None,
@@ -479,12 +428,10 @@ class History:
             revision=revision,
             page_size=page_size,
             page_token=page_token,
-            consistency=level,
-            min_revision=min_revision,
+            **consistency_fields(consistency),
         )
         response = await self._failover.call(_REACTIONS, request)
-        reactions = tuple(Reaction(each.user_id, each.value) for each in response.reactions)
-        return ReactionPage(Header.of(response.header), reactions, response.next_page_token)
+        return convert(ReactionPage, response)
 
     def all_reactions(
         self,

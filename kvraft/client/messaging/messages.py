@@ -10,6 +10,7 @@ from functools import partial
 from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.client.arguments import check_number, checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.conversion import convert
 from kvraft.client.errors import (
     KvraftError,
 )
@@ -384,9 +385,8 @@ class Messages:
         self, user_id: str, device_id: str, *, consistency: Consistency = LINEARIZABLE
     ) -> QueueResult:
         """Returns the statistics of a device's queue."""
-        level, min_revision = consistency_fields(consistency)
         request = message_pb2.GetQueueRequest(
-            user_id=user_id, device_id=device_id, consistency=level, min_revision=min_revision
+            user_id=user_id, device_id=device_id, **consistency_fields(consistency)
         )
         response = await self._failover.call(_QUEUE, request)
         return QueueResult(Header.of(response.header), Queue.of(response.queue))
@@ -404,23 +404,16 @@ class Messages:
         """Lists the queues of one user or of all users. Returns up to `page_size` (1 to 1,000) items; pass
         the result's `next_page_token` as `page_token` to continue. With `allow_partial`, a list of all users
         skips unavailable cells instead of raising Unavailable."""
-        level, min_revision = consistency_fields(consistency)
         request = message_pb2.ListQueuesRequest(
             user_id=user_id,
             only_nonempty=only_nonempty,
             page_size=page_size,
             page_token=page_token,
-            consistency=level,
-            min_revision=min_revision,
             allow_partial=allow_partial,
+            **consistency_fields(consistency),
         )
         response = await self._failover.call(_QUEUES, request)
-        return QueuePage(
-            Header.of(response.header),
-            tuple(map(Queue.of, response.queues)),
-            response.next_page_token,
-            tuple(response.unavailable_cell_ids),
-        )
+        return convert(QueuePage, response)
 
     def all_queues(
         self, user_id: str = "", *, only_nonempty: bool = False, consistency: Consistency = LINEARIZABLE
@@ -448,22 +441,16 @@ class Messages:
         silent_messages: bool = False,
     ) -> DeadLetterPage:
         """Reads one page of a device's dead letters, oldest first. `silent_messages` is as for `pull`."""
-        level, min_revision = consistency_fields(consistency)
         request = message_pb2.ListDeadLettersRequest(
             user_id=user_id,
             device_id=device_id,
             page_size=page_size,
             page_token=page_token,
-            consistency=level,
-            min_revision=min_revision,
             silent_messages=silent_messages,
+            **consistency_fields(consistency),
         )
         response = await self._failover.call(_DEAD, request)
-        return DeadLetterPage(
-            Header.of(response.header),
-            tuple(map(DeadLetter.of, response.dead_letters)),
-            response.next_page_token,
-        )
+        return convert(DeadLetterPage, response)
 
     def all_dead_letters(
         self,

@@ -353,9 +353,8 @@ class Push:
         self, user_id: str, device_id: str = "", *, consistency: Consistency = LINEARIZABLE
     ) -> PushTokenList:
         """Lists the tokens of a user's devices, or of one device."""
-        level, min_revision = consistency_fields(consistency)
         request = push_pb2.ListPushTokensRequest(
-            user_id=user_id, device_id=device_id, consistency=level, min_revision=min_revision
+            user_id=user_id, device_id=device_id, **consistency_fields(consistency)
         )
         response = await self._failover.call(_TOKENS, request)
         tokens, lost = map(PushToken.of, response.tokens), map(LostPushToken.of, response.lost_tokens)

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
 
+from kvraft.client.conversion import convert
 from kvraft.client.messaging.message import Delivery, Message
 from kvraft.client.results import Header
 from kvraft.v1 import message_pb2
@@ -160,24 +161,7 @@ class Queue:
 
     @classmethod
     def of(cls, queue: message_pb2.Queue) -> Queue:
-        return cls(
-            queue.user_id,
-            queue.device_id,
-            queue.next_seq,
-            queue.ack_floor,
-            queue.live,
-            queue.live_bytes,
-            queue.acked,
-            queue.expired,
-            queue.collapsed,
-            queue.dead,
-            queue.purged,
-            queue.scheduled,
-            queue.dead_letters,
-            queue.attempts,
-            queue.skipped,
-            queue.dropped,
-        )
+        return convert(cls, queue)
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,13 +206,7 @@ class DeadLetter:
 
     @classmethod
     def of(cls, letter: message_pb2.DeadLetter) -> DeadLetter:
-        return cls(
-            letter.seq,
-            Message.of(letter.message),
-            letter.reason,
-            letter.attempts,
-            letter.dead_time.ToDatetime(UTC),
-        )
+        return convert(cls, letter)
 
 
 @dataclass(frozen=True, slots=True)

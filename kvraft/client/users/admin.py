@@ -8,7 +8,7 @@ import json
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import datetime
 from enum import StrEnum
 from functools import partial
 from itertools import pairwise
@@ -16,12 +16,13 @@ from typing import Any
 
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.conversion import convert
 from kvraft.client.errors import KvraftError
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.users.keep import KEEP, Keep
-from kvraft.client.users.lookup import DeviceOutcome, MessageLookup, UndeliveredMessages
+from kvraft.client.users.lookup import MessageLookup, UndeliveredMessages
 from kvraft.client.users.policy import POLICIES, LifetimePolicy, LifetimePolicyPreview, LifetimePolicyResult
 from kvraft.client.users.quotas import Quotas, QuotasResult, UpdateQuotasResult, UserStatus
 from kvraft.client.wire.failover import Failover
@@ -100,19 +101,7 @@ class Erasure:
 
     @classmethod
     def of(cls, response: admin_pb2.GetErasureResponse) -> Erasure:
-        is_clean = response.HasField("clean_time")
-        return cls(
-            Header.of(response.header),
-            response.applied,
-            response.log_clean,
-            response.state_clean,
-            response.clean_time.ToDatetime(UTC) if is_clean else None,
-            response.backups_until.ToDatetime(UTC) if response.HasField("backups_until") else None,
-            response.media_pending,
-            response.erase_time.ToDatetime(UTC) if response.HasField("erase_time") else None,
-            response.rewrite_id,
-            response.rewrite_time.ToDatetime(UTC) if response.HasField("rewrite_time") else None,
-        )
+        return convert(cls, response)
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,16 +183,8 @@ class AuditEntry:
 
     @classmethod
     def of(cls, message: admin_pb2.AuditEntry) -> AuditEntry:
-        return cls(
-            message.revision,
-            message.time.ToDatetime(UTC),
-            AuditAction.of(message.action),
-            message.user_id_sha256,
-            message.note,
-            message.principal,
-            message.subject,
-            message.previous_sha256,
-            hashlib.sha256(message.SerializeToString(deterministic=True)).digest(),
+        return convert(
+            cls, message, sha256=hashlib.sha256(message.SerializeToString(deterministic=True)).digest()
         )
 
 
@@ -363,10 +344,7 @@ class Admin:
     async def user_status(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> UserStatus:
         """Returns a user's suspension and their use of the quotas. Needs feature level 3. Raises NotFound
         (USER_NOT_FOUND)."""
-        level, min_revision = consistency_fields(consistency)
-        request = admin_pb2.GetUserStatusRequest(
-            user_id=user_id, consistency=level, min_revision=min_revision
-        )
+        request = admin_pb2.GetUserStatusRequest(user_id=user_id, **consistency_fields(consistency))
         response = await self._failover.call(_STATUS, request)
         if response.quotas.user_daily_bytes and response.header.leader_id not in (
             0,
@@ -394,16 +372,12 @@ class Admin:
         unacknowledged. Needs feature level 4. Raises NotFound (USER_NOT_FOUND)."""
         request = admin_pb2.GetUndeliveredMessagesRequest(user_id=user_id)
         response = await self._failover.call(_UNDELIVERED, request)
-        return UndeliveredMessages(
-            Header.of(response.header), tuple(map(DeviceOutcome.of, response.outcomes))
-        )
+        return convert(UndeliveredMessages, response)
 
     async def quotas(self) -> QuotasResult:
         """Returns the cluster's quotas and their defaults. Needs feature level 3."""
         response = await self._failover.call(_QUOTAS, admin_pb2.GetQuotasRequest())
-        return QuotasResult(
-            Header.of(response.header), Quotas.of(response.quotas), Quotas.of(response.defaults)
-        )
+        return convert(QuotasResult, response)
 
     async def update_quotas(
         self,
@@ -471,16 +445,11 @@ class Admin:
     ) -> AuditPage:
         """Lists audit entries, newest first. Returns up to `page_size` (1 to 1,000) items; pass the result's
         `next_page_token` as `page_token` to continue."""
-        level, min_revision = consistency_fields(consistency)
         request = admin_pb2.ListAuditEntriesRequest(
-            page_size=page_size, page_token=page_token, consistency=level, min_revision=min_revision
+            page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_AUDIT, request)
-        return AuditPage(
-            Header.of(response.header),
-            tuple(map(AuditEntry.of, response.entries)),
-            response.next_page_token,
-        )
+        return convert(AuditPage, response)
 
     def all_audit_entries(self, *, consistency: Consistency = LINEARIZABLE) -> Listing[AuditEntry]:
         """Returns every audit entry, newest first."""

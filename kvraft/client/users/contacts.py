@@ -10,6 +10,7 @@ from functools import partial
 
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.conversion import convert
 from kvraft.client.listing import PAGE_SIZE, Listing, whole_list
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
@@ -45,16 +46,7 @@ class Contact:
 
     @classmethod
     def of(cls, message: contact_pb2.Contact) -> Contact:
-        muted = message.HasField("mute_until")
-        return cls(
-            message.contact_id,
-            message.display_name,
-            message.favorite,
-            message.mute_until.ToDatetime(UTC) if muted else None,
-            message.data,
-            message.etag,
-            message.mod_revision,
-        )
+        return convert(cls, message)
 
 
 @checked
@@ -222,9 +214,8 @@ class Contacts:
         self, user_id: str, contact_id: str, *, consistency: Consistency = LINEARIZABLE
     ) -> GetContactResult:
         """Reads a contact. Raises NotFound."""
-        level, min_revision = consistency_fields(consistency)
         request = contact_pb2.GetContactRequest(
-            user_id=user_id, contact_id=contact_id, consistency=level, min_revision=min_revision
+            user_id=user_id, contact_id=contact_id, **consistency_fields(consistency)
         )
         response = await self._failover.call(_GET, request)
         return GetContactResult(Header.of(response.header), Contact.of(response.contact))
@@ -245,18 +236,11 @@ class Contacts:
     ) -> ContactPage:
         """Lists a user's contacts in ID order. Returns up to `page_size` (1 to 1,000) items; pass the
         result's `next_page_token` as `page_token` to continue."""
-        level, min_revision = consistency_fields(consistency)
         request = contact_pb2.ListContactsRequest(
-            user_id=user_id,
-            page_size=page_size,
-            page_token=page_token,
-            consistency=level,
-            min_revision=min_revision,
+            user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_LIST, request)
-        return ContactPage(
-            Header.of(response.header), tuple(map(Contact.of, response.contacts)), response.next_page_token
-        )
+        return convert(ContactPage, response)
 
     def all(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[Contact]:
         """Iterates over a user's contacts in ID order: `async for contact in
@@ -270,13 +254,8 @@ class Contacts:
         """Returns the changes to a user's contacts after `since`, the `revision` of the previous sync (0:
         full sync). Raises OutOfRange (RESYNC_REQUIRED) if `since` is too old: discard the local copy and sync
         from 0."""
-        level, min_revision = consistency_fields(consistency)
         request = contact_pb2.ListContactsRequest(
-            user_id=user_id,
-            since_revision=since,
-            page_size=PAGE_SIZE,
-            consistency=level,
-            min_revision=min_revision,
+            user_id=user_id, since_revision=since, page_size=PAGE_SIZE, **consistency_fields(consistency)
         )
         latest: dict[str, Contact | None] = {}
         while True:
@@ -321,20 +300,11 @@ class Contacts:
         consistency: Consistency = LINEARIZABLE,
     ) -> BlockedPage:
         """Lists blocked users in ID order, paginated like `list`."""
-        level, min_revision = consistency_fields(consistency)
         request = contact_pb2.ListBlockedUsersRequest(
-            user_id=user_id,
-            page_size=page_size,
-            page_token=page_token,
-            consistency=level,
-            min_revision=min_revision,
+            user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_LIST_BLOCKED, request)
-        return BlockedPage(
-            Header.of(response.header),
-            tuple(map(BlockedUser.of, response.blocked_users)),
-            response.next_page_token,
-        )
+        return convert(BlockedPage, response, blocked=tuple(map(BlockedUser.of, response.blocked_users)))
 
     def all_blocked(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[BlockedUser]:
         """Iterates over all blocked users in ID order."""

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import datetime
 from enum import StrEnum
 from functools import partial
 
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.conversion import convert
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
@@ -78,19 +79,7 @@ class Group:
 
     @classmethod
     def of(cls, message: group_pb2.Group) -> Group:
-        return cls(
-            message.group_id,
-            message.title,
-            message.data,
-            message.member_count,
-            message.create_time.ToDatetime(UTC),
-            message.etag,
-            message.mod_revision,
-            message.membership_events,
-            Retention.of(message.history_retention),
-            message.admins_only,
-            lifetime_of(message.disappear_after),
-        )
+        return convert(cls, message, disappear_after_s=lifetime_of(message.disappear_after))
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,8 +211,7 @@ class Groups:
 
     async def get(self, group_id: str, *, consistency: Consistency = LINEARIZABLE) -> GroupResult:
         """Reads a group, without its members."""
-        level, min_revision = consistency_fields(consistency)
-        request = group_pb2.GetGroupRequest(group_id=group_id, consistency=level, min_revision=min_revision)
+        request = group_pb2.GetGroupRequest(group_id=group_id, **consistency_fields(consistency))
         response = await self._failover.call(_GET, request)
         return GroupResult(Header.of(response.header), Group.of(response.group))
 
@@ -314,18 +302,11 @@ class Groups:
     ) -> MemberPage:
         """Lists a group's members in user ID order. Returns up to `page_size` (1 to 1,000) items; pass the
         result's `next_page_token` as `page_token` to continue."""
-        level, min_revision = consistency_fields(consistency)
         request = group_pb2.ListGroupMembersRequest(
-            group_id=group_id,
-            page_size=page_size,
-            page_token=page_token,
-            consistency=level,
-            min_revision=min_revision,
+            group_id=group_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_LIST_MEMBERS, request)
-        return MemberPage(
-            Header.of(response.header), tuple(map(GroupMember.of, response.members)), response.next_page_token
-        )
+        return convert(MemberPage, response)
 
     def all_members(self, group_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[GroupMember]:
         """Iterates over all members of a group in user ID order."""
@@ -341,18 +322,11 @@ class Groups:
         consistency: Consistency = LINEARIZABLE,
     ) -> UserGroupPage:
         """Lists a user's groups in ID order, paginated like `members`. Raises NotFound (USER_NOT_FOUND)."""
-        level, min_revision = consistency_fields(consistency)
         request = group_pb2.ListUserGroupsRequest(
-            user_id=user_id,
-            page_size=page_size,
-            page_token=page_token,
-            consistency=level,
-            min_revision=min_revision,
+            user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_LIST_OF_USER, request)
-        return UserGroupPage(
-            Header.of(response.header), tuple(map(UserGroup.of, response.groups)), response.next_page_token
-        )
+        return convert(UserGroupPage, response)
 
     def all_of_user(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[UserGroup]:
         """Iterates over all of a user's groups in ID order."""

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
 
+from kvraft.client.conversion import convert
 from kvraft.client.results import Header
 from kvraft.v1 import admin_pb2
 
@@ -90,15 +91,7 @@ class DeviceOutcome:
 
     @classmethod
     def of(cls, message: admin_pb2.DeviceOutcome) -> DeviceOutcome:
-        return cls(
-            message.device_id,
-            MessageOutcome.of(message.outcome),
-            message.time.ToDatetime(UTC) if message.HasField("time") else None,
-            message.seq,
-            message.attempts,
-            message.connected,
-            message.queue_full,
-        )
+        return convert(cls, message)
 
     @property
     def description(self) -> str:
@@ -133,16 +126,8 @@ class MessageLookup:
 
     @classmethod
     def of(cls, response: admin_pb2.LookupMessageResponse) -> MessageLookup:
-        return cls(
-            Header.of(response.header),
-            response.found,
-            response.revision,
-            response.accept_time.ToDatetime(UTC) if response.found else None,
-            response.deliver_time.ToDatetime(UTC) if response.HasField("deliver_time") else None,
-            response.deleted,
-            response.muted,
-            response.since_time.ToDatetime(UTC),
-            tuple(map(DeviceOutcome.of, response.devices)),
+        return convert(
+            cls, response, accept_time=response.accept_time.ToDatetime(UTC) if response.found else None
         )
 
     @property

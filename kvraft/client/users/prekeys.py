@@ -17,6 +17,7 @@ from typing import Self
 from kvraft.api.limits import MEMBERS_MAX
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.conversion import convert
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.users.conversation_settings import check_conversation
@@ -209,11 +210,7 @@ class Prekeys:
             if each.last_resort is not None:
                 _fill(added.last_resort, each.last_resort)
         header, response = await write(self._pipeline, "upload_prekeys", request)
-        return UploadPrekeysResult(
-            header,
-            tuple(map(PrekeyCount.of, response.counts)),
-            tuple(PrekeyConflict(each.algorithm, each.key_id) for each in response.conflicts),
-        )
+        return convert(UploadPrekeysResult, response, header=header)
 
     async def take(
         self, user_id: str, device_ids: Sequence[str] = (), *, actor_id: str = ""
@@ -229,21 +226,9 @@ class Prekeys:
 
     async def count(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> PrekeyCountsResult:
         """Returns the remaining prekeys of a user's devices, so that they can upload more when low."""
-        level, min_revision = consistency_fields(consistency)
-        request = prekey_pb2.CountPrekeysRequest(
-            user_id=user_id, consistency=level, min_revision=min_revision
-        )
+        request = prekey_pb2.CountPrekeysRequest(user_id=user_id, **consistency_fields(consistency))
         response = await self._failover.call(_COUNT, request)
-        devices = (
-            DevicePrekeys(
-                each.device_id,
-                each.identity_key,
-                each.signed_key_id,
-                tuple(map(PrekeyCount.of, each.counts)),
-            )
-            for each in response.devices
-        )
-        return PrekeyCountsResult(Header.of(response.header), tuple(devices))
+        return convert(PrekeyCountsResult, response)
 
     async def directory(self, user_id: str, *, peer: str = "", group: str = "") -> DeviceDirectory:
         """Returns the devices and identity keys of a user and a peer, or of a group of which the user is a
@@ -268,12 +253,4 @@ def _fill(message: prekey_pb2.Prekey, prekey: Prekey) -> None:
 
 
 def _bundle_of(message: prekey_pb2.PrekeyBundle) -> PrekeyBundle:
-    return PrekeyBundle(
-        device_id=message.device_id,
-        identity_key=message.identity_key,
-        signed_prekey=Prekey.of(message.signed_prekey) if message.HasField("signed_prekey") else None,
-        prekeys=tuple(
-            TakenPrekey(each.algorithm, Prekey.of(each.prekey), each.is_last_resort)
-            for each in message.prekeys
-        ),
-    )
+    return convert(PrekeyBundle, message)

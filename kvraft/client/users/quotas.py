@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import datetime
 
+from kvraft.client.conversion import convert
 from kvraft.client.results import Header
 from kvraft.v1 import admin_pb2
 
@@ -25,12 +26,7 @@ class Quotas:
 
     @classmethod
     def of(cls, message: admin_pb2.Quotas) -> Quotas:
-        return cls(
-            message.queue_share_percent,
-            message.user_history_bytes,
-            message.group_history_bytes,
-            message.user_daily_bytes,
-        )
+        return convert(cls, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,11 +59,4 @@ class UserStatus:
 
     @classmethod
     def of(cls, response: admin_pb2.GetUserStatusResponse) -> UserStatus:
-        is_suspended = response.HasField("suspension_end_time")
-        return cls(
-            Header.of(response.header),
-            response.suspension_end_time.ToDatetime(UTC) if is_suspended else None,
-            response.history_bytes,
-            Quotas.of(response.quotas),
-            response.daily_bytes,
-        )
+        return convert(cls, response)

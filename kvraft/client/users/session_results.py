@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from enum import StrEnum
 
+from kvraft.client.conversion import convert
 from kvraft.client.results import Header
 from kvraft.v1 import session_pb2
 
@@ -39,16 +40,7 @@ class Device:
 
     @classmethod
     def of(cls, message: session_pb2.Device) -> Device:
-        revoked = message.HasField("revoke_time")
-        return cls(
-            message.device_id,
-            message.label,
-            message.create_revision,
-            message.create_time.ToDatetime(UTC),
-            message.revoke_time.ToDatetime(UTC) if revoked else None,
-            message.last_seen_time.ToDatetime(UTC) if message.HasField("last_seen_time") else None,
-            message.connected,
-        )
+        return convert(cls, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,15 +61,7 @@ class Session:
 
     @classmethod
     def of(cls, message: session_pb2.Session) -> Session:
-        return cls(
-            message.user_id,
-            message.device_id,
-            message.epoch,
-            message.lease_id,
-            message.gateway_address,
-            message.info,
-            message.open_time.ToDatetime(UTC),
-        )
+        return convert(cls, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,11 +152,8 @@ class Presence:
     @classmethod
     def of(cls, message: session_pb2.GetPresenceResponse.Presence) -> Presence:
         seen = message.HasField("last_seen_day")
-        return cls(
-            message.user_id,
-            message.online,
-            message.last_seen_day.ToDatetime(UTC).date() if seen else None,
-            message.unavailable,
+        return convert(
+            cls, message, last_seen_day=message.last_seen_day.ToDatetime(UTC).date() if seen else None
         )
 
 

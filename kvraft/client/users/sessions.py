@@ -6,13 +6,13 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Sequence
-from datetime import UTC
 from functools import partial
 from types import TracebackType
 from typing import Self
 
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.conversion import convert
 from kvraft.client.leases.leases import HeldLease, Leases
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.releases import Releases
@@ -22,7 +22,6 @@ from kvraft.client.users.presence_watch import PresenceWatch
 from kvraft.client.users.session_probe import SessionProbe
 from kvraft.client.users.session_results import (
     CloseSessionResult,
-    Device,
     DeviceList,
     GetSessionResult,
     OpenMode,
@@ -76,24 +75,13 @@ class Sessions:
         above 6 devices per user."""
         request = session_pb2.RegisterDeviceRequest(user_id=user_id, device_id=device_id, label=label)
         header, response = await write(self._pipeline, "register_device", request)
-        return RegisterDeviceResult(
-            header, Device.of(response.device), response.created, response.device_set_revision
-        )
+        return convert(RegisterDeviceResult, response, header=header)
 
     async def list_devices(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> DeviceList:
         """Lists a user's devices."""
-        level, min_revision = consistency_fields(consistency)
-        request = session_pb2.ListDevicesRequest(
-            user_id=user_id, consistency=level, min_revision=min_revision
-        )
+        request = session_pb2.ListDevicesRequest(user_id=user_id, **consistency_fields(consistency))
         response = await self._failover.call(_LIST_DEVICES, request)
-        revoked = response.HasField("revoke_time")
-        return DeviceList(
-            Header.of(response.header),
-            tuple(map(Device.of, response.devices)),
-            response.device_set_revision,
-            response.revoke_time.ToDatetime(UTC) if revoked else None,
-        )
+        return convert(DeviceList, response)
 
     async def remove_device(self, user_id: str, device_id: str) -> RemoveDeviceResult:
         """Removes a device with its session, its queue and its dead letters. Raises FailedPrecondition
@@ -141,16 +129,14 @@ class Sessions:
         # Not batched: the node may hold the response for a second, which would delay other writes.
         request.request_id.idempotency_key = os.urandom(16)
         response = await self._failover.attempts().call(_REVOKE, request)
-        header = Header.of(response.header)
-        return RevokeSessionsResult(header, response.closed_sessions, response.revoke_time.ToDatetime(UTC))
+        return convert(RevokeSessionsResult, response)
 
     async def get(
         self, user_id: str, device_id: str, *, consistency: Consistency = LINEARIZABLE
     ) -> GetSessionResult:
         """Returns a device's current session."""
-        level, min_revision = consistency_fields(consistency)
         request = session_pb2.GetSessionRequest(
-            user_id=user_id, device_id=device_id, consistency=level, min_revision=min_revision
+            user_id=user_id, device_id=device_id, **consistency_fields(consistency)
         )
         response = await self._failover.call(_GET, request)
         return GetSessionResult(Header.of(response.header), Session.of(response.session))
@@ -168,13 +154,11 @@ class Sessions:
         """Lists the sessions of either a user or a lease. Returns up to `page_size` (1 to 1,000) items; pass
         the result's `next_page_token` as `page_token` to continue. With `allow_partial`, a list of a lease
         skips unavailable cells instead of raising Unavailable."""
-        level, min_revision = consistency_fields(consistency)
         request = session_pb2.ListSessionsRequest(
             page_size=page_size,
             page_token=page_token,
-            consistency=level,
-            min_revision=min_revision,
             allow_partial=allow_partial,
+            **consistency_fields(consistency),
         )
         if (user_id != "") == (lease_id != 0):
             raise ValueError("pass either a user_id or a lease_id")
@@ -183,12 +167,7 @@ class Sessions:
         else:
             request.lease_id = lease_id
         response = await self._failover.call(_LIST, request)
-        return SessionPage(
-            Header.of(response.header),
-            tuple(map(Session.of, response.sessions)),
-            response.next_page_token,
-            tuple(response.unavailable_cell_ids),
-        )
+        return convert(SessionPage, response)
 
     def all(self, lease_id: int, *, consistency: Consistency = LINEARIZABLE) -> Listing[Session]:
         """Iterates over all sessions of a lease."""
@@ -213,9 +192,8 @@ class Sessions:
         self, viewer_id: str, user_ids: Sequence[str], *, consistency: Consistency = LINEARIZABLE
     ) -> PresenceResult:
         """Returns the presence of 1 to 100 users, as visible to the viewer."""
-        level, min_revision = consistency_fields(consistency)
         request = session_pb2.GetPresenceRequest(
-            viewer_id=viewer_id, user_ids=user_ids, consistency=level, min_revision=min_revision
+            viewer_id=viewer_id, user_ids=user_ids, **consistency_fields(consistency)
         )
         response = await self._failover.call(_PRESENCE, request)
         return PresenceResult(Header.of(response.header), tuple(map(Presence.of, response.presences)))

@@ -10,6 +10,7 @@ from functools import partial
 from kvraft.api.limits import HISTORY_AGE_MS_MAX, HISTORY_MESSAGES_MAX
 from kvraft.client.arguments import check_number, checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.conversion import convert
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
@@ -116,10 +117,7 @@ class Settings:
 
     async def get(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> SettingsResult:
         """Returns a user's settings."""
-        level, min_revision = consistency_fields(consistency)
-        request = settings_pb2.GetUserSettingsRequest(
-            user_id=user_id, consistency=level, min_revision=min_revision
-        )
+        request = settings_pb2.GetUserSettingsRequest(user_id=user_id, **consistency_fields(consistency))
         response = await self._failover.call(_GET, request)
         return SettingsResult(Header.of(response.header), UserSettings.of(response.settings))
 
@@ -193,20 +191,11 @@ class Settings:
         """Lists the conversations for which a user has settings, with or without history. Returns up to
         `page_size` (1 to 1,000) items; pass the result's `next_page_token` as `page_token` to continue. Needs
         feature level 3."""
-        level, min_revision = consistency_fields(consistency)
         request = history_pb2.ListConversationSettingsRequest(
-            user_id=user_id,
-            page_size=page_size,
-            page_token=page_token,
-            consistency=level,
-            min_revision=min_revision,
+            user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_CONVERSATIONS, request)
-        items = tuple(
-            ConversationSettingsItem(each.peer_id, each.group_id, ConversationSettings.of(each.settings))
-            for each in response.conversations
-        )
-        return ConversationSettingsPage(Header.of(response.header), items, response.next_page_token)
+        return convert(ConversationSettingsPage, response)
 
     def all_conversations(
         self, user_id: str, *, consistency: Consistency = LINEARIZABLE
