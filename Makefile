@@ -22,7 +22,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help
 help: ## List the targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 16
+	@grep -hE '^[a-zA-Z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 16
 
 .PHONY: install
 install: $(VENV)/.installed ## Install kvraft and the development tools into .venv, and update the C extensions
@@ -367,58 +367,25 @@ bench-chat: install $(PEERS)/chat $(if $(filter centrifugo jetstream,$(or $(CONT
 bench-replay: install $(PEERS)/chat ## Count a replica's instructions per chat message, and fail above the budget (needs Go and Valgrind; BEFORE=path/to/older/kvraft)
 	$(BIN)/python -m bench.replay --generator=$(PEERS)/chat $(BEFORE:%=--before=%) $(OPTIONS)
 
-.PHONY: bench-restore
-bench-restore: install ## Measure the replay rate and the time of a restore from the log archive (OPTIONS=--help)
-	@$(BIN)/python -m bench.restore $(OPTIONS)
+BENCHMARKS := $(addprefix bench-,cells failover flush history idle latency links media restore)
+
+.PHONY: $(BENCHMARKS)
+bench-NAME: ## Run bench/NAME.py: cells, failover, flush, history, idle, latency, links, media or restore
+$(BENCHMARKS): bench-%: install
+	$(BIN)/python -m bench.$* $(OPTIONS)
 
 .PHONY: bench-large-state
 bench-large-state: install $(PEERS)/chat ## Measure chat, restart and member replacement with a state 10 times the memory limit (needs cgroups; OPTIONS=--help)
 	$(BIN)/python -m bench.large_state --generator=$(PEERS)/chat $(OPTIONS)
 
-.PHONY: bench-latency
-bench-latency: install ## Measure end-to-end message latency, with and without failover
-	$(BIN)/python -m bench.latency
-
-.PHONY: bench-failover
-bench-failover: install ## Measure the time from a leader kill to the next write, 30 times
-	$(BIN)/python -m bench.failover
-
-.PHONY: bench-idle
-bench-idle: install ## Measure gateway memory, CPU and latency with 10,000 idle browsers
-	$(BIN)/python -m bench.idle
-
-.PHONY: bench-cells
-bench-cells: install ## Measure shard move pauses, and CPU, throughput and memory by number of cells
-	$(BIN)/python -m bench.cells
-
 .PHONY: bench-instructions
 bench-instructions: install ## Count a node's instructions per operation (needs Valgrind; BEFORE=path/to/older/kvraft)
 	$(BIN)/python -m bench.instructions $(BEFORE:%=--before=%)
-
-.PHONY: bench-flush
-bench-flush: install ## Measure put latency while the nodes flush 1,000,000 rows
-	$(BIN)/python -m bench.flush
-
-.PHONY: bench-cost
-bench-cost: install ## Measure CPU time, context switches, system calls and disk writes per operation
-	@mkdir -p dist && $(BIN)/python -m bench.cost --json dist/cost.json
 
 .PHONY: bench-cpu
 bench-cpu: install ## Measure the CPU time of each stage of put, send, deliver and acknowledge, compiled and interpreted
 	$(BIN)/python -m bench.cpu
 	KVRAFT_PURE_PYTHON=1 $(BIN)/python -m bench.cpu
-
-.PHONY: bench-media
-bench-media: install ## Measure the throughput and peak memory of a 100 MB upload and download (S3 needs seaweedfs)
-	$(BIN)/python -m bench.media
-
-.PHONY: bench-links
-bench-links: install ## Compare the nghttp2 and grpcio transports on distant and slow links
-	$(BIN)/python -m bench.links
-
-.PHONY: bench-history
-bench-history: install ## Compare the cost of a history page at 1,000 and 1,000,000 stored messages
-	$(BIN)/python -m bench.history
 
 .PHONY: bench-hostile
 bench-hostile: install ## Measure the effect of request floods on a node and its other clients

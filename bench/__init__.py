@@ -5,7 +5,6 @@ chat            `make bench-chat`: users who chat through a gateway, compared wi
 generator       the load of both, in Go
 latency         `make bench-latency`: messages from end to end, and through the death of the leader
 idle            `make bench-idle`: a gateway before which thousands of browsers wait
-cost            `make bench-cost`: processor time, system calls and bytes of each kind of operation
 cpu             `make bench-cpu`: CPU time of each stage of an operation, without Raft or the network
 instructions    `make bench-instructions`: instructions per operation, to compare versions
 replay          `make bench-replay`: the state machine's instructions per chat message, and their budget
@@ -25,7 +24,7 @@ restore         `make bench-restore`: the replay rate of the log archive, and th
 chat_state      builds the state of both
 memory_limit    limits the memory of each node for it
 row_sizes       the bytes of a user, a contact and a message, for capacity planning
-results         what `peers` and `cost` found, for each release
+results         the published results of each release
 python_load     the load of a program that uses the Python library
 push_worker     drains the push feed during a benchmark
 load            callers that each wait for their answer and call again
