@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 from kvctl.root import kvctl
 from tests.cli.command_tree import commands, groups, named
-from tests.docs import kvctl_page
+from tests.docs import kvctl_json_page, kvctl_page
 
 
 def test_no_summary_is_truncated_in_an_80_column_terminal() -> None:
@@ -36,6 +36,7 @@ def test_every_option_has_help() -> None:
 
 def test_the_command_reference_is_current() -> None:
     assert kvctl_page.PATH.read_text() == kvctl_page.page(), "run `make docs`"
+    assert kvctl_json_page.PATH.read_text() == kvctl_json_page.page(), "run `make docs`"
 
 
 def test_the_commands_are_grouped_by_topic() -> None:

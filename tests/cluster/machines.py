@@ -1,4 +1,4 @@
-"""The installation of docs/operating/deploying.md on one host, for running the documented commands.
+"""The installation of docs/operating/operations.md on one host, for running the documented commands.
 
 Each machine is a directory and a pair of loopback ports. `systemctl` is emulated, and commands that change
 the user or a file's owner are reduced to the current user.
@@ -48,8 +48,8 @@ class Machines:
         home = self.root / str(machine)
         shutil.copytree(self.root / "certs" / f"node{machine}", home / "etc" / "tls")
         (home / "run").mkdir()
-        tls = documented("security.md", "peer_tls_ca_file = ")
-        config = re.sub(r"(?m)^insecure = .*", tls, documented("deploying.md", "initial_members"))
+        tls = documented("tls.md", "peer_tls_ca_file = ")
+        config = re.sub(r"(?m)^insecure = .*", tls, documented("operations.md", "initial_members"))
         (home / "etc" / "kvraft.toml").write_text(self._localize(config, machine))
         (home / "etc" / "node.env").write_text(f"KVRAFT_NODE_ID={machine}\n")
 

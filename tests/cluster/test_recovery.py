@@ -191,7 +191,7 @@ async def _is_fenced(cluster: Cluster, node_id: int) -> None:
 
 @pytest.mark.acceptance
 def test_a_node_that_has_lost_its_data_is_refused_until_it_is_reseeded(tmp_path: Path) -> None:
-    """As docs/operating/operations.md says under "Members"."""
+    """As docs/operating/membership.md says."""
 
     async def story() -> None:
         async with Cluster(tmp_path) as cluster, cluster.client() as client:

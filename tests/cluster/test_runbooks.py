@@ -18,10 +18,10 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def secured() -> Iterator[Machines]:
-    """A cluster secured as in docs/operating/security.md. The shell has the admin token."""
+    """A cluster secured as in docs/operating/tls.md and security.md. The shell has the admin token."""
     # pytest's temporary paths can be too long for a Unix socket.
     with TemporaryDirectory() as root, closing(Machines(Path(root))) as machines:
-        machines.run(machines.follow(documented("security.md", "kvraft certs init")))
+        machines.run(machines.follow(documented("tls.md", "kvraft certs init")))
         for machine in (1, 2, 3):
             machines.install(machine)
             machines.start(machine)

@@ -31,24 +31,25 @@ setting's name. Units of time may be in upper case or spelled out, as in `24H` a
 refused as ambiguous.
 
 SIGHUP reloads the settings marked *reloadable*; the others need a restart.
-[Operating a node](../operating/operations.md#configuration) has an example file and describes validation.
+[Running a node](../operating/operations.md#configuration) has an example file and describes validation.
 """
 
 _GUIDES = {
     "Cluster": "operating/membership.md",
-    "Network": "operating/deploying.md",
-    "Security": "operating/security.md",
+    "Network": "operating/connections.md",
+    "Security": "operating/tls.md",
     "Storage": "operating/capacity.md",
     "Watch history": "guides/watch.md",
     "Backups": "operating/backups.md",
-    "Monitoring": "operating/monitoring.md",
+    "Media": "operating/media-store.md",
+    "Monitoring": "operating/observability.md",
 }
 _COMMANDS = {
     "init": "operating/deploying.md",
     "gateway": "clients/rest.md",
     "etcd": "clients/etcd.md",
     "console": "operating/console.md",
-    "dev": "operating/operations.md",
+    "dev": "operating/local-cluster.md",
 }
 
 

@@ -1,7 +1,7 @@
 """Spans of calls, for programs that trace themselves with OpenTelemetry: nothing of it is imported here.
 
 A call has a span if that of its caller is recorded, and nodes that trace go on with it
-(docs/operating/monitoring.md). A gateway has no spans of its own, and passes on those of its callers.
+(docs/operating/observability.md). A gateway has no spans of its own, and passes on those of its callers.
 """
 
 from __future__ import annotations

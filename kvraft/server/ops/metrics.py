@@ -500,7 +500,7 @@ METRICS: tuple[Metric[Seen], ...] = (
     Metric(
         GAUGE,
         "kvraft_alarm",
-        "1 for each active alarm on this node (operations.md), by kind and affected member (0: the cluster).",
+        "1 for each active alarm on this node (monitoring.md), by kind and affected member (0: the cluster).",
         lambda seen: {
             (name_of(alarm.kind), str(alarm.member_id)): 1
             for alarm in (*seen.status.alarms, *seen.status.advisory_alarms)

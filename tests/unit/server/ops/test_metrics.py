@@ -13,7 +13,7 @@ from kvraft.api.reasons import Reason
 from kvraft.gateway.metrics import METRICS as OF_GATEWAYS
 from kvraft.metrics.table import Kind
 from kvraft.server.ops.metrics import METRICS as OF_NODES
-from tests.docs import metrics_page
+from tests.docs import metrics_page, monitoring_page
 from tests.docs.blocks import ROOT
 
 METRICS = [*OF_NODES, *OF_GATEWAYS]
@@ -26,6 +26,10 @@ ALERTS = re.findall(r"^ +- alert: (\w+)$", RULES.read_text(), re.MULTILINE)
 
 def test_the_page_of_metrics_is_current() -> None:
     assert metrics_page.PATH.read_text() == metrics_page.page(), "run `make docs`"
+
+
+def test_the_page_of_alerts_and_alarms_is_current() -> None:
+    assert monitoring_page.PATH.read_text() == monitoring_page.page(), "run `make docs`"
 
 
 def test_metrics_are_named_as_prometheus_wants_them() -> None:
