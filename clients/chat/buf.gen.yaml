@@ -23,13 +23,15 @@ inputs:
       - kvraft.v1.SessionService.RemoveDevice
       - kvraft.v1.SessionService.RevokeSessions
       - kvraft.v1.SettingsService
-    # Only the server reads these options.
+    # Only the server and the reference read these options.
     exclude_types:
+      - kvraft.v1.effective_since
       - kvraft.v1.max_bytes
       - kvraft.v1.may_be_empty
       - kvraft.v1.new_id
       - kvraft.v1.operation
       - kvraft.v1.part
+      - kvraft.v1.since
       - kvraft.v1.zero_error
 plugins:
   - local: protoc-gen-es

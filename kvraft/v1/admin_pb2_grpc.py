@@ -119,10 +119,9 @@ class AdminServiceServicer:
     """
 
     def ExportUser(self, request, context):
-        """Exports all of a user's data at one revision as JSON Lines. This covers the user, devices,
-        sessions, contacts, blocks, groups, queued and scheduled messages, dead letters and the
-        metadata of media files. Writes an audit entry. An unknown user returns NOT_FOUND with reason
-        USER_NOT_FOUND.
+        """Exports all of a user's data at one revision as JSON Lines. Writes an audit entry before the
+        first line. An interrupted export must be restarted. An unknown user returns NOT_FOUND with
+        reason USER_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -133,6 +132,13 @@ class AdminServiceServicer:
         admin, or else its oldest member, becomes owner. Messages the user sent remain in their
         recipients' queues, but their media files are deleted. The call is idempotent and writes an
         audit entry.
+
+        Ties between admins or members go to the lowest ID. The user's reactions are removed everywhere;
+        others' reactions to their messages stay. A suspension ends, because the ID may get a new owner.
+
+        That owner cannot edit or delete the previous owner's messages, gets no receipts or events for
+        them, and can use the same message IDs. A retry of a send never reaches the next owner of the
+        recipient's ID, but counts as a new message once the sender's ID is reused.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -148,7 +154,7 @@ class AdminServiceServicer:
     def ForceRewrite(self, request, context):
         """Makes the file rewrite for all erasures and moves so far due on every node, regardless of
         `erasure_delay_ms` and the time budget. A node with nothing to remove does nothing. On a sharded
-        cluster, it covers the cell of the responding node.
+        cluster, it covers the cell of the responding node. The members still take turns.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -157,8 +163,11 @@ class AdminServiceServicer:
     def SuspendUser(self, request, context):
         """Suspends a user until a time, or ends the suspension. Their sessions end. Their JWTs, and
         sessions, sends and edits in their name, are refused with PERMISSION_DENIED and reason
-        USER_SUSPENDED. Messages to them are still queued. Writes an audit entry. An unknown user returns
-        NOT_FOUND with reason USER_NOT_FOUND.
+        USER_SUSPENDED. Messages to them are still queued. Writes an audit entry. An unknown user
+        returns NOT_FOUND with reason USER_NOT_FOUND.
+
+        Other cells enforce it within a second. The user gets no push alerts, and messages that they
+        scheduled earlier are delivered. Tokens that have not expired work again afterward.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

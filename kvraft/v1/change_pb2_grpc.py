@@ -69,15 +69,17 @@ class ChangeServiceServicer:
 
     def UpdateSubscription(self, request, context):
         """Creates a subscription, or replaces its options and keeps its backlog. Every change that begins
-        after the response is recorded accordingly. If a cell is unavailable, the call fails and can be
-        retried; the other cells may already be recording.
+        after the response is recorded accordingly. If a cell does not confirm within 3 s, the call
+        fails with OUTCOME_UNKNOWN and can be retried; the other cells may already be recording. Lower
+        limits apply within a minute. Writes an audit entry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteSubscription(self, request, context):
-        """Deletes a subscription, if it exists. Its events are removed in the background.
+        """Deletes a subscription, if it exists. Its events are removed in the background, starting within
+        a minute. Writes an audit entry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -102,7 +104,7 @@ class ChangeServiceServicer:
 
     def AcknowledgeChanges(self, request, context):
         """Removes leased batches from the feed, or returns them to it. A batch whose partition has been
-        leased again is skipped.
+        leased again is skipped. Otherwise a result counts even if its lease has expired.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

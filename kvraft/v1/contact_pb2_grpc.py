@@ -114,18 +114,23 @@ class ContactServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListContacts(self, request, context):
-        """Lists contacts by ID, or the changes after `since_revision`. A revision that is in the future
-        or predates the last 10,000 deletions returns OUT_OF_RANGE with reason RESYNC_REQUIRED; list
-        all contacts again in that case. Later pages reflect concurrent writes, so apply pages in
-        order.
+        """Lists contacts by ID, or the changes after `since_revision`. A revision that is in the future or
+        predates the last 10,000 deletions returns OUT_OF_RANGE with reason RESYNC_REQUIRED; list all
+        contacts again in that case. Later pages reflect concurrent writes, so apply pages in order.
+
+        A revision from before the user's oldest device or a restore also returns RESYNC_REQUIRED. A
+        contact may appear on two pages, and `deleted_ids` may include IDs that the caller never had.
+        With STALE or AT_LEAST, a lagging node first catches up with `since_revision`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def BlockUser(self, request, context):
-        """Blocks messages from a user, starting at the next revision. The sender cannot detect the block.
-        Exceeding 10,000 blocked users returns RESOURCE_EXHAUSTED with reason TOO_MANY_BLOCKED.
+        """Blocks messages from a user, starting at the next revision. The sender's calls succeed as usual.
+        Queued messages stay. The sender's scheduled messages are removed from the user's queues, and
+        unblocking does not restore them. Exceeding 10,000 blocked users returns RESOURCE_EXHAUSTED with
+        reason TOO_MANY_BLOCKED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

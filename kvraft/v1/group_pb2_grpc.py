@@ -109,8 +109,8 @@ class GroupServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def UpdateGroup(self, request, context):
-        """Updates a group's title or data. Requires a group admin or owner. A mismatched `etag` returns
-        ABORTED with reason ETAG_MISMATCH.
+        """Updates a group's title, data or options. Requires a group admin or owner. A mismatched `etag`
+        returns ABORTED with reason ETAG_MISMATCH.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -136,8 +136,8 @@ class GroupServiceServicer:
     def RemoveGroupMembers(self, request, context):
         """Removes members, skipping users who are not in the group. Admins can remove ordinary members,
         and owners can remove anyone. Users can always remove themselves, even if they have already
-        left. Removing the last owner while other members remain returns FAILED_PRECONDITION with
-        reason LAST_OWNER.
+        left. Removing the last owner while other members remain returns FAILED_PRECONDITION with reason
+        LAST_OWNER. A removed member's scheduled messages to the group are canceled.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -153,7 +153,8 @@ class GroupServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListGroupMembers(self, request, context):
-        """Lists members by user ID.
+        """Lists members by user ID. Pages are not a snapshot, but a user who remains a member throughout
+        appears exactly once.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -127,7 +127,9 @@ class KvServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def StreamRange(self, request, context):
-        """Reads a whole range at one revision, as a stream of pages.
+        """Reads a whole range at one revision, as a stream of pages. The first page is sent even if it is
+        empty. A page holds up to 100 keys or 256 KiB, and must be read within 30 s. A node holds up to
+        256 read snapshots for streams, counts, exports and checks, and then returns OVERLOADED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -155,7 +157,12 @@ class KvServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Watch(self, request_iterator, context):
-        """Streams changes to keys. One stream can carry many watches.
+        """Streams changes to keys. One stream can carry many watches. A duplicate watch ID or an empty
+        request ends the stream with INVALID_ARGUMENT. Other errors cancel only the affected watch.
+
+        The node buffers 1 MiB plus one revision per stream. Beyond that, watches catch up from the
+        watch history. If the client reads nothing for 30 s, its watches are canceled with
+        SLOW_CONSUMER. If it does not read that either, the stream fails with SLOW_READER.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

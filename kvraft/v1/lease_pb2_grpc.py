@@ -72,7 +72,8 @@ class LeaseServiceServicer:
     """
 
     def GrantLease(self, request, context):
-        """Grants a lease. A duplicate ID returns ALREADY_EXISTS with reason LEASE_EXISTS.
+        """Grants a lease. A duplicate ID returns ALREADY_EXISTS with reason LEASE_EXISTS. It is safe to
+        retry without a request ID, because an orphaned lease expires.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -87,8 +88,8 @@ class LeaseServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def KeepAliveLeases(self, request_iterator, context):
-        """Renews leases over a stream. Concurrent renewals are batched into one log entry. An unknown
-        lease is reported with `ttl_ms` 0.
+        """Renews leases over a stream. Renewals within 10 ms are batched into one log entry. An unknown
+        lease is reported with `ttl_ms` 0. An error ends the stream; reopen it on another node.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -96,8 +97,11 @@ class LeaseServiceServicer:
 
     def RevokeLease(self, request, context):
         """Revokes a lease, deleting its keys and closing its sessions. Each revision removes up to 10,000
-        keys and sessions, of which at most 100 are sessions; the rest follow shortly. An unknown
-        lease returns NOT_FOUND with reason LEASE_NOT_FOUND.
+        keys and sessions, of which at most 100 are sessions; the rest follow shortly. An unknown lease
+        returns NOT_FOUND with reason LEASE_NOT_FOUND.
+
+        Expiry uses the same steps. A larger lease becomes invalid at once, and is emptied keys first
+        and in order. Until it is empty, granting its ID returns LEASE_EXISTS.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

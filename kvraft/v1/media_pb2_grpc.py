@@ -33,6 +33,15 @@ class MediaServiceStub:
     `media.uri` names it. If the object store cannot be reached, calls that need it return UNAVAILABLE
     with reason MEDIA_STORE_UNAVAILABLE. If it is not this cluster's store, they return
     FAILED_PRECONDITION with reason MEDIA_STORE_MISCONFIGURED.
+
+    A blocked sender sees no difference in the response or in the file's metadata. Ephemeral messages
+    give no access, and URIs with other schemes are passed through unchecked.
+
+    If a message leaves the history while it is queued for one of a user's devices, that user keeps
+    access until the queued copy is acknowledged or expires. The queue is checked after 10 s, and then
+    at doubling intervals of up to 4 hours. Access ends one interval after the copy is found gone,
+    which leaves time for the download. A dead letter gives no access. A sharded cluster keeps the
+    content of an unreadable file for 10 s.
     """
 
     def __init__(self, channel):
@@ -80,12 +89,21 @@ class MediaServiceServicer:
     `media.uri` names it. If the object store cannot be reached, calls that need it return UNAVAILABLE
     with reason MEDIA_STORE_UNAVAILABLE. If it is not this cluster's store, they return
     FAILED_PRECONDITION with reason MEDIA_STORE_MISCONFIGURED.
+
+    A blocked sender sees no difference in the response or in the file's metadata. Ephemeral messages
+    give no access, and URIs with other schemes are passed through unchecked.
+
+    If a message leaves the history while it is queued for one of a user's devices, that user keeps
+    access until the queued copy is acknowledged or expires. The queue is checked after 10 s, and then
+    at doubling intervals of up to 4 hours. Access ends one interval after the copy is found gone,
+    which leaves time for the download. A dead letter gives no access. A sharded cluster keeps the
+    content of an unreadable file for 10 s.
     """
 
     def UploadMedia(self, request_iterator, context):
         """Stores a file. The first request describes it, and the requests' `data` fields are its content.
-        Close the stream after the last chunk. A failed upload stores nothing and uses no quota. To
-        send a file in several calls that keep what has arrived, set `action`.
+        Close the stream after the last chunk. A failed upload stores nothing and uses no quota. To send
+        a file in several calls that keep what has arrived, set `action`.
 
         The node sends the response header `kvraft-upload: accepted` once it has reserved the quota. A
         client that waits for the headers sends no content in vain: without that header, the call has
@@ -96,6 +114,12 @@ class MediaServiceServicer:
         MEDIA_CHECKSUM_MISMATCH if it has another SHA-256. Returns RESOURCE_EXHAUSTED with reason
         MEDIA_QUOTA_EXCEEDED if the owner's quota is used up, and ABORTED with reason
         MEDIA_UPLOAD_ABORTED if the upload stalls or a retry replaces it.
+
+        A resumable upload counts against the quota with its whole size from the start, and a SHA-256
+        mismatch deletes it. Any node can continue it, and a node that fails loses at most the last 10 s
+        or 4 MiB. Each append rewrites up to 4 MiB in the store, so a node delays appends under 256 KiB
+        once a user's cause more than 8 MiB/s of such reads and writes. If a node fails during a plain
+        upload, its quota is freed within twice `media_upload_timeout_ms`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -111,7 +135,8 @@ class MediaServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetMedia(self, request, context):
-        """Returns a file's metadata, with the same permission check as DownloadMedia.
+        """Returns a file's metadata, with the same permission check as DownloadMedia. For the URI of a
+        forward, the file name, size, SHA-256 and upload time are those of the original.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -126,6 +151,7 @@ class MediaServiceServicer:
 
     def DeleteMedia(self, request, context):
         """Deletes a file for all readers and frees its quota. Messages that reference it are unchanged.
+        With the URI of a forward, it only ends the access that the forward gave; see `whole_file`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -188,6 +214,15 @@ class MediaService:
     `media.uri` names it. If the object store cannot be reached, calls that need it return UNAVAILABLE
     with reason MEDIA_STORE_UNAVAILABLE. If it is not this cluster's store, they return
     FAILED_PRECONDITION with reason MEDIA_STORE_MISCONFIGURED.
+
+    A blocked sender sees no difference in the response or in the file's metadata. Ephemeral messages
+    give no access, and URIs with other schemes are passed through unchecked.
+
+    If a message leaves the history while it is queued for one of a user's devices, that user keeps
+    access until the queued copy is acknowledged or expires. The queue is checked after 10 s, and then
+    at doubling intervals of up to 4 hours. Access ends one interval after the copy is found gone,
+    which leaves time for the download. A dead letter gives no access. A sharded cluster keeps the
+    content of an unreadable file for 10 s.
     """
 
     @staticmethod

@@ -113,23 +113,27 @@ class MessageServiceServicer:
     """
 
     def SendMessage(self, request, context):
-        """Queues a message for every device of a user or of a group's members. Returns once the message
-        is durable on a majority. For 24 hours, a retry with the same sender, message ID and
-        destination returns the original response with `duplicate` set, even if the message is no
-        longer queued.
+        """Queues a message for every device of a user or of a group's members. Returns once the message is
+        durable on a majority. For 24 hours, a retry with the same sender, message ID and destination
+        returns the original response with `duplicate` set, even if the message is no longer queued.
 
         Reusing the ID with different content returns INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. A
         recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If no queue has space,
         returns RESOURCE_EXHAUSTED with reason QUEUE_FULL, unless the history can keep the message. A
         sender outside the group receives PERMISSION_DENIED with reason NOT_MEMBER.
+
+        The content is the type, payload, media, conversation ID and the fields that make it a reply, a
+        silent or a system message. Rejected sends are not recorded. A message to more than 250 devices
+        is applied in steps, but becomes visible atomically.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def BatchSendMessages(self, request, context):
-        """Sends up to 100 messages in order. The batch is not atomic: each message succeeds or fails as
-        in SendMessage.
+        """Sends up to 100 messages in order. The batch is not atomic: each message succeeds or fails as in
+        SendMessage. A batch can add about 5,000 messages to queues, counting each recipient device; see
+        `allow_partial`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -140,17 +144,40 @@ class MessageServiceServicer:
         device of the participants also receives an `edited` event. Only the sender's own messages can
         be named: any other, and a deleted or expired one, returns NOT_FOUND with reason
         MESSAGE_NOT_FOUND. In a group with `admins_only`, the sender must be an admin or owner.
+
+        Further rules:
+
+        - Queued, scheduled and dead-lettered copies keep their position and gain an `edit_time`, if the
+        queue has space.
+        - The event replaces earlier `edited` events, expires with its message and has the same
+        `disappear_time`.
+        - A scheduled message can be edited until it is due, however far ahead that is, and causes no
+        event.
+        - A message that has expired in the queues can be edited while the history has it.
+        - Users who have left the group or block the sender keep their version, even after rejoining or
+        unblocking, and get no event. Users who joined later get none either.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteMessage(self, request, context):
-        """Deletes a message for everyone: removes it and its `edited` events from every queue, and leaves a
-        placeholder in the history. Each device of the participants also receives a `deleted` event.
+        """Deletes a message for everyone: removes it and its `edited` events from every queue, and leaves
+        a placeholder in the history. Each device of the participants also receives a `deleted` event.
         Deleting a message again succeeds. An unknown one returns NOT_FOUND with reason
         MESSAGE_NOT_FOUND. The application deletes any message, a group's admins and owners any in that
         group, and other users their own.
+
+        Further rules:
+
+        - Deleting a scheduled message before it is due cancels it, without an event.
+        - Users who have left the group or block the sender also lose their copies and get the event,
+        former members for 366 days. Users who joined later get no event.
+        - A sender can delete their group messages for 366 days after leaving the group.
+        - The messages of a deleted group stay in the members' queues, where their senders and the
+        application can delete them. After 24 hours only the application can, by revision. The message
+        ID is then not verified, and `deleted` is true for any revision at which the group had
+        members.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -158,6 +185,10 @@ class MessageServiceServicer:
 
     def ReceiveMessages(self, request_iterator, context):
         """Streams messages for any number of devices and accepts acknowledgements.
+
+        After any interruption, delivery restarts at the first unacknowledged message. If the client
+        stops reading, the node buffers 64 KiB, and closes the attachment with SLOW_CONSUMER after 60 s
+        without progress. Under load, the node batches acknowledgements for up to 10 ms or 256 messages.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -195,7 +226,7 @@ class MessageServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def PurgeQueue(self, request, context):
-        """Deletes all messages in a queue, including scheduled ones.
+        """Deletes all messages in a queue, including scheduled ones. Dead letters are kept.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -209,7 +240,7 @@ class MessageServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RedriveDeadLetters(self, request, context):
-        """Moves dead letters to the end of their queue with new sequence numbers.
+        """Moves dead letters to the end of their queue with new sequence numbers and no collapse key.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

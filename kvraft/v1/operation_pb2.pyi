@@ -62,6 +62,10 @@ NEW_ID_FIELD_NUMBER: _ClassVar[int]
 new_id: _descriptor.FieldDescriptor
 ZERO_ERROR_FIELD_NUMBER: _ClassVar[int]
 zero_error: _descriptor.FieldDescriptor
+SINCE_FIELD_NUMBER: _ClassVar[int]
+since: _descriptor.FieldDescriptor
+EFFECTIVE_SINCE_FIELD_NUMBER: _ClassVar[int]
+effective_since: _descriptor.FieldDescriptor
 
 class Operation(_message.Message):
     __slots__ = ("owner", "resource", "access", "space", "since", "actor", "party")

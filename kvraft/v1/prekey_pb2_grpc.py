@@ -73,9 +73,10 @@ class PrekeyServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def TakePrekeys(self, request, context):
-        """Consumes one prekey per algorithm for each of a user's devices. A one-time prekey is returned
-        to only one caller. The last-resort prekey is returned instead if none remain, or if the actor
-        has already taken the device's prekeys 5 times within the hour.
+        """Consumes one prekey per algorithm for each of a user's devices. A one-time prekey is returned to
+        only one caller. The last-resort prekey is returned instead if none remain, or if the actor has
+        already taken the device's prekeys 5 times within the hour. Blocks and privacy settings have no
+        effect.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -93,6 +94,10 @@ class PrekeyServiceServicer:
         prekey. The user must be a member of the group, in any role; a user who names themselves as the
         peer reads their own devices. Blocks have no effect on the result. On each node, an end user can
         read the devices of 5,000 users at once, and then of 50 per second (RATE_LIMITED).
+
+        In a sharded cluster, a group whose cell is unavailable during a key change learns of it shortly
+        after the cell returns. After the restore of another cell, its version changes during the
+        repair.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

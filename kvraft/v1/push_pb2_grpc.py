@@ -69,8 +69,12 @@ class PushServiceServicer:
 
     def SetPushToken(self, request, context):
         """Sets or replaces a device's push token, and deletes it from any other device of any user that
-        has it. Removing the device or revoking its sessions deletes the token. An unknown device returns
-        NOT_FOUND with reason DEVICE_NOT_FOUND.
+        has it. Removing the device or revoking its sessions deletes the token. An unknown device
+        returns NOT_FOUND with reason DEVICE_NOT_FOUND.
+
+        Once the call returns, no entry of the previous device is leased with the token. In a sharded
+        cluster, it therefore needs the cells of that device and of the token's digest; retry it after
+        UNAVAILABLE.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -100,7 +104,8 @@ class PushServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def AcknowledgePushEntries(self, request, context):
-        """Reports the outcome of leased entries. An entry whose lease has ended is skipped.
+        """Reports the outcome of leased entries. An entry whose lease has ended, or whose token has been
+        replaced, is skipped.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -172,6 +172,11 @@ class SessionServiceServicer:
         than the retained history returns OUT_OF_RANGE with reason COMPACTED. A client that reads too
         slowly receives ABORTED with reason SLOW_CONSUMER. Both errors include the revision to resume
         from.
+
+        The guarantees and backpressure are those of KvService.Watch. After SLOW_CONSUMER, UNAVAILABLE
+        or COMPACTED (with `oldest_revision` in its metadata), resume on another node from the last
+        complete `header.revision` plus 1. If every node returns COMPACTED, list the sessions and watch
+        from that revision plus 1. A node watches up to 100,000 users and keys.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -189,7 +194,12 @@ class SessionServiceServicer:
         """Streams the presence of a set of users as GetPresence would return it: first the current state,
         then only changes. Rapid changes may be coalesced. After an error, call again on any node; the
         first response replaces the client's state. A node at its subscription limit returns
-        RESOURCE_EXHAUSTED with reason OVERLOADED. Requires feature level 2.
+        RESOURCE_EXHAUSTED with reason OVERLOADED.
+
+        A second device or a replaced session is not a change. Blocks, contacts, the privacy setting and
+        erasure take effect as soon as the node applies them. The stream ends when the token expires or
+        is revoked, or when the node is cut off from the leader. A node serves 10,000 watched users per
+        viewer and 500,000 in total, of which one connection can use half.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

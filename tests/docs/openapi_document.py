@@ -80,8 +80,14 @@ def comments() -> dict[str, str]:
             if list(location.path) == [file.SYNTAX_FIELD_NUMBER]:
                 told[file.name] = " ".join(location.leading_comments.split())
             elif name and location.leading_comments:
-                told[f"{file.package}.{name}"] = " ".join(location.leading_comments.split())
+                told[f"{file.package}.{name}"] = _markdown(location.leading_comments)
     return told
+
+
+def _markdown(comment: str) -> str:
+    """Joins the lines of a comment, and keeps its paragraphs and list items."""
+    parts = re.split(r"(\n\n|\n(?= - ))", comment.strip())
+    return "".join(part if part.isspace() else " ".join(part.split()) for part in parts)
 
 
 def _name_at(file: Any, path: list[int]) -> str:

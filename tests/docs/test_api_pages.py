@@ -35,6 +35,14 @@ def test_every_rpc_and_route_has_a_section() -> None:
     assert {route.method.name for route in routes()} <= set(headings(HTTP_PATH))
 
 
+def test_the_table_of_feature_levels_has_methods_and_both_kinds_of_fields() -> None:
+    table = GRPC_PATH.read_text(encoding="utf-8").partition("\n## Feature levels\n")[2]
+    methods, needing, ignored = table.partition("\n| 4 | ")[2].partition("\n")[0].split(" | ")
+    assert "[SetReaction]" in methods
+    assert "[Message](#message).`silent`" in needing
+    assert "[PushToken](#pushtoken).`alerts_only`" in ignored
+
+
 def test_a_map_field_is_a_json_object() -> None:
     labels = json.loads(DOCUMENT.read_bytes())["components"]["schemas"]["Member"]["properties"]["labels"]
     assert (labels["type"], labels["additionalProperties"]) == ("object", {"type": "string"})

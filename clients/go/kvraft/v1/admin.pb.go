@@ -313,7 +313,23 @@ func (AuditEntry_Action) EnumDescriptor() ([]byte, []int) {
 }
 
 // The cluster's limits on what users can store for one another. 0 disables a limit. A new cluster
-// starts with the defaults, and one that is upgraded from feature level 2 with none.
+// starts with the defaults, and one that is upgraded from 0.3.0 or earlier with none.
+//
+// Queue shares count messages and bytes, including scheduled messages, receipts and events. A group
+// message counts against its group and its sender, who gets half a share so that one member cannot
+// use up the group's. The first 256 messages or 1 MiB of a queue belong to no share. A sender with
+// nothing queued can send as long as the queue is not full.
+//
+// A history entry counts with its encoded message, its earlier versions and 100 bytes. Its reactions
+// add 200 bytes, and each one 100 bytes and twice its value and user ID; they evict up to a minute
+// later. A conversation adds 400 bytes, and is rounded up to 1 KiB. Eviction may treat sizes within
+// 25% of each other as equal.
+//
+// The daily quota counts failed and duplicate requests too, and 512 bytes more for each group member
+// added. A message counts once, however many members receive it. Connections, acknowledgements,
+// blocks, deletions of messages, push tokens, ephemeral messages and the requests of services are
+// exempt. Clearing and conversation settings may exceed the quota by a quarter. Each node counts in
+// memory, and resets the count when it restarts or the quota changes.
 type Quotas struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The part of a queue that one sender or group can use, as a percentage of the space that all others
@@ -1673,13 +1689,38 @@ func (x *ExportUserRequest) GetNote() string {
 	return ""
 }
 
-// One chunk of a user export.
+// One chunk of a user export. Lines use the protobuf JSON mapping: 64-bit integers are strings,
+// bytes are base64, times are RFC 3339 and defaults are omitted. Each has one of these kinds:
+//
+//   - `user`: ID, day last seen, time of the last global logout, and end of a suspension.
+//   - `device`: label and registration time.
+//   - `session`: gateway, lease and info.
+//   - `contact`, `deleted_contact`: contacts, and deleted IDs retained for synchronization.
+//   - `blocked`: a blocked user and the scope.
+//   - `group`: title, role and join revision.
+//   - `former_group`: a group that the user left, or that was deleted, in the last 366 days, and when.
+//   - `prekeys`: a device's identity key and signed prekey.
+//   - `one_time_prekey`, `last_resort_prekey`: available prekeys, with their algorithm.
+//   - `queue`: a device's queue counters.
+//   - `message`, `scheduled`, `dead_letter`: messages, with their device ID.
+//   - `push_token`, `voip_token`: a device's push tokens.
+//   - `settings`, `conversation_settings`: the user's settings, and those of one conversation.
+//   - `conversation`, `history_entry`: read markers, and the history that the user can see.
+//   - `reaction`: the user's own reactions, even in groups that they have left or cleared, but not
+//     those that only a peer's history still has.
+//   - `changed_conversation`: a conversation whose change is remembered for Synchronize, and the
+//     revision of the latest change.
+//   - `media`: metadata of a file that the user uploaded.
+//   - `change_event`: an unacknowledged event of the change feed, with its `subscription` and
+//     `change_kind`, that names the user as sender, recipient, moderator or subject of a membership
+//     change. Only the user's own messages have content. Blocked sends and edits for the user are
+//     omitted, and so is the `blocked` flag.
+//   - `end`: the `counts` of the preceding lines by kind. Missing if the export is incomplete.
 type ExportUserResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the revision of the whole export.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Complete UTF-8 lines, each a JSON object with a `kind` (see docs/guides/user-data.md). The
-	// final line has kind `end` and counts the preceding lines.
+	// Complete UTF-8 lines, each a JSON object with a `kind`.
 	Lines         []byte `protobuf:"bytes,2,opt,name=lines,proto3" json:"lines,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1804,8 +1845,7 @@ type EraseUserResponse struct {
 	ErasureId uint64 `protobuf:"varint,3,opt,name=erasure_id,json=erasureId,proto3" json:"erasure_id,omitempty"`
 	// Number of rows deleted.
 	RemovedRows uint32 `protobuf:"varint,4,opt,name=removed_rows,json=removedRows,proto3" json:"removed_rows,omitempty"`
-	// JWTs of the user that were issued up to this time are refused. Unset without a JWT issuer, and
-	// below feature level 3.
+	// JWTs of the user that were issued up to this time are refused. Unset without a JWT issuer.
 	RevokeTime    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=revoke_time,json=revokeTime,proto3" json:"revoke_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2153,7 +2193,6 @@ type CheckStateRequest struct {
 	// Maximum number of findings before the check stops, 1 to 10,000 (default 100).
 	MaxFindings uint32 `protobuf:"varint,1,opt,name=max_findings,json=maxFindings,proto3" json:"max_findings,omitempty"`
 	// Whether to also compare this cell's references with the other cells, which must be available.
-	// Ignored below feature level 3.
 	CompareCells  bool `protobuf:"varint,2,opt,name=compare_cells,json=compareCells,proto3" json:"compare_cells,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2533,10 +2572,18 @@ func (x *AuditEntry) GetPreviousSha256() []byte {
 }
 
 // An invariant violation.
+//
+// The types are:
+//
+// - COUNTER_LAW: a counter disagrees with the rows, or a group has no owner.
+// - DANGLING_REFERENCE: a row refers to a missing row.
+// - ORPHANED_BODY: a shared body is unreferenced.
+// - REFERENCE_COUNT: a shared body's reference count is wrong.
+// - MISPLACED_INDEX: an index entry is missing or stale.
+// - UNREADABLE_ROW: a row cannot be decoded.
 type CheckStateResponse_Finding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Type of violation: COUNTER_LAW, DANGLING_REFERENCE, ORPHANED_BODY, REFERENCE_COUNT,
-	// MISPLACED_INDEX or UNREADABLE_ROW.
+	// Type of violation.
 	Law string `protobuf:"bytes,1,opt,name=law,proto3" json:"law,omitempty"`
 	// Affected user, device or group.
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
@@ -2704,14 +2751,14 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xdf\x01\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xe5\x01\n" +
 	"\x11EraseUserResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x1d\n" +
 	"\n" +
 	"erasure_id\x18\x03 \x01(\x04R\terasureId\x12!\n" +
-	"\fremoved_rows\x18\x04 \x01(\rR\vremovedRows\x12;\n" +
-	"\vrevoke_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"\fremoved_rows\x18\x04 \x01(\rR\vremovedRows\x12A\n" +
+	"\vrevoke_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampB\x04ػ\x18\x03R\n" +
 	"revokeTime\"z\n" +
 	"\x11GetErasureRequest\x12\x1d\n" +
 	"\n" +
@@ -2735,10 +2782,10 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\vrewriteTime\"\x15\n" +
 	"\x13ForceRewriteRequest\"I\n" +
 	"\x14ForceRewriteResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"[\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"a\n" +
 	"\x11CheckStateRequest\x12!\n" +
-	"\fmax_findings\x18\x01 \x01(\rR\vmaxFindings\x12#\n" +
-	"\rcompare_cells\x18\x02 \x01(\bR\fcompareCells\"\xaf\x02\n" +
+	"\fmax_findings\x18\x01 \x01(\rR\vmaxFindings\x12)\n" +
+	"\rcompare_cells\x18\x02 \x01(\bB\x04ػ\x18\x03R\fcompareCells\"\xaf\x02\n" +
 	"\x12CheckStateResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12A\n" +
 	"\bfindings\x18\x02 \x03(\v2%.kvraft.v1.CheckStateResponse.FindingR\bfindings\x12!\n" +

@@ -262,6 +262,17 @@ func (x *Principal) GetOperationsPerSecond() uint32 {
 }
 
 // An identity provider that signs JWTs for end users.
+//
+// A token is at most 12 KiB long, and must have:
+//
+//   - `alg` ES256, EdDSA or RS256. `kid` is optional if the issuer has at most 10 keys. The headers
+//     `jwk`, `jku`, `x5u` and `crit` are refused, and others are ignored.
+//   - `iss`, the subject claim, and an audience claim that contains one of the audiences.
+//   - `iat` and `exp`, at most 24 hours apart, in whole or fractional seconds. `exp` is exact. `iat`
+//     and the optional `nbf` may be up to 60 s in the future.
+//
+// The optional claim `dev` limits it to one device. After 20 failures of one token in a second, a
+// node refuses that token with RATE_LIMITED; other tokens are not affected.
 type Issuer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required value of the `iss` claim, 1 to 256 bytes.
@@ -275,27 +286,30 @@ type Issuer struct {
 	Jwks string `protobuf:"bytes,3,opt,name=jwks,proto3" json:"jwks,omitempty"`
 	// Rate limit per end user and node, in operations per second (0: unlimited). See Principal.
 	OperationsPerSecond uint32 `protobuf:"varint,4,opt,name=operations_per_second,json=operationsPerSecond,proto3" json:"operations_per_second,omitempty"`
-	// URL from which the nodes refresh `jwks`: HTTPS, or HTTP on loopback. Needs feature level 2.
+	// URL from which the nodes refresh `jwks`: HTTPS, or HTTP on loopback. It must respond within 10
+	// s, and redirects are not followed. Encryption keys, private keys, malformed keys and unsupported
+	// algorithms are ignored.
 	JwksUrl string `protobuf:"bytes,5,opt,name=jwks_url,json=jwksUrl,proto3" json:"jwks_url,omitempty"`
-	// The claim that must contain `audience`, such as `client_id`; empty: `aud`. Needs feature level 2.
+	// The claim that must contain `audience`, such as `client_id`; empty: `aud`.
 	AudienceClaim string `protobuf:"bytes,6,opt,name=audience_claim,json=audienceClaim,proto3" json:"audience_claim,omitempty"`
-	// Up to 31 audiences that are accepted in addition to `audience`. Needs feature level 3.
+	// Up to 31 audiences that are accepted in addition to `audience`.
 	AdditionalAudiences []string `protobuf:"bytes,7,rep,name=additional_audiences,json=additionalAudiences,proto3" json:"additional_audiences,omitempty"`
 	// The claim that identifies the user, a string or an integer; empty: `sub`. It cannot be changed
-	// later. Needs feature level 4.
+	// later.
 	SubjectClaim string `protobuf:"bytes,8,opt,name=subject_claim,json=subjectClaim,proto3" json:"subject_claim,omitempty"`
-	// Precedes the subject in the user ID: up to 24 bytes that end with punctuation, such as
-	// `partner:`. If the ID would exceed 64 bytes, `~` and the first 32 hexadecimal digits of the
-	// subject's SHA-256 replace the subject. Issuers with a shorter prefix cannot sign for these IDs.
-	// It cannot be changed later. Needs feature level 4.
+	// Precedes the subject in the user ID: up to 24 bytes that end with punctuation other than `~`,
+	// such as `partner:`. If the ID would exceed 64 bytes, or the subject itself has the following
+	// form, `~` and the first 32 hexadecimal digits of the subject's SHA-256 replace the subject.
+	// Issuers with a shorter prefix cannot sign for these IDs. It cannot be changed later.
 	UserIdPrefix string `protobuf:"bytes,9,opt,name=user_id_prefix,json=userIdPrefix,proto3" json:"user_id_prefix,omitempty"`
 	// Confirms that a subject is the same person here and at other issuers with the same
-	// `user_id_prefix`. Once set, it stays set. Needs feature level 4.
+	// `user_id_prefix`. Once set, it stays set.
 	SharedUsers bool `protobuf:"varint,10,opt,name=shared_users,json=sharedUsers,proto3" json:"shared_users,omitempty"`
 	// The claim with the time of the user's login, usually `auth_time`. A revocation then also covers
 	// tokens that are refreshed later from an earlier login. With `iat`, or for a token without the
 	// claim, it covers only tokens issued so far. Empty keeps the stored value, which for a new issuer
-	// is `iat`. Needs feature level 4.
+	// is `iat`. A user's record holds the last 100 logged-out devices; a further one revokes all of
+	// the user's logins from before the oldest.
 	LoginTimeClaim string `protobuf:"bytes,11,opt,name=login_time_claim,json=loginTimeClaim,proto3" json:"login_time_claim,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1608,8 +1622,7 @@ type UpdateIssuerRequest struct {
 	Issuer *Issuer `protobuf:"bytes,1,opt,name=issuer,proto3" json:"issuer,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// If set, the update fails with ISSUER_NOT_FOUND unless the stored issuer equals this one. Needs
-	// feature level 2.
+	// If set, the update fails with ISSUER_NOT_FOUND unless the stored issuer equals this one.
 	Expected *Issuer `protobuf:"bytes,3,opt,name=expected,proto3" json:"expected,omitempty"`
 	// Recommended; kvctl and the Python library set it. From feature level 4, a new issuer without
 	// `shared_users` is then refused with ISSUER_CONFLICT if another has the same `user_id_prefix`.
@@ -1841,20 +1854,20 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"\tPrincipal\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05roles\x18\x02 \x03(\tR\x05roles\x122\n" +
-	"\x15operations_per_second\x18\x03 \x01(\rR\x13operationsPerSecond\"\x8d\x03\n" +
+	"\x15operations_per_second\x18\x03 \x01(\rR\x13operationsPerSecond\"\xb7\x03\n" +
 	"\x06Issuer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\baudience\x18\x02 \x01(\tR\baudience\x12\x12\n" +
 	"\x04jwks\x18\x03 \x01(\tR\x04jwks\x122\n" +
-	"\x15operations_per_second\x18\x04 \x01(\rR\x13operationsPerSecond\x12\x19\n" +
-	"\bjwks_url\x18\x05 \x01(\tR\ajwksUrl\x12%\n" +
-	"\x0eaudience_claim\x18\x06 \x01(\tR\raudienceClaim\x121\n" +
-	"\x14additional_audiences\x18\a \x03(\tR\x13additionalAudiences\x12#\n" +
-	"\rsubject_claim\x18\b \x01(\tR\fsubjectClaim\x12$\n" +
-	"\x0euser_id_prefix\x18\t \x01(\tR\fuserIdPrefix\x12!\n" +
+	"\x15operations_per_second\x18\x04 \x01(\rR\x13operationsPerSecond\x12\x1f\n" +
+	"\bjwks_url\x18\x05 \x01(\tB\x04л\x18\x02R\ajwksUrl\x12+\n" +
+	"\x0eaudience_claim\x18\x06 \x01(\tB\x04л\x18\x02R\raudienceClaim\x127\n" +
+	"\x14additional_audiences\x18\a \x03(\tB\x04л\x18\x03R\x13additionalAudiences\x12)\n" +
+	"\rsubject_claim\x18\b \x01(\tB\x04л\x18\x04R\fsubjectClaim\x12*\n" +
+	"\x0euser_id_prefix\x18\t \x01(\tB\x04л\x18\x04R\fuserIdPrefix\x12'\n" +
 	"\fshared_users\x18\n" +
-	" \x01(\bR\vsharedUsers\x12(\n" +
-	"\x10login_time_claim\x18\v \x01(\tR\x0eloginTimeClaim\"\xce\x01\n" +
+	" \x01(\bB\x04л\x18\x04R\vsharedUsers\x12.\n" +
+	"\x10login_time_claim\x18\v \x01(\tB\x04л\x18\x04R\x0eloginTimeClaim\"\xce\x01\n" +
 	"\x05Token\x12\x19\n" +
 	"\btoken_id\x18\x01 \x01(\tR\atokenId\x12\x1c\n" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12;\n" +
@@ -1935,12 +1948,12 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"H\n" +
 	"\x13DeleteTokenResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xcd\x01\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xd3\x01\n" +
 	"\x13UpdateIssuerRequest\x12)\n" +
 	"\x06issuer\x18\x01 \x01(\v2\x11.kvraft.v1.IssuerR\x06issuer\x123\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12-\n" +
-	"\bexpected\x18\x03 \x01(\v2\x11.kvraft.v1.IssuerR\bexpected\x12'\n" +
+	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x123\n" +
+	"\bexpected\x18\x03 \x01(\v2\x11.kvraft.v1.IssuerB\x04л\x18\x02R\bexpected\x12'\n" +
 	"\x0fsecure_defaults\x18\x04 \x01(\bR\x0esecureDefaults\"I\n" +
 	"\x14UpdateIssuerResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"i\n" +

@@ -40,10 +40,12 @@ const (
 // Manages subscriptions and serves their events. Served by every node.
 type ChangeServiceClient interface {
 	// Creates a subscription, or replaces its options and keeps its backlog. Every change that begins
-	// after the response is recorded accordingly. If a cell is unavailable, the call fails and can be
-	// retried; the other cells may already be recording.
+	// after the response is recorded accordingly. If a cell does not confirm within 3 s, the call
+	// fails with OUTCOME_UNKNOWN and can be retried; the other cells may already be recording. Lower
+	// limits apply within a minute. Writes an audit entry.
 	UpdateSubscription(ctx context.Context, in *UpdateSubscriptionRequest, opts ...grpc.CallOption) (*UpdateSubscriptionResponse, error)
-	// Deletes a subscription, if it exists. Its events are removed in the background.
+	// Deletes a subscription, if it exists. Its events are removed in the background, starting within
+	// a minute. Writes an audit entry.
 	DeleteSubscription(ctx context.Context, in *DeleteSubscriptionRequest, opts ...grpc.CallOption) (*DeleteSubscriptionResponse, error)
 	// Lists all subscriptions with their backlogs.
 	ListSubscriptions(ctx context.Context, in *ListSubscriptionsRequest, opts ...grpc.CallOption) (*ListSubscriptionsResponse, error)
@@ -53,7 +55,7 @@ type ChangeServiceClient interface {
 	// An unknown subscription returns NOT_FOUND with reason SUBSCRIPTION_NOT_FOUND.
 	LeaseChanges(ctx context.Context, in *LeaseChangesRequest, opts ...grpc.CallOption) (*LeaseChangesResponse, error)
 	// Removes leased batches from the feed, or returns them to it. A batch whose partition has been
-	// leased again is skipped.
+	// leased again is skipped. Otherwise a result counts even if its lease has expired.
 	AcknowledgeChanges(ctx context.Context, in *AcknowledgeChangesRequest, opts ...grpc.CallOption) (*AcknowledgeChangesResponse, error)
 }
 
@@ -122,10 +124,12 @@ func (c *changeServiceClient) AcknowledgeChanges(ctx context.Context, in *Acknow
 // Manages subscriptions and serves their events. Served by every node.
 type ChangeServiceServer interface {
 	// Creates a subscription, or replaces its options and keeps its backlog. Every change that begins
-	// after the response is recorded accordingly. If a cell is unavailable, the call fails and can be
-	// retried; the other cells may already be recording.
+	// after the response is recorded accordingly. If a cell does not confirm within 3 s, the call
+	// fails with OUTCOME_UNKNOWN and can be retried; the other cells may already be recording. Lower
+	// limits apply within a minute. Writes an audit entry.
 	UpdateSubscription(context.Context, *UpdateSubscriptionRequest) (*UpdateSubscriptionResponse, error)
-	// Deletes a subscription, if it exists. Its events are removed in the background.
+	// Deletes a subscription, if it exists. Its events are removed in the background, starting within
+	// a minute. Writes an audit entry.
 	DeleteSubscription(context.Context, *DeleteSubscriptionRequest) (*DeleteSubscriptionResponse, error)
 	// Lists all subscriptions with their backlogs.
 	ListSubscriptions(context.Context, *ListSubscriptionsRequest) (*ListSubscriptionsResponse, error)
@@ -135,7 +139,7 @@ type ChangeServiceServer interface {
 	// An unknown subscription returns NOT_FOUND with reason SUBSCRIPTION_NOT_FOUND.
 	LeaseChanges(context.Context, *LeaseChangesRequest) (*LeaseChangesResponse, error)
 	// Removes leased batches from the feed, or returns them to it. A batch whose partition has been
-	// leased again is skipped.
+	// leased again is skipped. Otherwise a result counts even if its lease has expired.
 	AcknowledgeChanges(context.Context, *AcknowledgeChangesRequest) (*AcknowledgeChangesResponse, error)
 	mustEmbedUnimplementedChangeServiceServer()
 }

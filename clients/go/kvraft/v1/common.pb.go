@@ -38,8 +38,8 @@ const (
 	// On any node, the read sees every write acknowledged before it began (read index, Raft
 	// dissertation 6.4).
 	Consistency_CONSISTENCY_LINEARIZABLE Consistency = 1
-	// The read sees at least `min_revision`. The node serves it locally, waiting for that revision
-	// until the deadline.
+	// The read sees at least `min_revision`, which only this level accepts. The node serves it
+	// locally, and waits for that revision until the deadline, at most 10 s.
 	Consistency_CONSISTENCY_AT_LEAST Consistency = 2
 	// The read returns the node's local state without waiting. The data may be arbitrarily stale.
 	Consistency_CONSISTENCY_STALE Consistency = 3
@@ -233,6 +233,10 @@ func (x *ResponseHeader) GetRevision() uint64 {
 // ClientService and assigns each write a sequence number. The write is applied once, and a retry on
 // any node returns the original response. Responses are replicated and retained until the client
 // acknowledges them.
+//
+// A request that fails validation (INVALID_ARGUMENT) does not consume its sequence number. A
+// pipeline batch has one ID for all its commands. A response of more than 4 MiB, or 64 KiB with an
+// idempotency key, is not stored: the write is applied, and reports ANSWER_TOO_LARGE.
 type RequestId struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Opaque ID from RegisterClient. An unknown or expired ID returns FAILED_PRECONDITION with reason
@@ -247,7 +251,8 @@ type RequestId struct {
 	FirstUnacknowledged uint64 `protobuf:"varint,3,opt,name=first_unacknowledged,json=firstUnacknowledged,proto3" json:"first_unacknowledged,omitempty"`
 	// Alternative to the other fields that needs no registration: a random key of 16 to 64 bytes,
 	// unique per write. For 24 hours, a retry on any node returns the original response. Reusing the
-	// key for a different write fails with reason IDEMPOTENCY_KEY_REUSED.
+	// key for a different write fails with reason IDEMPOTENCY_KEY_REUSED. Keys are scoped to the
+	// principal.
 	IdempotencyKey []byte `protobuf:"bytes,4,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -315,7 +320,9 @@ func (x *RequestId) GetIdempotencyKey() []byte {
 // exceeded.
 type Retention struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Maximum age of an entry, 1 s to 36,600 days (default 366 days).
+	// Maximum age of an entry, 1 s to 36,600 days (default 366 days). Queued copies of a message with
+	// history, and its `edited` events, also expire after the value that the group or the queue's user
+	// had when it was sent.
 	MaxAge *durationpb.Duration `protobuf:"bytes,1,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
 	// Maximum number of entries, at most 10,000,000 (default 100,000).
 	MaxMessages   uint32 `protobuf:"varint,2,opt,name=max_messages,json=maxMessages,proto3" json:"max_messages,omitempty"`

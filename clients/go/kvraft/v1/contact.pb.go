@@ -90,7 +90,8 @@ type Contact struct {
 	DisplayName string `protobuf:"bytes,2,opt,name=display_name,json=displayName,proto3" json:"display_name,omitempty"`
 	// Whether the owner marked the contact as a favorite.
 	Favorite bool `protobuf:"varint,3,opt,name=favorite,proto3" json:"favorite,omitempty"`
-	// Time until which notifications are muted. Unset if not muted.
+	// Time until which the direct conversation with this contact causes no alerts. Their group
+	// messages still do. Unset if not muted.
 	MuteUntil *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=mute_until,json=muteUntil,proto3" json:"mute_until,omitempty"`
 	// Opaque application data, at most 4,096 bytes.
 	Data []byte `protobuf:"bytes,5,opt,name=data,proto3" json:"data,omitempty"`

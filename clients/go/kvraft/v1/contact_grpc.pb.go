@@ -51,13 +51,18 @@ type ContactServiceClient interface {
 	GetContact(ctx context.Context, in *GetContactRequest, opts ...grpc.CallOption) (*GetContactResponse, error)
 	// Deletes a contact. Deleting a missing contact succeeds regardless of `etag`.
 	DeleteContact(ctx context.Context, in *DeleteContactRequest, opts ...grpc.CallOption) (*DeleteContactResponse, error)
-	// Lists contacts by ID, or the changes after `since_revision`. A revision that is in the future
-	// or predates the last 10,000 deletions returns OUT_OF_RANGE with reason RESYNC_REQUIRED; list
-	// all contacts again in that case. Later pages reflect concurrent writes, so apply pages in
-	// order.
+	// Lists contacts by ID, or the changes after `since_revision`. A revision that is in the future or
+	// predates the last 10,000 deletions returns OUT_OF_RANGE with reason RESYNC_REQUIRED; list all
+	// contacts again in that case. Later pages reflect concurrent writes, so apply pages in order.
+	//
+	// A revision from before the user's oldest device or a restore also returns RESYNC_REQUIRED. A
+	// contact may appear on two pages, and `deleted_ids` may include IDs that the caller never had.
+	// With STALE or AT_LEAST, a lagging node first catches up with `since_revision`.
 	ListContacts(ctx context.Context, in *ListContactsRequest, opts ...grpc.CallOption) (*ListContactsResponse, error)
-	// Blocks messages from a user, starting at the next revision. The sender cannot detect the block.
-	// Exceeding 10,000 blocked users returns RESOURCE_EXHAUSTED with reason TOO_MANY_BLOCKED.
+	// Blocks messages from a user, starting at the next revision. The sender's calls succeed as usual.
+	// Queued messages stay. The sender's scheduled messages are removed from the user's queues, and
+	// unblocking does not restore them. Exceeding 10,000 blocked users returns RESOURCE_EXHAUSTED with
+	// reason TOO_MANY_BLOCKED.
 	BlockUser(ctx context.Context, in *BlockUserRequest, opts ...grpc.CallOption) (*BlockUserResponse, error)
 	// Unblocks a user. The call is idempotent.
 	UnblockUser(ctx context.Context, in *UnblockUserRequest, opts ...grpc.CallOption) (*UnblockUserResponse, error)
@@ -170,13 +175,18 @@ type ContactServiceServer interface {
 	GetContact(context.Context, *GetContactRequest) (*GetContactResponse, error)
 	// Deletes a contact. Deleting a missing contact succeeds regardless of `etag`.
 	DeleteContact(context.Context, *DeleteContactRequest) (*DeleteContactResponse, error)
-	// Lists contacts by ID, or the changes after `since_revision`. A revision that is in the future
-	// or predates the last 10,000 deletions returns OUT_OF_RANGE with reason RESYNC_REQUIRED; list
-	// all contacts again in that case. Later pages reflect concurrent writes, so apply pages in
-	// order.
+	// Lists contacts by ID, or the changes after `since_revision`. A revision that is in the future or
+	// predates the last 10,000 deletions returns OUT_OF_RANGE with reason RESYNC_REQUIRED; list all
+	// contacts again in that case. Later pages reflect concurrent writes, so apply pages in order.
+	//
+	// A revision from before the user's oldest device or a restore also returns RESYNC_REQUIRED. A
+	// contact may appear on two pages, and `deleted_ids` may include IDs that the caller never had.
+	// With STALE or AT_LEAST, a lagging node first catches up with `since_revision`.
 	ListContacts(context.Context, *ListContactsRequest) (*ListContactsResponse, error)
-	// Blocks messages from a user, starting at the next revision. The sender cannot detect the block.
-	// Exceeding 10,000 blocked users returns RESOURCE_EXHAUSTED with reason TOO_MANY_BLOCKED.
+	// Blocks messages from a user, starting at the next revision. The sender's calls succeed as usual.
+	// Queued messages stay. The sender's scheduled messages are removed from the user's queues, and
+	// unblocking does not restore them. Exceeding 10,000 blocked users returns RESOURCE_EXHAUSTED with
+	// reason TOO_MANY_BLOCKED.
 	BlockUser(context.Context, *BlockUserRequest) (*BlockUserResponse, error)
 	// Unblocks a user. The call is idempotent.
 	UnblockUser(context.Context, *UnblockUserRequest) (*UnblockUserResponse, error)

@@ -402,21 +402,25 @@ type ConnectDeviceRequest_Hello struct {
 	DeviceRevision uint64 `protobuf:"varint,7,opt,name=device_revision,json=deviceRevision,proto3" json:"device_revision,omitempty"`
 	// Maximum unacknowledged deliveries, 1 to 256 (default 100).
 	WindowMessages uint32 `protobuf:"varint,8,opt,name=window_messages,json=windowMessages,proto3" json:"window_messages,omitempty"`
-	// Whether other users' `read` events are delivered as ephemeral messages, from feature level 4,
-	// instead of being queued. Synchronize returns the read markers that the device missed while it
-	// was offline. If it may have missed any while connected, it receives an ephemeral
-	// `synchronize` event, as it does when a group without `membership_events` changes. The choice
-	// holds until the device opens its next session. Only such a device receives `reacted` events.
+	// Whether other users' `read` events are delivered as ephemeral messages instead of being
+	// queued. Synchronize returns the read markers that the device missed while it was offline. If
+	// it may have missed any while connected, it receives an ephemeral `synchronize` event, as it
+	// does when a group without `membership_events` changes. The choice holds until the device opens
+	// its next session. Only such a device receives `reacted` events.
 	EphemeralReadReceipts bool `protobuf:"varint,9,opt,name=ephemeral_read_receipts,json=ephemeralReadReceipts,proto3" json:"ephemeral_read_receipts,omitempty"`
 	// If set, the hello replaces only the session with this epoch: that of the device's last `ready`,
 	// or 0. A delayed hello then cannot end a newer connection. If the device has another session, the
 	// hello is refused with SESSION_OPEN; connect again at once, with the `epoch` in its metadata.
 	PreviousEpoch *uint64 `protobuf:"varint,10,opt,name=previous_epoch,json=previousEpoch,proto3,oneof" json:"previous_epoch,omitempty"`
-	// Whether to remove a logged-out or idle device if the user has too many to register this one,
-	// from feature level 4. A device that is connected or in regular use is never removed.
+	// Whether to remove a logged-out or idle device if the user has too many to register this one. A
+	// device that is connected or in regular use is never removed. A device without a
+	// `last_seen_time` is idle since its oldest unacknowledged message. Until that is 2 days old,
+	// the device is kept if it acknowledges messages, as by pulling, and none has ever expired in
+	// its queue. For 2 days after the upgrade that introduces `last_seen_time`, it is also kept if
+	// it can have been in regular use before.
 	ReplaceIdleDevice bool `protobuf:"varint,11,opt,name=replace_idle_device,json=replaceIdleDevice,proto3" json:"replace_idle_device,omitempty"`
-	// Whether the device gets push notifications while it is connected but unreachable, from feature
-	// level 4: while it is in the background, or has left its deliveries unacknowledged for 4 to 8 s.
+	// Whether the device gets push notifications while it is connected but unreachable: while it is
+	// in the background, or has left its deliveries unacknowledged for 4 to 8 s.
 	PushWhenUnreachable bool `protobuf:"varint,12,opt,name=push_when_unreachable,json=pushWhenUnreachable,proto3" json:"push_when_unreachable,omitempty"`
 	// Whether the app is in the background. Needs `push_when_unreachable`.
 	Background bool `protobuf:"varint,13,opt,name=background,proto3" json:"background,omitempty"`
@@ -935,7 +939,7 @@ var File_kvraft_v1_device_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xf4\b\n" +
+	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\x86\t\n" +
 	"\x14ConnectDeviceRequest\x12;\n" +
 	"\x05hello\x18\x01 \x01(\v2%.kvraft.v1.ConnectDeviceRequest.HelloR\x05hello\x12#\n" +
 	"\rrefresh_token\x18\x02 \x01(\tR\frefreshToken\x126\n" +
@@ -945,7 +949,7 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x04ping\x18\x06 \x01(\x04R\x04ping\x12#\n" +
 	"\n" +
 	"background\x18\a \x01(\bH\x00R\n" +
-	"background\x88\x01\x01\x1a\xf3\x04\n" +
+	"background\x88\x01\x01\x1a\x85\x05\n" +
 	"\x05Hello\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x17\n" +
 	"\auser_id\x18\x02 \x01(\tR\x06userId\x12\x1b\n" +
@@ -954,12 +958,12 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x04info\x18\x05 \x01(\fR\x04info\x122\n" +
 	"\x15processed_through_seq\x18\x06 \x01(\x04R\x13processedThroughSeq\x12'\n" +
 	"\x0fdevice_revision\x18\a \x01(\x04R\x0edeviceRevision\x12'\n" +
-	"\x0fwindow_messages\x18\b \x01(\rR\x0ewindowMessages\x126\n" +
-	"\x17ephemeral_read_receipts\x18\t \x01(\bR\x15ephemeralReadReceipts\x12*\n" +
+	"\x0fwindow_messages\x18\b \x01(\rR\x0ewindowMessages\x12<\n" +
+	"\x17ephemeral_read_receipts\x18\t \x01(\bB\x04ػ\x18\x04R\x15ephemeralReadReceipts\x12*\n" +
 	"\x0eprevious_epoch\x18\n" +
-	" \x01(\x04H\x00R\rpreviousEpoch\x88\x01\x01\x12.\n" +
-	"\x13replace_idle_device\x18\v \x01(\bR\x11replaceIdleDevice\x122\n" +
-	"\x15push_when_unreachable\x18\f \x01(\bR\x13pushWhenUnreachable\x12\x1e\n" +
+	" \x01(\x04H\x00R\rpreviousEpoch\x88\x01\x01\x124\n" +
+	"\x13replace_idle_device\x18\v \x01(\bB\x04ػ\x18\x04R\x11replaceIdleDevice\x128\n" +
+	"\x15push_when_unreachable\x18\f \x01(\bB\x04ػ\x18\x04R\x13pushWhenUnreachable\x12\x1e\n" +
 	"\n" +
 	"background\x18\r \x01(\bR\n" +
 	"background\x12!\n" +

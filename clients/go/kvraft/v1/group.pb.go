@@ -99,21 +99,21 @@ type Group struct {
 	MemberCount uint32 `protobuf:"varint,4,opt,name=member_count,json=memberCount,proto3" json:"member_count,omitempty"`
 	// Output only. Creation time, in replicated time.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// Output only. Version tag for conditional writes. It also changes with the membership.
+	// Output only. Version tag for conditional writes. It also changes with the members and their
+	// roles.
 	Etag string `protobuf:"bytes,6,opt,name=etag,proto3" json:"etag,omitempty"`
 	// Output only. Revision of the last change to the group or its membership.
 	ModRevision uint64 `protobuf:"varint,7,opt,name=mod_revision,json=modRevision,proto3" json:"mod_revision,omitempty"`
 	// Whether each change to the members is queued for them as an EVENT and stored in the group's
-	// history, in order with its messages. Needs feature level 2. From level 3, a change to the group's
-	// own fields is queued too, but not stored.
+	// history, in order with its messages. From level 3, a change to the group's own fields is queued
+	// too, but not stored. Blocks do not suppress these events.
 	MembershipEvents bool `protobuf:"varint,8,opt,name=membership_events,json=membershipEvents,proto3" json:"membership_events,omitempty"`
-	// Retention of the group's history. Needs feature level 2.
+	// Retention of the group's history.
 	HistoryRetention *Retention `protobuf:"bytes,9,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
 	// Whether only admins and owners can send and edit messages. Others receive PERMISSION_DENIED with
-	// reason NOT_ADMIN. Needs feature level 3.
+	// reason NOT_ADMIN. This includes ephemeral messages, but not silent ones or reactions.
 	AdminsOnly bool `protobuf:"varint,10,opt,name=admins_only,json=adminsOnly,proto3" json:"admins_only,omitempty"`
-	// How long new messages exist, 1 s to 366 days. Unset if they do not disappear. Needs feature
-	// level 3.
+	// How long new messages exist, 1 s to 366 days. Unset if they do not disappear.
 	DisappearAfter *durationpb.Duration `protobuf:"bytes,11,opt,name=disappear_after,json=disappearAfter,proto3" json:"disappear_after,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1570,7 +1570,7 @@ var File_kvraft_v1_group_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvraft/v1/group.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xb8\x03\n" +
+	"\x15kvraft/v1/group.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xd0\x03\n" +
 	"\x05Group\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12\x14\n" +
 	"\x05title\x18\x02 \x01(\tR\x05title\x12\x12\n" +
@@ -1579,13 +1579,13 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\vcreate_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"createTime\x12\x12\n" +
 	"\x04etag\x18\x06 \x01(\tR\x04etag\x12!\n" +
-	"\fmod_revision\x18\a \x01(\x04R\vmodRevision\x12+\n" +
-	"\x11membership_events\x18\b \x01(\bR\x10membershipEvents\x12A\n" +
-	"\x11history_retention\x18\t \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\x12\x1f\n" +
+	"\fmod_revision\x18\a \x01(\x04R\vmodRevision\x121\n" +
+	"\x11membership_events\x18\b \x01(\bB\x04л\x18\x02R\x10membershipEvents\x12G\n" +
+	"\x11history_retention\x18\t \x01(\v2\x14.kvraft.v1.RetentionB\x04л\x18\x02R\x10historyRetention\x12%\n" +
 	"\vadmins_only\x18\n" +
-	" \x01(\bR\n" +
-	"adminsOnly\x12B\n" +
-	"\x0fdisappear_after\x18\v \x01(\v2\x19.google.protobuf.DurationR\x0edisappearAfter\"u\n" +
+	" \x01(\bB\x04л\x18\x03R\n" +
+	"adminsOnly\x12H\n" +
+	"\x0fdisappear_after\x18\v \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\x03R\x0edisappearAfter\"u\n" +
 	"\vGroupMember\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12(\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x14.kvraft.v1.GroupRoleR\x04role\x12#\n" +

@@ -50,8 +50,8 @@ type GroupServiceClient interface {
 	CreateGroup(ctx context.Context, in *CreateGroupRequest, opts ...grpc.CallOption) (*CreateGroupResponse, error)
 	// Reads a group, without its members.
 	GetGroup(ctx context.Context, in *GetGroupRequest, opts ...grpc.CallOption) (*GetGroupResponse, error)
-	// Updates a group's title or data. Requires a group admin or owner. A mismatched `etag` returns
-	// ABORTED with reason ETAG_MISMATCH.
+	// Updates a group's title, data or options. Requires a group admin or owner. A mismatched `etag`
+	// returns ABORTED with reason ETAG_MISMATCH.
 	UpdateGroup(ctx context.Context, in *UpdateGroupRequest, opts ...grpc.CallOption) (*UpdateGroupResponse, error)
 	// Deletes a group. Requires a group owner. Messages already queued are kept. Deleting a missing
 	// group succeeds regardless of `etag`.
@@ -62,14 +62,15 @@ type GroupServiceClient interface {
 	AddGroupMembers(ctx context.Context, in *AddGroupMembersRequest, opts ...grpc.CallOption) (*AddGroupMembersResponse, error)
 	// Removes members, skipping users who are not in the group. Admins can remove ordinary members,
 	// and owners can remove anyone. Users can always remove themselves, even if they have already
-	// left. Removing the last owner while other members remain returns FAILED_PRECONDITION with
-	// reason LAST_OWNER.
+	// left. Removing the last owner while other members remain returns FAILED_PRECONDITION with reason
+	// LAST_OWNER. A removed member's scheduled messages to the group are canceled.
 	RemoveGroupMembers(ctx context.Context, in *RemoveGroupMembersRequest, opts ...grpc.CallOption) (*RemoveGroupMembersResponse, error)
 	// Changes a member's role. Requires a group owner. Demoting the last owner returns
 	// FAILED_PRECONDITION with reason LAST_OWNER. A non-member returns NOT_FOUND with reason
 	// MEMBER_NOT_FOUND.
 	SetGroupMemberRole(ctx context.Context, in *SetGroupMemberRoleRequest, opts ...grpc.CallOption) (*SetGroupMemberRoleResponse, error)
-	// Lists members by user ID.
+	// Lists members by user ID. Pages are not a snapshot, but a user who remains a member throughout
+	// appears exactly once.
 	ListGroupMembers(ctx context.Context, in *ListGroupMembersRequest, opts ...grpc.CallOption) (*ListGroupMembersResponse, error)
 	// Lists a user's groups by ID. An unknown user returns NOT_FOUND with reason USER_NOT_FOUND.
 	ListUserGroups(ctx context.Context, in *ListUserGroupsRequest, opts ...grpc.CallOption) (*ListUserGroupsResponse, error)
@@ -188,8 +189,8 @@ type GroupServiceServer interface {
 	CreateGroup(context.Context, *CreateGroupRequest) (*CreateGroupResponse, error)
 	// Reads a group, without its members.
 	GetGroup(context.Context, *GetGroupRequest) (*GetGroupResponse, error)
-	// Updates a group's title or data. Requires a group admin or owner. A mismatched `etag` returns
-	// ABORTED with reason ETAG_MISMATCH.
+	// Updates a group's title, data or options. Requires a group admin or owner. A mismatched `etag`
+	// returns ABORTED with reason ETAG_MISMATCH.
 	UpdateGroup(context.Context, *UpdateGroupRequest) (*UpdateGroupResponse, error)
 	// Deletes a group. Requires a group owner. Messages already queued are kept. Deleting a missing
 	// group succeeds regardless of `etag`.
@@ -200,14 +201,15 @@ type GroupServiceServer interface {
 	AddGroupMembers(context.Context, *AddGroupMembersRequest) (*AddGroupMembersResponse, error)
 	// Removes members, skipping users who are not in the group. Admins can remove ordinary members,
 	// and owners can remove anyone. Users can always remove themselves, even if they have already
-	// left. Removing the last owner while other members remain returns FAILED_PRECONDITION with
-	// reason LAST_OWNER.
+	// left. Removing the last owner while other members remain returns FAILED_PRECONDITION with reason
+	// LAST_OWNER. A removed member's scheduled messages to the group are canceled.
 	RemoveGroupMembers(context.Context, *RemoveGroupMembersRequest) (*RemoveGroupMembersResponse, error)
 	// Changes a member's role. Requires a group owner. Demoting the last owner returns
 	// FAILED_PRECONDITION with reason LAST_OWNER. A non-member returns NOT_FOUND with reason
 	// MEMBER_NOT_FOUND.
 	SetGroupMemberRole(context.Context, *SetGroupMemberRoleRequest) (*SetGroupMemberRoleResponse, error)
-	// Lists members by user ID.
+	// Lists members by user ID. Pages are not a snapshot, but a user who remains a member throughout
+	// appears exactly once.
 	ListGroupMembers(context.Context, *ListGroupMembersRequest) (*ListGroupMembersResponse, error)
 	// Lists a user's groups by ID. An unknown user returns NOT_FOUND with reason USER_NOT_FOUND.
 	ListUserGroups(context.Context, *ListUserGroupsRequest) (*ListUserGroupsResponse, error)

@@ -175,10 +175,12 @@ type Conversation struct {
 	//	*Conversation_PeerId
 	//	*Conversation_GroupId
 	Conversation isConversation_Conversation `protobuf_oneof:"conversation"`
-	// The newest entry that the user can see.
+	// The newest entry that the user can see. If it disappears, the conversation keeps its position in
+	// the list. One without entries is not listed.
 	LastEntry *HistoryEntry `protobuf:"bytes,3,opt,name=last_entry,json=lastEntry,proto3" json:"last_entry,omitempty"`
 	// Number of messages after both the user's read marker and their own last message. Deleted
-	// messages and membership events do not count.
+	// messages and membership events do not count. If more than 1,000 of these are unread, the count
+	// can be too high.
 	UnreadCount uint64 `protobuf:"varint,4,opt,name=unread_count,json=unreadCount,proto3" json:"unread_count,omitempty"`
 	// The user's read marker: the revision of the last message marked as read (0: none).
 	ReadRevision uint64 `protobuf:"varint,5,opt,name=read_revision,json=readRevision,proto3" json:"read_revision,omitempty"`
@@ -1500,7 +1502,8 @@ type SynchronizeRequest struct {
 	// calls. Set it in every request.
 	Snapshot bool `protobuf:"varint,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	// Whether an entry whose reactions have changed counts as updated. This costs one lookup for each
-	// of the user's groups. Set it in every request. It has no effect below feature level 4.
+	// of the user's groups. Set it in every request. A sharded cluster repeats a group's changes of
+	// the last minute, and needs the cells' clocks to agree within that time.
 	Reactions     bool `protobuf:"varint,5,opt,name=reactions,proto3" json:"reactions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1590,9 +1593,11 @@ type SynchronizeResponse struct {
 	// ListConversationSettings. `cursor` precedes those reads, so the next call returns whatever
 	// changes during them.
 	//
-	// Set if the request's cursor is empty, has expired, is behind more changes than the server
-	// keeps, belongs to another user or an earlier cluster, or is from before a restore or the user's
-	// erasure.
+	// Set if the request's cursor is empty, has expired, is behind more changes than the server keeps,
+	// belongs to another user or an earlier cluster, or is from before a restore or the user's
+	// erasure. The server keeps 128 KiB of change records, which is about 2,500 edits, deletions, read
+	// markers and settings. A new message adds one only if it took more than 5 s to arrive from
+	// another cell.
 	Reload bool `protobuf:"varint,5,opt,name=reload,proto3" json:"reload,omitempty"`
 	// Whether changed groups, or some of their read markers, were omitted because a cell is
 	// unavailable. `cursor` remembers them: call again later, with backoff.
@@ -1703,7 +1708,8 @@ type ConversationChange struct {
 	// The group. Set if and only if the user is a member.
 	Group *GroupSummary `protobuf:"bytes,5,opt,name=group,proto3" json:"group,omitempty"`
 	// Whether the device must discard its entries and read markers of this conversation, as after
-	// clearing or too many changes. `entries` then has the newest ones, and ListHistory any older ones.
+	// clearing or changes to more than 100 entries or 1 MiB. `entries` then has the newest ones, and
+	// ListHistory any older ones.
 	ResetTimeline bool `protobuf:"varint,6,opt,name=reset_timeline,json=resetTimeline,proto3" json:"reset_timeline,omitempty"`
 	// The entries up to this revision no longer exist for the user, because of clearing, retention or
 	// a quota. Entries that reach their `disappear_time` are not listed: the device removes them.
@@ -2178,13 +2184,13 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12;\n" +
 	"\bsettings\x18\x03 \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettingsB\x0e\n" +
-	"\fconversation\"\xa3\x01\n" +
+	"\fconversation\"\xa9\x01\n" +
 	"\x12SynchronizeRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1d\n" +
 	"\x06cursor\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\bR\x06cursor\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1a\n" +
-	"\bsnapshot\x18\x04 \x01(\bR\bsnapshot\x12\x1c\n" +
-	"\treactions\x18\x05 \x01(\bR\treactions\"\x88\x02\n" +
+	"\bsnapshot\x18\x04 \x01(\bR\bsnapshot\x12\"\n" +
+	"\treactions\x18\x05 \x01(\bB\x04ػ\x18\x04R\treactions\"\x88\x02\n" +
 	"\x13SynchronizeResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x127\n" +
 	"\achanges\x18\x02 \x03(\v2\x1d.kvraft.v1.ConversationChangeR\achanges\x12\x16\n" +

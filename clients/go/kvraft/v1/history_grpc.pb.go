@@ -52,21 +52,43 @@ type HistoryServiceClient interface {
 	// history there, returns NOT_FOUND with reason CONVERSATION_NOT_FOUND.
 	GetConversation(ctx context.Context, in *GetConversationRequest, opts ...grpc.CallOption) (*GetConversationResponse, error)
 	// Returns the number of unread messages in all of a user's conversations. The cost does not depend
-	// on the number of direct conversations; each group adds a little.
+	// on the number of direct conversations; each group adds a little. Groups that the user has left
+	// count until they are marked as read.
 	GetUnreadTotal(ctx context.Context, in *GetUnreadTotalRequest, opts ...grpc.CallOption) (*GetUnreadTotalResponse, error)
 	// Lists the messages of a conversation in either direction. In a group, a user sees only the
 	// messages sent while they were a member. A conversation without history returns an empty page.
+	//
+	// For former members and blockers, a group keeps up to 8 earlier versions of an edited message,
+	// including the original. A reader whose version was dropped sees an earlier one.
 	ListHistory(ctx context.Context, in *ListHistoryRequest, opts ...grpc.CallOption) (*ListHistoryResponse, error)
-	// Advances a user's read marker, which never moves back. The user's other devices receive a
-	// `read` event, and so do the senders of the newly read messages, as a read receipt. If the user
-	// has no history there, returns NOT_FOUND with reason CONVERSATION_NOT_FOUND.
+	// Advances a user's read marker, which never moves back. The user's other devices receive a `read`
+	// event, and so do the senders of the newly read messages, as a read receipt. If the user has no
+	// history there, returns NOT_FOUND with reason CONVERSATION_NOT_FOUND.
+	//
+	// A block in either direction stops receipts. If a call marks more than 1,000 messages, only the
+	// senders of the newest 1,000 receive one.
 	MarkRead(ctx context.Context, in *MarkReadRequest, opts ...grpc.CallOption) (*MarkReadResponse, error)
-	// Sets, replaces or removes a user's reaction to a message in their history. It causes no alert and
-	// is not unread. Connected devices receive a `reacted` event. Any other message, and a deleted one,
-	// returns NOT_FOUND with reason MESSAGE_NOT_FOUND. In a group, every current member can react, even
-	// with `admins_only`. A suspended user can only remove reactions. A removal also succeeds if the user
-	// no longer has the message. TOO_MANY_REACTIONS means that the group's reactions would exceed an
-	// eighth of its history quota.
+	// Sets, replaces or removes a user's reaction to a message in their history. It causes no alert
+	// and is not unread. Connected devices receive a `reacted` event. Any other message, and a deleted
+	// one, returns NOT_FOUND with reason MESSAGE_NOT_FOUND. In a group, every current member can
+	// react, even with `admins_only`. A suspended user can only remove reactions. A removal also
+	// succeeds if the user no longer has the message. TOO_MANY_REACTIONS means that the group's
+	// reactions would exceed an eighth of its history quota.
+	//
+	// Further rules:
+	//
+	//   - The cost does not depend on the number of members and reactions, apart from the event.
+	//   - Reactions are deleted with their message. An edit keeps them.
+	//   - If a user clears a conversation, the other participants keep its reactions, including that
+	//     user's.
+	//   - In a direct conversation, a blocked user's new reactions appear only on their own side, and
+	//     one that they replace is removed from the blocker's. Setting it again after the block delivers
+	//     it.
+	//   - During a block that covers groups, the blocker's counts, lists and events omit the blocked
+	//     user.
+	//   - A former member's reactions stay, but they see no reactions until they join again.
+	//   - While a backup of a sharded cluster starts, a reaction to a direct message that the user has
+	//     just sent can fail with OUTBOX_FULL. Retry it.
 	SetReaction(ctx context.Context, in *SetReactionRequest, opts ...grpc.CallOption) (*SetReactionResponse, error)
 	// Lists the users who have reacted to a message, by ID. It finds the same messages as SetReaction.
 	ListReactions(ctx context.Context, in *ListReactionsRequest, opts ...grpc.CallOption) (*ListReactionsResponse, error)
@@ -74,11 +96,26 @@ type HistoryServiceClient interface {
 	// messages from that user's devices. Other participants keep theirs, and later messages appear as
 	// usual. The user's other devices receive a `cleared` event. Clearing a conversation without
 	// history succeeds.
+	//
+	// The removed entries no longer count as unread, and cause no read receipt. Dead letters, `edited`
+	// events and messages sent without history are removed too, but scheduled messages are still
+	// delivered. A later edit of a cleared message does not reach the user. If nothing is removed,
+	// there is no event.
 	ClearConversation(ctx context.Context, in *ClearConversationRequest, opts ...grpc.CallOption) (*ClearConversationResponse, error)
 	// Mutes a conversation, or makes the messages of a direct conversation disappear. The user's other
 	// devices receive a `settings` event, and so does the peer if `disappear_after` changes. Setting
 	// `disappear_after` requires that the peer exists, and muting a group that the user is a member.
 	// Exceeding 10,000 conversations returns RESOURCE_EXHAUSTED with reason TOO_MANY_SETTINGS.
+	//
+	// For `disappear_after`:
+	//
+	//   - If both users set it at once, one value wins on both sides.
+	//   - A blocked user changes only their own side. Each user's messages then follow their own setting
+	//     until it is set again without a block.
+	//   - Erasing the peer turns it off, without an event. A mute stays with the ID.
+	//   - Settings that only peers have made have a separate limit of 10,000, plus 1,000 for strangers:
+	//     users who are not contacts, and whose messages the user has neither read nor answered. Further
+	//     strangers change only their own side, so their messages to the user do not disappear.
 	UpdateConversationSettings(ctx context.Context, in *UpdateConversationSettingsRequest, opts ...grpc.CallOption) (*UpdateConversationSettingsResponse, error)
 	// Lists the conversations for which a user has settings: groups, then peers, each by ID. One that
 	// is muted only by `Contact.mute_until` is listed by ListContacts instead.
@@ -90,6 +127,10 @@ type HistoryServiceClient interface {
 	//
 	// A response can repeat what the device already has, and applying it twice is harmless. It can be
 	// older than a delivery that arrives during the call: apply such deliveries after the response.
+	//
+	// A change to a group or its members, and each removal by its retention, writes one change record
+	// for every member. For up to 7 days, the response omits entries evicted by a message from a
+	// sender whom the user blocks.
 	Synchronize(ctx context.Context, in *SynchronizeRequest, opts ...grpc.CallOption) (*SynchronizeResponse, error)
 }
 
@@ -225,21 +266,43 @@ type HistoryServiceServer interface {
 	// history there, returns NOT_FOUND with reason CONVERSATION_NOT_FOUND.
 	GetConversation(context.Context, *GetConversationRequest) (*GetConversationResponse, error)
 	// Returns the number of unread messages in all of a user's conversations. The cost does not depend
-	// on the number of direct conversations; each group adds a little.
+	// on the number of direct conversations; each group adds a little. Groups that the user has left
+	// count until they are marked as read.
 	GetUnreadTotal(context.Context, *GetUnreadTotalRequest) (*GetUnreadTotalResponse, error)
 	// Lists the messages of a conversation in either direction. In a group, a user sees only the
 	// messages sent while they were a member. A conversation without history returns an empty page.
+	//
+	// For former members and blockers, a group keeps up to 8 earlier versions of an edited message,
+	// including the original. A reader whose version was dropped sees an earlier one.
 	ListHistory(context.Context, *ListHistoryRequest) (*ListHistoryResponse, error)
-	// Advances a user's read marker, which never moves back. The user's other devices receive a
-	// `read` event, and so do the senders of the newly read messages, as a read receipt. If the user
-	// has no history there, returns NOT_FOUND with reason CONVERSATION_NOT_FOUND.
+	// Advances a user's read marker, which never moves back. The user's other devices receive a `read`
+	// event, and so do the senders of the newly read messages, as a read receipt. If the user has no
+	// history there, returns NOT_FOUND with reason CONVERSATION_NOT_FOUND.
+	//
+	// A block in either direction stops receipts. If a call marks more than 1,000 messages, only the
+	// senders of the newest 1,000 receive one.
 	MarkRead(context.Context, *MarkReadRequest) (*MarkReadResponse, error)
-	// Sets, replaces or removes a user's reaction to a message in their history. It causes no alert and
-	// is not unread. Connected devices receive a `reacted` event. Any other message, and a deleted one,
-	// returns NOT_FOUND with reason MESSAGE_NOT_FOUND. In a group, every current member can react, even
-	// with `admins_only`. A suspended user can only remove reactions. A removal also succeeds if the user
-	// no longer has the message. TOO_MANY_REACTIONS means that the group's reactions would exceed an
-	// eighth of its history quota.
+	// Sets, replaces or removes a user's reaction to a message in their history. It causes no alert
+	// and is not unread. Connected devices receive a `reacted` event. Any other message, and a deleted
+	// one, returns NOT_FOUND with reason MESSAGE_NOT_FOUND. In a group, every current member can
+	// react, even with `admins_only`. A suspended user can only remove reactions. A removal also
+	// succeeds if the user no longer has the message. TOO_MANY_REACTIONS means that the group's
+	// reactions would exceed an eighth of its history quota.
+	//
+	// Further rules:
+	//
+	//   - The cost does not depend on the number of members and reactions, apart from the event.
+	//   - Reactions are deleted with their message. An edit keeps them.
+	//   - If a user clears a conversation, the other participants keep its reactions, including that
+	//     user's.
+	//   - In a direct conversation, a blocked user's new reactions appear only on their own side, and
+	//     one that they replace is removed from the blocker's. Setting it again after the block delivers
+	//     it.
+	//   - During a block that covers groups, the blocker's counts, lists and events omit the blocked
+	//     user.
+	//   - A former member's reactions stay, but they see no reactions until they join again.
+	//   - While a backup of a sharded cluster starts, a reaction to a direct message that the user has
+	//     just sent can fail with OUTBOX_FULL. Retry it.
 	SetReaction(context.Context, *SetReactionRequest) (*SetReactionResponse, error)
 	// Lists the users who have reacted to a message, by ID. It finds the same messages as SetReaction.
 	ListReactions(context.Context, *ListReactionsRequest) (*ListReactionsResponse, error)
@@ -247,11 +310,26 @@ type HistoryServiceServer interface {
 	// messages from that user's devices. Other participants keep theirs, and later messages appear as
 	// usual. The user's other devices receive a `cleared` event. Clearing a conversation without
 	// history succeeds.
+	//
+	// The removed entries no longer count as unread, and cause no read receipt. Dead letters, `edited`
+	// events and messages sent without history are removed too, but scheduled messages are still
+	// delivered. A later edit of a cleared message does not reach the user. If nothing is removed,
+	// there is no event.
 	ClearConversation(context.Context, *ClearConversationRequest) (*ClearConversationResponse, error)
 	// Mutes a conversation, or makes the messages of a direct conversation disappear. The user's other
 	// devices receive a `settings` event, and so does the peer if `disappear_after` changes. Setting
 	// `disappear_after` requires that the peer exists, and muting a group that the user is a member.
 	// Exceeding 10,000 conversations returns RESOURCE_EXHAUSTED with reason TOO_MANY_SETTINGS.
+	//
+	// For `disappear_after`:
+	//
+	//   - If both users set it at once, one value wins on both sides.
+	//   - A blocked user changes only their own side. Each user's messages then follow their own setting
+	//     until it is set again without a block.
+	//   - Erasing the peer turns it off, without an event. A mute stays with the ID.
+	//   - Settings that only peers have made have a separate limit of 10,000, plus 1,000 for strangers:
+	//     users who are not contacts, and whose messages the user has neither read nor answered. Further
+	//     strangers change only their own side, so their messages to the user do not disappear.
 	UpdateConversationSettings(context.Context, *UpdateConversationSettingsRequest) (*UpdateConversationSettingsResponse, error)
 	// Lists the conversations for which a user has settings: groups, then peers, each by ID. One that
 	// is muted only by `Contact.mute_until` is listed by ListContacts instead.
@@ -263,6 +341,10 @@ type HistoryServiceServer interface {
 	//
 	// A response can repeat what the device already has, and applying it twice is harmless. It can be
 	// older than a delivery that arrives during the call: apply such deliveries after the response.
+	//
+	// A change to a group or its members, and each removal by its retention, writes one change record
+	// for every member. For up to 7 days, the response omits entries evicted by a message from a
+	// sender whom the user blocks.
 	Synchronize(context.Context, *SynchronizeRequest) (*SynchronizeResponse, error)
 	mustEmbedUnimplementedHistoryServiceServer()
 }

@@ -107,7 +107,7 @@ type GrantLeaseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// TTL in milliseconds, from 1,000 (1 s) to 366 days.
 	TtlMs uint64 `protobuf:"varint,1,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// Requested lease ID, or 0 to have the server assign one.
+	// Requested lease ID. With 0, the server assigns the grant's revision or the next free number.
 	LeaseId uint64 `protobuf:"varint,2,opt,name=lease_id,json=leaseId,proto3" json:"lease_id,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`

@@ -40,17 +40,21 @@ const (
 //
 // Grants, renews, revokes and lists leases. Served by every node.
 type LeaseServiceClient interface {
-	// Grants a lease. A duplicate ID returns ALREADY_EXISTS with reason LEASE_EXISTS.
+	// Grants a lease. A duplicate ID returns ALREADY_EXISTS with reason LEASE_EXISTS. It is safe to
+	// retry without a request ID, because an orphaned lease expires.
 	GrantLease(ctx context.Context, in *GrantLeaseRequest, opts ...grpc.CallOption) (*GrantLeaseResponse, error)
 	// Renews a lease for its full TTL. An unknown lease returns NOT_FOUND with reason
 	// LEASE_NOT_FOUND.
 	KeepAliveLease(ctx context.Context, in *KeepAliveLeaseRequest, opts ...grpc.CallOption) (*KeepAliveLeaseResponse, error)
-	// Renews leases over a stream. Concurrent renewals are batched into one log entry. An unknown
-	// lease is reported with `ttl_ms` 0.
+	// Renews leases over a stream. Renewals within 10 ms are batched into one log entry. An unknown
+	// lease is reported with `ttl_ms` 0. An error ends the stream; reopen it on another node.
 	KeepAliveLeases(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[KeepAliveLeasesRequest, KeepAliveLeasesResponse], error)
 	// Revokes a lease, deleting its keys and closing its sessions. Each revision removes up to 10,000
-	// keys and sessions, of which at most 100 are sessions; the rest follow shortly. An unknown
-	// lease returns NOT_FOUND with reason LEASE_NOT_FOUND.
+	// keys and sessions, of which at most 100 are sessions; the rest follow shortly. An unknown lease
+	// returns NOT_FOUND with reason LEASE_NOT_FOUND.
+	//
+	// Expiry uses the same steps. A larger lease becomes invalid at once, and is emptied keys first
+	// and in order. Until it is empty, granting its ID returns LEASE_EXISTS.
 	RevokeLease(ctx context.Context, in *RevokeLeaseRequest, opts ...grpc.CallOption) (*RevokeLeaseResponse, error)
 	// Returns a lease's remaining TTL and, optionally, its keys.
 	GetLease(ctx context.Context, in *GetLeaseRequest, opts ...grpc.CallOption) (*GetLeaseResponse, error)
@@ -135,17 +139,21 @@ func (c *leaseServiceClient) ListLeases(ctx context.Context, in *ListLeasesReque
 //
 // Grants, renews, revokes and lists leases. Served by every node.
 type LeaseServiceServer interface {
-	// Grants a lease. A duplicate ID returns ALREADY_EXISTS with reason LEASE_EXISTS.
+	// Grants a lease. A duplicate ID returns ALREADY_EXISTS with reason LEASE_EXISTS. It is safe to
+	// retry without a request ID, because an orphaned lease expires.
 	GrantLease(context.Context, *GrantLeaseRequest) (*GrantLeaseResponse, error)
 	// Renews a lease for its full TTL. An unknown lease returns NOT_FOUND with reason
 	// LEASE_NOT_FOUND.
 	KeepAliveLease(context.Context, *KeepAliveLeaseRequest) (*KeepAliveLeaseResponse, error)
-	// Renews leases over a stream. Concurrent renewals are batched into one log entry. An unknown
-	// lease is reported with `ttl_ms` 0.
+	// Renews leases over a stream. Renewals within 10 ms are batched into one log entry. An unknown
+	// lease is reported with `ttl_ms` 0. An error ends the stream; reopen it on another node.
 	KeepAliveLeases(grpc.BidiStreamingServer[KeepAliveLeasesRequest, KeepAliveLeasesResponse]) error
 	// Revokes a lease, deleting its keys and closing its sessions. Each revision removes up to 10,000
-	// keys and sessions, of which at most 100 are sessions; the rest follow shortly. An unknown
-	// lease returns NOT_FOUND with reason LEASE_NOT_FOUND.
+	// keys and sessions, of which at most 100 are sessions; the rest follow shortly. An unknown lease
+	// returns NOT_FOUND with reason LEASE_NOT_FOUND.
+	//
+	// Expiry uses the same steps. A larger lease becomes invalid at once, and is emptied keys first
+	// and in order. Until it is empty, granting its ID returns LEASE_EXISTS.
 	RevokeLease(context.Context, *RevokeLeaseRequest) (*RevokeLeaseResponse, error)
 	// Returns a lease's remaining TTL and, optionally, its keys.
 	GetLease(context.Context, *GetLeaseRequest) (*GetLeaseResponse, error)

@@ -112,10 +112,10 @@ type UploadMediaRequest struct {
 	// Next chunk of the content, at most 1 MiB. 256 KiB is a good size. May be empty.
 	Data []byte `protobuf:"bytes,7,opt,name=data,proto3" json:"data,omitempty"`
 	// Optional name under which readers save the file, such as `report.pdf`: at most 255 bytes,
-	// without control characters, `/` or `\`. Requires feature level 3.
+	// without control characters, `/` or `\`.
 	FileName string `protobuf:"bytes,8,opt,name=file_name,json=fileName,proto3" json:"file_name,omitempty"`
-	// Step of a resumable upload. Requires feature level 4. Except for ACTION_CREATE, `user_id` and
-	// `media_id` suffice, and an unknown or expired upload returns NOT_FOUND with reason MEDIA_NOT_FOUND.
+	// Step of a resumable upload. Except for ACTION_CREATE, `user_id` and `media_id` suffice, and an
+	// unknown or expired upload returns NOT_FOUND with reason MEDIA_NOT_FOUND.
 	Action UploadMediaRequest_Action `protobuf:"varint,9,opt,name=action,proto3,enum=kvraft.v1.UploadMediaRequest_Action" json:"action,omitempty"`
 	// For ACTION_APPEND, the position of the content in the file. If it is not the upload's
 	// `received_bytes`, the call returns ABORTED with reason MEDIA_UPLOAD_ABORTED.
@@ -395,8 +395,8 @@ type DownloadMediaRequest struct {
 	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
 	// ID of the file.
 	MediaId string `protobuf:"bytes,2,opt,name=media_id,json=mediaId,proto3" json:"media_id,omitempty"`
-	// ID of the reading user, or empty to read as the application. For an end user, it defaults to
-	// the token's subject.
+	// ID of the reading user, or empty to read as the application. A service needs read permission on
+	// this user and on the owner. For an end user, it defaults to the token's subject.
 	ViewerId string `protobuf:"bytes,3,opt,name=viewer_id,json=viewerId,proto3" json:"viewer_id,omitempty"`
 	// Position of the first byte to return, at most the size of the file.
 	Offset uint64 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
@@ -970,7 +970,7 @@ var File_kvraft_v1_media_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_media_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvraft/v1/media.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xbd\x03\n" +
+	"\x15kvraft/v1/media.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xc9\x03\n" +
 	"\x12UploadMediaRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x12\x1b\n" +
@@ -979,9 +979,9 @@ const file_kvraft_v1_media_proto_rawDesc = "" +
 	"size_bytes\x18\x04 \x01(\x04R\tsizeBytes\x12\x16\n" +
 	"\x06sha256\x18\x05 \x01(\fR\x06sha256\x12+\n" +
 	"\x03ttl\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x12\n" +
-	"\x04data\x18\a \x01(\fR\x04data\x12\x1b\n" +
-	"\tfile_name\x18\b \x01(\tR\bfileName\x12<\n" +
-	"\x06action\x18\t \x01(\x0e2$.kvraft.v1.UploadMediaRequest.ActionR\x06action\x12\x16\n" +
+	"\x04data\x18\a \x01(\fR\x04data\x12!\n" +
+	"\tfile_name\x18\b \x01(\tB\x04л\x18\x03R\bfileName\x12B\n" +
+	"\x06action\x18\t \x01(\x0e2$.kvraft.v1.UploadMediaRequest.ActionB\x04л\x18\x04R\x06action\x12\x16\n" +
 	"\x06offset\x18\n" +
 	" \x01(\x04R\x06offset\"k\n" +
 	"\x06Action\x12\x16\n" +

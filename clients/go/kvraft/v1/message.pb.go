@@ -421,13 +421,16 @@ type ChangeKind int32
 const (
 	// Never returned.
 	ChangeKind_CHANGE_KIND_UNSPECIFIED ChangeKind = 0
-	// A message was accepted. Receipts, read markers and ephemeral messages have no event.
+	// A message was accepted, even a scheduled one that is canceled later. A group message has one
+	// event. Refused and deduplicated sends, receipts, read markers, conversation settings and
+	// ephemeral messages have none.
 	ChangeKind_CHANGE_KIND_SEND ChangeKind = 1
 	// A message was edited. `message` has the new payload, and `message.event.edited`.
 	ChangeKind_CHANGE_KIND_EDIT ChangeKind = 2
 	// A message was deleted for everyone. See `message.event.deleted`.
 	ChangeKind_CHANGE_KIND_DELETION ChangeKind = 3
-	// A group was created, updated or deleted, or its members changed. See `message.event`.
+	// A group was created, updated or deleted, or its members changed, even without
+	// `membership_events`. See `message.event`.
 	ChangeKind_CHANGE_KIND_GROUP ChangeKind = 4
 	// A user was erased.
 	ChangeKind_CHANGE_KIND_ERASURE ChangeKind = 5
@@ -626,8 +629,8 @@ type MediaRef struct {
 	MimeType string `protobuf:"bytes,3,opt,name=mime_type,json=mimeType,proto3" json:"mime_type,omitempty"`
 	// SHA-256 of the file: 32 bytes, or empty.
 	Sha256 []byte `protobuf:"bytes,4,opt,name=sha256,proto3" json:"sha256,omitempty"`
-	// Optional name that the sender gives the file: at most 255 bytes, without control characters,
-	// `/` or `\`. Requires feature level 4.
+	// Optional name that the sender gives the file: at most 255 bytes, without control characters, `/`
+	// or `\`.
 	FileName      string `protobuf:"bytes,5,opt,name=file_name,json=fileName,proto3" json:"file_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -725,31 +728,40 @@ type Message struct {
 	ConversationId string `protobuf:"bytes,9,opt,name=conversation_id,json=conversationId,proto3" json:"conversation_id,omitempty"`
 	// Creation time by the sender's clock.
 	ClientTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=client_time,json=clientTime,proto3" json:"client_time,omitempty"`
-	// Whether the sender's devices receive a RECEIPT when a device acknowledges the message.
+	// Whether the sender's devices receive a RECEIPT when a device acknowledges the message. A sender
+	// who is unknown, has a full queue or has blocked the recipient gets none.
 	RequestReceipt bool `protobuf:"varint,11,opt,name=request_receipt,json=requestReceipt,proto3" json:"request_receipt,omitempty"`
 	// Output only. The content of an EVENT.
 	Event *MessageEvent `protobuf:"bytes,12,opt,name=event,proto3" json:"event,omitempty"`
 	// Output only. Time of the last edit, in replicated time.
 	EditTime *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=edit_time,json=editTime,proto3" json:"edit_time,omitempty"`
 	// Output only. Set in a conversation with disappearing messages: the time at which the server
-	// deletes every copy and the file. Devices should delete theirs too.
+	// deletes every copy and the file. Devices should delete theirs too. The lifetime starts when the
+	// message is accepted or, if scheduled, due. Reading and editing do not change it, and an earlier
+	// expiration removes only the queued copies. A message that has disappeared is not unread and does
+	// not count toward `max_messages`, but a retry of its send is still deduplicated. Events in a
+	// group's history do not disappear.
 	DisappearTime *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=disappear_time,json=disappearTime,proto3" json:"disappear_time,omitempty"`
-	// Output only. The content of a RECEIPT. Unset if it was queued below feature level 3.
+	// Output only. The content of a RECEIPT.
 	Receipt *Receipt `protobuf:"bytes,15,opt,name=receipt,proto3" json:"receipt,omitempty"`
-	// Revision of the earlier message of this conversation that it replies to (0: none). Nothing else of
-	// that message is copied, so a reply reveals nothing once it is gone. Needs feature level 4.
+	// Revision of the earlier message of this conversation that it replies to (0: none). It is not
+	// checked. Nothing else of that message is copied, so a reply reveals nothing once it is gone.
 	ReplyToRevision uint64 `protobuf:"varint,16,opt,name=reply_to_revision,json=replyToRevision,proto3" json:"reply_to_revision,omitempty"`
 	// Whether the message is only for the receiving apps, such as a key: it causes no alert, is not
 	// unread, and apps do not show it. It does not disappear, and clearing a conversation leaves it
-	// queued. It cannot be edited, and its `deleted` event is silent too. A receiver gets an empty event
-	// in its place unless it sets `silent_messages`. A device that loses it to a full queue or the default
-	// TTL gets a `synchronize` event. Incompatible with `keep_history`. Needs feature level 4.
+	// queued. It cannot be edited, and its `deleted` event is silent too. A receiver gets an empty
+	// event in its place unless it sets `silent_messages`. A device that loses it to a full queue or
+	// the default TTL gets a `synchronize` event. Incompatible with `keep_history`. If it is addressed
+	// to its own sender, it reaches their other devices. An offline device gets a push entry without
+	// an alert.
 	Silent bool `protobuf:"varint,17,opt,name=silent,proto3" json:"silent,omitempty"`
-	// For a silent message to a user: a group of which both users are members. The group's block rules
-	// then apply instead of those of direct messages. Incompatible with `ephemeral` and `deliver_time`.
+	// For a silent message to a user: a group of which both users are members (NOT_MEMBER). The
+	// group's block rules then apply instead of those of direct messages. Incompatible with
+	// `ephemeral` and `deliver_time`.
 	ScopeGroupId string `protobuf:"bytes,18,opt,name=scope_group_id,json=scopeGroupId,proto3" json:"scope_group_id,omitempty"`
 	// Whether the application posts the message to a group. The sender need not be a member or a user,
-	// and blocks do not apply. Only the application can send, edit or delete it. Needs feature level 4.
+	// and neither blocks nor `admins_only` apply. It is unread and raises alerts like any other. Only
+	// the application can send, edit or delete it (FORBIDDEN).
 	System        bool `protobuf:"varint,19,opt,name=system,proto3" json:"system,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1405,7 +1417,7 @@ type SetReactionResponse struct {
 	// Response header with the revision of the write, or the current revision if nothing changed.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// The resulting reactions. Unset if the message has never had any or is not in the user's history,
-	// or if `request_id` repeats an earlier call.
+	// or if `request_id` repeats an earlier call, because a stored response would outlive the message.
 	Reactions     *Reactions `protobuf:"bytes,2,opt,name=reactions,proto3" json:"reactions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1458,7 +1470,8 @@ func (x *SetReactionResponse) GetReactions() *Reactions {
 // A user's settings for one conversation, shared by all their devices.
 type ConversationSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Time until which the conversation causes no alerts. Unset if it is not muted.
+	// Time until which the conversation causes no alerts. Unset if it is not muted. Leaving a group
+	// ends its mute.
 	MuteUntil *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=mute_until,json=muteUntil,proto3" json:"mute_until,omitempty"`
 	// In a direct conversation, how long new messages exist, 1 s to 366 days. Either user sets it for
 	// both. Unset if messages do not disappear. A group has `Group.disappear_after` instead.
@@ -1771,7 +1784,7 @@ type Receipt struct {
 	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
 	// ID of the acknowledging device.
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
-	// IDs of the acknowledged messages, in queue order.
+	// IDs of up to 1,000 acknowledged messages, in queue order.
 	MessageIds []string `protobuf:"bytes,3,rep,name=message_ids,json=messageIds,proto3" json:"message_ids,omitempty"`
 	// Time of the acknowledgement, in replicated time.
 	AcknowledgeTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=acknowledge_time,json=acknowledgeTime,proto3" json:"acknowledge_time,omitempty"`
@@ -1924,37 +1937,44 @@ type SendMessageRequest struct {
 	//	*SendMessageRequest_Ttl
 	Expiration isSendMessageRequest_Expiration `protobuf_oneof:"expiration"`
 	// Scheduled delivery time, at most 366 days ahead. If unset or in the past, the message is queued
-	// immediately.
+	// immediately. A scheduled message counts against the queue's quota at once, and gets its sequence
+	// number when it is due, which the leader checks every 0.5 s. It is then dropped, without a
+	// notification, if the recipient blocks the sender or has left the group, or the sender has been
+	// erased.
 	DeliverTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=deliver_time,json=deliverTime,proto3" json:"deliver_time,omitempty"`
-	// Optional key of up to 64 bytes. The message replaces an unacknowledged message with the same
-	// key in the same queue, such as an earlier location update. End users can replace only their own
-	// messages.
+	// Optional key of up to 64 bytes. The message replaces an unacknowledged message with the same key
+	// in the same queue, such as an earlier location update. End users can replace only their own
+	// messages. A service's message replaces any that a service sent with the same key, and the
+	// sender's own.
 	CollapseKey string `protobuf:"bytes,5,opt,name=collapse_key,json=collapseKey,proto3" json:"collapse_key,omitempty"`
 	// Whether to deliver only to connected devices without storing the message, as for a typing
-	// indicator. Incompatible with `deliver_time`, `collapse_key` and `message.request_receipt`.
+	// indicator. Incompatible with `deliver_time`, `collapse_key` and `message.request_receipt`. It
+	// reaches attachments whose stream has capacity. Blocks apply.
 	Ephemeral bool `protobuf:"varint,6,opt,name=ephemeral,proto3" json:"ephemeral,omitempty"`
 	// Level of detail in the response (default SENDER).
 	View SendView `protobuf:"varint,7,opt,name=view,proto3,enum=kvraft.v1.SendView" json:"view,omitempty"`
 	// Optional request ID. Sends are already deduplicated by `message_id`.
 	RequestId *RequestId `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Whether to store the message in the history of its conversation, where it also counts as
-	// unread. Incompatible with `deliver_time` and `ephemeral`. Needs feature level 2.
+	// Whether to store the message in the history of its conversation, where it also counts as unread.
+	// Incompatible with `deliver_time` and `ephemeral`. The expiration and `collapse_key` affect only
+	// the queued copies.
 	KeepHistory bool `protobuf:"varint,9,opt,name=keep_history,json=keepHistory,proto3" json:"keep_history,omitempty"`
 	// Whether the sender's other devices receive a copy of a direct message, as they always do of a
-	// group message. Incompatible with `ephemeral`. Needs feature level 2.
+	// group message. Incompatible with `ephemeral`. A copy skips a full queue, and requests no
+	// receipt.
 	CopyToSender bool `protobuf:"varint,10,opt,name=copy_to_sender,json=copyToSender,proto3" json:"copy_to_sender,omitempty"`
 	// For a direct message, exactly one payload for each device of the recipient and for each of the
 	// sender's devices other than `message.sender_device_id`. Implies `copy_to_sender`. The history
 	// stores `message.payload`. Any other set of devices queues nothing and returns
 	// FAILED_PRECONDITION with reason DEVICE_LIST_STALE. Its metadata `missing_devices` and
-	// `extra_devices` are JSON arrays of objects with `user_id` and `device_id`. Incompatible with
-	// `ephemeral`. Needs feature level 2.
+	// `extra_devices` are JSON arrays of objects with `user_id` and `device_id`; a retry with the same
+	// request ID omits them. Incompatible with `ephemeral`.
 	DevicePayloads []*DevicePayload `protobuf:"bytes,11,rep,name=device_payloads,json=devicePayloads,proto3" json:"device_payloads,omitempty"`
 	// The `version` of the conversation's device directory for which the message is encrypted. If a
 	// member, device or identity key has changed since, queues nothing and returns FAILED_PRECONDITION
 	// with reason DEVICE_LIST_STALE. With a version, `device_payloads` may omit devices. Those receive
-	// `message.payload` or, if the message is silent, nothing. With `message.scope_group_id`, it is the
-	// version of that group. Incompatible with `ephemeral`. Needs feature level 4.
+	// `message.payload` or, if the message is silent, nothing. With `message.scope_group_id`, it is
+	// the version of that group. Incompatible with `ephemeral`.
 	DirectoryVersion string `protobuf:"bytes,12,opt,name=directory_version,json=directoryVersion,proto3" json:"directory_version,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -2635,15 +2655,15 @@ type DeleteMessageRequest struct {
 	//	*DeleteMessageRequest_GroupId
 	Destination isDeleteMessageRequest_Destination `protobuf_oneof:"destination"`
 	// Revision of the message. Required from 24 hours after it was sent or, if scheduled, due; it must
-	// then be in the history.
+	// then be in the history or still be queued. In a sharded cluster, only the queues in a group's
+	// own cell are searched.
 	Revision uint64 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId *RequestId `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// ID of the user who deletes the message; empty for the application. An end user's token fills it
-	// in. In a group, the user must be a member (NOT_MEMBER), or the sender and a former member. Another
-	// user's message needs an admin or owner (NOT_ADMIN).
-	// In a direct conversation, the user must be the sender (FORBIDDEN). Needs
-	// feature level 3.
+	// in. In a group, the user must be a member (NOT_MEMBER), or the sender and a former member.
+	// Another user's message needs an admin or owner (NOT_ADMIN). In a direct conversation, the user
+	// must be the sender (FORBIDDEN).
 	ActorId       string `protobuf:"bytes,8,opt,name=actor_id,json=actorId,proto3" json:"actor_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2974,7 +2994,8 @@ type Nack struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sequence number of the message.
 	Seq uint64 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	// Delay before redelivery, at most 1 hour. Other messages are delivered in the meantime.
+	// Delay before redelivery, at most 1 hour. Other messages are delivered in the meantime. A leader
+	// change cancels the delay.
 	Delay *durationpb.Duration `protobuf:"bytes,2,opt,name=delay,proto3" json:"delay,omitempty"`
 	// Failure description stored with the dead letter, at most 256 bytes.
 	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -3264,8 +3285,9 @@ type Delivery struct {
 	// Expiration time of the message.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	// The state of the message's conversation when this delivery was sent, also for events and
-	// redeliveries. Unset for ephemeral messages, without history, and in the rare case that counting
-	// needs another cell or many rows; call GetConversation then.
+	// redeliveries. Unset for ephemeral messages, without history, and in a group with 16 or more
+	// unread deletions, membership events or gaps. For a group of another cell, it is unset if there
+	// is even one of these or the user has left. Call GetConversation then.
 	Unread *Unread `protobuf:"bytes,8,opt,name=unread,proto3" json:"unread,omitempty"`
 	// Whether the message is not stored. `seq` and `revision` are then 0.
 	Ephemeral     bool `protobuf:"varint,9,opt,name=ephemeral,proto3" json:"ephemeral,omitempty"`
@@ -3370,7 +3392,9 @@ func (x *Delivery) GetEphemeral() bool {
 type Unread struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of unread messages, as in `Conversation.unread_count`. It includes messages that are
-	// later in the queue.
+	// later in the queue. For a group of another cell, it also includes messages that retention has
+	// removed since the last delivery. During a backup of a sharded cluster, it can overlook the
+	// user's latest reply.
 	Count uint64 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
 	// The user's read marker. A client that knows a later marker should ignore `count`.
 	ReadRevision  uint64 `protobuf:"varint,2,opt,name=read_revision,json=readRevision,proto3" json:"read_revision,omitempty"`
@@ -3589,7 +3613,7 @@ type AcknowledgeMessagesRequest struct {
 	// Epoch of the device's session. 0 is valid only while the device has no session.
 	Epoch uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Acknowledges all messages up to and including this sequence number (0: none). Must not exceed
-	// the last assigned number.
+	// the last assigned number (SEQ_NOT_GIVEN).
 	ThroughSeq uint64 `protobuf:"varint,4,opt,name=through_seq,json=throughSeq,proto3" json:"through_seq,omitempty"`
 	// Up to 1,000 additional sequence numbers to acknowledge individually.
 	Seqs []uint64 `protobuf:"varint,5,rep,packed,name=seqs,proto3" json:"seqs,omitempty"`
@@ -3762,7 +3786,8 @@ type Queue struct {
 	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
 	// ID of the device.
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
-	// Sequence number that the next queued message will receive.
+	// Sequence number that the next queued message will receive. A removed or erased device that
+	// registers again continues its numbering, so an old cursor cannot skip messages.
 	NextSeq uint64 `protobuf:"varint,3,opt,name=next_seq,json=nextSeq,proto3" json:"next_seq,omitempty"`
 	// Sequence number up to which all messages have been acknowledged or removed.
 	AckFloor uint64 `protobuf:"varint,4,opt,name=ack_floor,json=ackFloor,proto3" json:"ack_floor,omitempty"`
@@ -3792,7 +3817,7 @@ type Queue struct {
 	// device was removed and registered again.
 	Skipped uint64 `protobuf:"varint,15,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	// Cumulative number of accepted messages, receipts and events that this device did not get because
-	// its queue was full. Counted from feature level 3.
+	// its queue was full.
 	Dropped       uint64 `protobuf:"varint,16,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4369,7 +4394,8 @@ func (x *PurgeQueueResponse) GetUnscheduled() uint32 {
 	return 0
 }
 
-// A message that could not be delivered.
+// A message that could not be delivered. It does not count against the queue's quota, and is deleted
+// when its message expires.
 type DeadLetter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Original sequence number in the queue.
@@ -5265,8 +5291,8 @@ type PushToken struct {
 	Provider string `protobuf:"bytes,1,opt,name=provider,proto3" json:"provider,omitempty"`
 	// The provider's token or subscription, 1 to 4,096 bytes.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	// Whether workers get no entries without an alert for this token. Set it for Web Push, where browsers
-	// revoke a subscription that receives silent notifications. Ignored below feature level 4.
+	// Whether workers get no entries without an alert for this token. Set it for Web Push, where
+	// browsers revoke a subscription that receives silent notifications.
 	AlertsOnly    bool `protobuf:"varint,3,opt,name=alerts_only,json=alertsOnly,proto3" json:"alerts_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5334,7 +5360,7 @@ type SetPushTokenRequest struct {
 	Token *PushToken `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Which of the device's tokens to set (default ALERT). Needs feature level 3.
+	// Which of the device's tokens to set (default ALERT).
 	Kind          PushTokenKind `protobuf:"varint,5,opt,name=kind,proto3,enum=kvraft.v1.PushTokenKind" json:"kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5460,7 +5486,7 @@ type DeletePushTokenRequest struct {
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Which of the device's tokens to delete (default: both). Needs feature level 3.
+	// Which of the device's tokens to delete (default: both).
 	Kind          PushTokenKind `protobuf:"varint,4,opt,name=kind,proto3,enum=kvraft.v1.PushTokenKind" json:"kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5597,7 +5623,10 @@ type PushEntry struct {
 	// Time at which the entry entered the feed, in replicated time.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	// The newest message from another user since the last notification that is not read, muted,
-	// deleted or expired. Unset if there is none, which calls for a silent notification.
+	// deleted or expired. Receipts, events, silent messages and messages of a sender who is now
+	// blocked are skipped too, and never hide an earlier message. A message with history is announced
+	// even if the queue had no space for it. Unset if there is none, which calls for a silent
+	// notification.
 	Alert *PushEntry_Alert `protobuf:"bytes,8,opt,name=alert,proto3" json:"alert,omitempty"`
 	// The badge count: the user's unread messages in all conversations with history, including muted
 	// ones, as in GetUnreadTotal.
@@ -5859,9 +5888,9 @@ type PushResult struct {
 	Outcome PushOutcome `protobuf:"varint,4,opt,name=outcome,proto3,enum=kvraft.v1.PushOutcome" json:"outcome,omitempty"`
 	// With RETRY, the delay before the entry returns, at most 1 hour (default: none).
 	RetryDelay *durationpb.Duration `protobuf:"bytes,5,opt,name=retry_delay,json=retryDelay,proto3" json:"retry_delay,omitempty"`
-	// With TOKEN_INVALID, the token that was rejected (default ALERT). Needs feature level 3.
+	// With TOKEN_INVALID, the token that was rejected (default ALERT).
 	TokenKind PushTokenKind `protobuf:"varint,6,opt,name=token_kind,json=tokenKind,proto3,enum=kvraft.v1.PushTokenKind" json:"token_kind,omitempty"`
-	// With SENT, that the worker chose to send nothing. From feature level 4, ListPushTokens reports it.
+	// With SENT, that the worker chose to send nothing. ListPushTokens reports it.
 	Dropped       bool `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6065,7 +6094,8 @@ type Media struct {
 	// ID of the file, unique per owner.
 	MediaId string `protobuf:"bytes,2,opt,name=media_id,json=mediaId,proto3" json:"media_id,omitempty"`
 	// Reference to put in `Message.media`. Its URI is `kvraft://media/USER_ID/MEDIA_ID`, in which
-	// every byte of the user ID except ASCII letters, digits and `-._~` is percent-encoded.
+	// every byte of the user ID except ASCII letters, digits and `-._~` is percent-encoded. A message
+	// that has it must repeat or omit its size and SHA-256 (MEDIA_REF_MISMATCH).
 	Ref *MediaRef `protobuf:"bytes,3,opt,name=ref,proto3" json:"ref,omitempty"`
 	// Time at which the upload completed, in replicated time.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
@@ -6170,7 +6200,8 @@ type DeleteMediaRequest struct {
 	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// If the IDs are those of a forward's URI, deletes the file for all readers, not only the access
 	// that the forward gave. Needs write permission on the file's owner too. Under the legacy lifetime
-	// policy, it is implied for every caller but an end user.
+	// policy, it is implied for every caller but an end user. It also works after the message is gone,
+	// for the file's last 1,000 forwards that ended at feature level 4 or higher.
 	WholeFile     bool `protobuf:"varint,4,opt,name=whole_file,json=wholeFile,proto3" json:"whole_file,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6311,7 +6342,7 @@ type ReserveMediaCommand struct {
 	TimeoutMs uint64 `protobuf:"varint,8,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
 	// Name of the file, or empty.
 	FileName string `protobuf:"bytes,9,opt,name=file_name,json=fileName,proto3" json:"file_name,omitempty"`
-	// From feature level 4: whether the upload can be continued. `sha256` may then be empty.
+	// Whether the upload can be continued. `sha256` may then be empty.
 	Resumable bool `protobuf:"varint,10,opt,name=resumable,proto3" json:"resumable,omitempty"`
 	// Lifetime of a resumable upload's file in milliseconds (0: unlimited).
 	LifetimeMs    uint64 `protobuf:"varint,11,opt,name=lifetime_ms,json=lifetimeMs,proto3" json:"lifetime_ms,omitempty"`
@@ -6848,10 +6879,12 @@ type Subscription struct {
 	// Kinds of events to record (default: all but REACTION). Gaps are always reported.
 	Kinds []ChangeKind `protobuf:"varint,2,rep,packed,name=kinds,proto3,enum=kvraft.v1.ChangeKind" json:"kinds,omitempty"`
 	// Whether events include the `payload` and `media` of messages, and the values of reactions.
+	// Payloads for single devices are never included.
 	IncludePayloads bool `protobuf:"varint,3,opt,name=include_payloads,json=includePayloads,proto3" json:"include_payloads,omitempty"`
 	// Age at which unacknowledged events are dropped, 1 s to 30 days (default 7 days).
 	MaxAge *durationpb.Duration `protobuf:"bytes,4,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
-	// Size of the backlog in each cell above which events are dropped (default 1 GiB).
+	// Size of the backlog in each cell above which events are dropped (default 1 GiB). The partition
+	// that is being written to loses its oldest events, so a busy conversation loses them first.
 	MaxBytes      uint64 `protobuf:"varint,5,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6923,6 +6956,20 @@ func (x *Subscription) GetMaxBytes() uint64 {
 }
 
 // An event of the change feed.
+//
+// The feed keeps a message's events, but withholds every version of its content once:
+//
+//   - it is deleted for everyone, even if the subscription does not select deletions;
+//   - its `disappear_time` has passed;
+//   - without history, it has expired;
+//   - with history, it is older than the `max_age` that its recipient's or group's retention had at
+//     the time of the event;
+//   - with history, retention, a quota, clearing or the group's deletion has removed it from the
+//     group's history or from both users'. If the users are in different cells, only the history of
+//     the user with the smaller ID is checked.
+//
+// In the last two cases one user may still have the message in their history. If a message has about
+// 50 unacknowledged edits, each further one removes the content of the oldest.
 type ChangeEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Kind of the event.
@@ -7789,7 +7836,10 @@ func (*MessageEvent_DirectoryChanged) Descriptor() ([]byte, []int) {
 	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 2}
 }
 
-// Asks a device to read history again. It may also have missed silent messages, which history lacks.
+// Asks a device to read history again. It may also have missed silent messages, which history
+// lacks. A message that expires through its `ttl` causes no such event. The event is queued even
+// if the queue is full, and does not expire. A queue holds one per conversation, for up to 100
+// conversations, and one for all others.
 type MessageEvent_Synchronize struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The other side of the conversation. If unset, any conversation may be affected.
@@ -8312,7 +8362,8 @@ func (*BatchSendMessagesResponse_Result_Response) isBatchSendMessagesResponse_Re
 
 func (*BatchSendMessagesResponse_Result_Error) isBatchSendMessagesResponse_Result_Result() {}
 
-// Starts delivery for a device. The server responds with `Attached` or `Closed`.
+// Starts delivery for a device. The server responds with `Attached` or `Closed`. A newer session
+// or a second attachment of the device closes it with SESSION_SUPERSEDED.
 type ReceiveCommand_Attach struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Client-assigned attachment ID, unique within the stream. Related commands and events carry
@@ -8329,15 +8380,16 @@ type ReceiveCommand_Attach struct {
 	// Backpressure window: maximum unacknowledged bytes (default and maximum 4 MiB). At least one
 	// message is always sent.
 	WindowBytes uint32 `protobuf:"varint,6,opt,name=window_bytes,json=windowBytes,proto3" json:"window_bytes,omitempty"`
-	// Counts a failed delivery of the oldest unanswered message if the attachment ends by a detach, a
-	// lost connection, SLOW_CONSUMER, a takeover or the expiry of its session. A message on which a worker
-	// keeps crashing then becomes a dead letter. The legacy lifetime policy implies this, except for a detach.
+	// Counts a failed delivery of the oldest unanswered message if the attachment ends by a detach,
+	// a lost connection, SLOW_CONSUMER, a takeover or the expiry of its session. A message on which
+	// a worker keeps crashing then becomes a dead letter. A leader change or a node shutdown never
+	// counts. The legacy lifetime policy implies this, except for a detach.
 	FailOnDisconnect bool `protobuf:"varint,7,opt,name=fail_on_disconnect,json=failOnDisconnect,proto3" json:"fail_on_disconnect,omitempty"`
 	// Whether to deliver `reacted` events, which are ephemeral. If the device may have missed any while
 	// attached, it receives an ephemeral `synchronize` event.
 	ReactionEvents bool `protobuf:"varint,8,opt,name=reaction_events,json=reactionEvents,proto3" json:"reaction_events,omitempty"`
-	// Whether the receiver understands `Message.silent`. Otherwise it gets an empty event in place of each
-	// silent message. Ignored on /v1/socket.
+	// Whether the receiver understands `Message.silent`. Otherwise it gets an empty event in place
+	// of each silent message. Ignored on /v1/socket and by gateways of 0.4.0.
 	SilentMessages bool `protobuf:"varint,9,opt,name=silent_messages,json=silentMessages,proto3" json:"silent_messages,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -8732,8 +8784,9 @@ func (*ReceiveEvent_QueueEmpty) Descriptor() ([]byte, []int) {
 	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{25, 2}
 }
 
-// Reports an invalid command, which had no effect. The stream and its attachments stay open. The
-// event's `attachment_id` is 0 if the command had none.
+// Reports an invalid command, such as the acknowledgement of an undelivered message, which had no
+// effect. The stream and its attachments stay open. The event's `attachment_id` is 0 if the
+// command had none.
 type ReceiveEvent_CommandRefused struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The gRPC status code.
@@ -8967,14 +9020,14 @@ var File_kvraft_v1_message_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
-	"\x17kvraft/v1/message.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\x8d\x01\n" +
+	"\x17kvraft/v1/message.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\x93\x01\n" +
 	"\bMediaRef\x12\x10\n" +
 	"\x03uri\x18\x01 \x01(\tR\x03uri\x12\x1d\n" +
 	"\n" +
 	"size_bytes\x18\x02 \x01(\x04R\tsizeBytes\x12\x1b\n" +
 	"\tmime_type\x18\x03 \x01(\tR\bmimeType\x12\x16\n" +
-	"\x06sha256\x18\x04 \x01(\fR\x06sha256\x12\x1b\n" +
-	"\tfile_name\x18\x05 \x01(\tR\bfileName\"\xa0\x06\n" +
+	"\x06sha256\x18\x04 \x01(\fR\x06sha256\x12!\n" +
+	"\tfile_name\x18\x05 \x01(\tB\x04л\x18\x04R\bfileName\"\xb8\x06\n" +
 	"\aMessage\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\tR\tmessageId\x12\x1b\n" +
@@ -8992,12 +9045,12 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x0frequest_receipt\x18\v \x01(\bR\x0erequestReceipt\x12-\n" +
 	"\x05event\x18\f \x01(\v2\x17.kvraft.v1.MessageEventR\x05event\x127\n" +
 	"\tedit_time\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\beditTime\x12A\n" +
-	"\x0edisappear_time\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\rdisappearTime\x12,\n" +
-	"\areceipt\x18\x0f \x01(\v2\x12.kvraft.v1.ReceiptR\areceipt\x12*\n" +
-	"\x11reply_to_revision\x18\x10 \x01(\x04R\x0freplyToRevision\x12\x16\n" +
-	"\x06silent\x18\x11 \x01(\bR\x06silent\x12$\n" +
-	"\x0escope_group_id\x18\x12 \x01(\tR\fscopeGroupId\x12\x16\n" +
-	"\x06system\x18\x13 \x01(\bR\x06systemB\r\n" +
+	"\x0edisappear_time\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\rdisappearTime\x122\n" +
+	"\areceipt\x18\x0f \x01(\v2\x12.kvraft.v1.ReceiptB\x04ػ\x18\x03R\areceipt\x120\n" +
+	"\x11reply_to_revision\x18\x10 \x01(\x04B\x04л\x18\x04R\x0freplyToRevision\x12\x1c\n" +
+	"\x06silent\x18\x11 \x01(\bB\x04л\x18\x04R\x06silent\x12$\n" +
+	"\x0escope_group_id\x18\x12 \x01(\tR\fscopeGroupId\x12\x1c\n" +
+	"\x06system\x18\x13 \x01(\bB\x04л\x18\x04R\x06systemB\r\n" +
 	"\vdestination\"\xc1\f\n" +
 	"\fMessageEvent\x128\n" +
 	"\x06edited\x18\x01 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\x06edited\x12:\n" +
@@ -9106,7 +9159,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x10\n" +
 	"\x03seq\x18\x03 \x01(\x04R\x03seq\x12\x1d\n" +
 	"\n" +
-	"queue_full\x18\x04 \x01(\bR\tqueueFull\"\xd5\x04\n" +
+	"queue_full\x18\x04 \x01(\bR\tqueueFull\"\xed\x04\n" +
 	"\x12SendMessageRequest\x12,\n" +
 	"\amessage\x18\x01 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12=\n" +
 	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\n" +
@@ -9117,12 +9170,12 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tephemeral\x18\x06 \x01(\bR\tephemeral\x12'\n" +
 	"\x04view\x18\a \x01(\x0e2\x13.kvraft.v1.SendViewR\x04view\x123\n" +
 	"\n" +
-	"request_id\x18\b \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12!\n" +
-	"\fkeep_history\x18\t \x01(\bR\vkeepHistory\x12$\n" +
+	"request_id\x18\b \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12'\n" +
+	"\fkeep_history\x18\t \x01(\bB\x04л\x18\x02R\vkeepHistory\x12*\n" +
 	"\x0ecopy_to_sender\x18\n" +
-	" \x01(\bR\fcopyToSender\x12A\n" +
-	"\x0fdevice_payloads\x18\v \x03(\v2\x18.kvraft.v1.DevicePayloadR\x0edevicePayloads\x12+\n" +
-	"\x11directory_version\x18\f \x01(\tR\x10directoryVersionB\f\n" +
+	" \x01(\bB\x04л\x18\x02R\fcopyToSender\x12G\n" +
+	"\x0fdevice_payloads\x18\v \x03(\v2\x18.kvraft.v1.DevicePayloadB\x04л\x18\x02R\x0edevicePayloads\x121\n" +
+	"\x11directory_version\x18\f \x01(\tB\x04л\x18\x04R\x10directoryVersionB\f\n" +
 	"\n" +
 	"expiration\"\xe5\x02\n" +
 	"\x13SendMessageResponse\x121\n" +
@@ -9171,7 +9224,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\vdestination\"\x81\x01\n" +
 	"\x13EditMessageResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x127\n" +
-	"\tedit_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\beditTime\"\xae\x02\n" +
+	"\tedit_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\beditTime\"\xb2\x02\n" +
 	"\x14DeleteMessageRequest\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\tR\tmessageId\x12\x1b\n" +
@@ -9181,8 +9234,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\bgroup_id\x18\x05 \x01(\tH\x00R\agroupId\x12\x1a\n" +
 	"\brevision\x18\x06 \x01(\x04R\brevision\x123\n" +
 	"\n" +
-	"request_id\x18\a \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1f\n" +
-	"\bactor_id\x18\b \x01(\tB\x04\xb8\xbb\x18\x01R\aactorIdB\r\n" +
+	"request_id\x18\a \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12#\n" +
+	"\bactor_id\x18\b \x01(\tB\b\xb8\xbb\x18\x01л\x18\x03R\aactorIdB\r\n" +
 	"\vdestination\"d\n" +
 	"\x15DeleteMessageResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
@@ -9294,7 +9347,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\"\n" +
 	"\facknowledged\x18\x02 \x01(\rR\facknowledged\x12\x1b\n" +
 	"\tack_floor\x18\x03 \x01(\x04R\backFloor\x12\x12\n" +
-	"\x04dead\x18\x04 \x01(\rR\x04dead\"\xb3\x03\n" +
+	"\x04dead\x18\x04 \x01(\rR\x04dead\"\xb9\x03\n" +
 	"\x05Queue\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x19\n" +
@@ -9312,8 +9365,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tscheduled\x18\f \x01(\x04R\tscheduled\x12!\n" +
 	"\fdead_letters\x18\r \x01(\x04R\vdeadLetters\x12\x1a\n" +
 	"\battempts\x18\x0e \x01(\rR\battempts\x12\x18\n" +
-	"\askipped\x18\x0f \x01(\x04R\askipped\x12\x18\n" +
-	"\adropped\x18\x10 \x01(\x04R\adropped\"\xa4\x01\n" +
+	"\askipped\x18\x0f \x01(\x04R\askipped\x12\x1e\n" +
+	"\adropped\x18\x10 \x01(\x04B\x04ػ\x18\x03R\adropped\"\xa4\x01\n" +
 	"\x0fGetQueueRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x128\n" +
@@ -9409,27 +9462,27 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\fconversation\"y\n" +
 	"\x19ClearConversationResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
-	"\x10through_revision\x18\x02 \x01(\x04R\x0fthroughRevision\"^\n" +
+	"\x10through_revision\x18\x02 \x01(\x04R\x0fthroughRevision\"d\n" +
 	"\tPushToken\x12\x1a\n" +
 	"\bprovider\x18\x01 \x01(\tR\bprovider\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\x12\x1f\n" +
-	"\valerts_only\x18\x03 \x01(\bR\n" +
-	"alertsOnly\"\xda\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12%\n" +
+	"\valerts_only\x18\x03 \x01(\bB\x04ػ\x18\x04R\n" +
+	"alertsOnly\"\xe0\x01\n" +
 	"\x13SetPushTokenRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12*\n" +
 	"\x05token\x18\x03 \x01(\v2\x14.kvraft.v1.PushTokenR\x05token\x123\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12,\n" +
-	"\x04kind\x18\x05 \x01(\x0e2\x18.kvraft.v1.PushTokenKindR\x04kind\"I\n" +
+	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x122\n" +
+	"\x04kind\x18\x05 \x01(\x0e2\x18.kvraft.v1.PushTokenKindB\x04л\x18\x03R\x04kind\"I\n" +
 	"\x14SetPushTokenResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xb1\x01\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xb7\x01\n" +
 	"\x16DeletePushTokenRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12,\n" +
-	"\x04kind\x18\x04 \x01(\x0e2\x18.kvraft.v1.PushTokenKindR\x04kind\"f\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x122\n" +
+	"\x04kind\x18\x04 \x01(\x0e2\x18.kvraft.v1.PushTokenKindB\x04л\x18\x03R\x04kind\"f\n" +
 	"\x17DeletePushTokenResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xfa\x04\n" +
@@ -9464,7 +9517,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"}\n" +
 	"\x18LeasePushEntriesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12.\n" +
-	"\aentries\x18\x02 \x03(\v2\x14.kvraft.v1.PushEntryR\aentries\"\xaa\x02\n" +
+	"\aentries\x18\x02 \x03(\v2\x14.kvraft.v1.PushEntryR\aentries\"\xb6\x02\n" +
 	"\n" +
 	"PushResult\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
@@ -9472,10 +9525,10 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x0elease_revision\x18\x03 \x01(\x04R\rleaseRevision\x120\n" +
 	"\aoutcome\x18\x04 \x01(\x0e2\x16.kvraft.v1.PushOutcomeR\aoutcome\x12:\n" +
 	"\vretry_delay\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryDelay\x127\n" +
+	"retryDelay\x12=\n" +
 	"\n" +
-	"token_kind\x18\x06 \x01(\x0e2\x18.kvraft.v1.PushTokenKindR\ttokenKind\x12\x18\n" +
-	"\adropped\x18\a \x01(\bR\adropped\"\x85\x01\n" +
+	"token_kind\x18\x06 \x01(\x0e2\x18.kvraft.v1.PushTokenKindB\x04л\x18\x03R\ttokenKind\x12\x1e\n" +
+	"\adropped\x18\a \x01(\bB\x04ػ\x18\x04R\adropped\"\x85\x01\n" +
 	"\x1dAcknowledgePushEntriesRequest\x12/\n" +
 	"\aresults\x18\x01 \x03(\v2\x15.kvraft.v1.PushResultR\aresults\x123\n" +
 	"\n" +
@@ -9504,7 +9557,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"whole_file\x18\x04 \x01(\bR\twholeFile\"b\n" +
 	"\x13DeleteMediaResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xda\x02\n" +
+	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xe0\x02\n" +
 	"\x13ReserveMediaCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x12\x1f\n" +
@@ -9518,9 +9571,9 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"quotaBytes\x12\x1d\n" +
 	"\n" +
 	"timeout_ms\x18\b \x01(\x04R\ttimeoutMs\x12\x1b\n" +
-	"\tfile_name\x18\t \x01(\tR\bfileName\x12\x1c\n" +
+	"\tfile_name\x18\t \x01(\tR\bfileName\x12\"\n" +
 	"\tresumable\x18\n" +
-	" \x01(\bR\tresumable\x12\x1f\n" +
+	" \x01(\bB\x04л\x18\x04R\tresumable\x12\x1f\n" +
 	"\vlifetime_ms\x18\v \x01(\x04R\n" +
 	"lifetimeMs\">\n" +
 	"\x14ReserveMediaResponse\x12&\n" +

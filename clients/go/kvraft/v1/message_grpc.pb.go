@@ -51,31 +51,62 @@ const (
 // FAILED_PRECONDITION with reason NOT_LEADER and the metadata `leader_id` and `leader_address`. An
 // attachment receives a `Closed` event with the same information, and its stream stays open.
 type MessageServiceClient interface {
-	// Queues a message for every device of a user or of a group's members. Returns once the message
-	// is durable on a majority. For 24 hours, a retry with the same sender, message ID and
-	// destination returns the original response with `duplicate` set, even if the message is no
-	// longer queued.
+	// Queues a message for every device of a user or of a group's members. Returns once the message is
+	// durable on a majority. For 24 hours, a retry with the same sender, message ID and destination
+	// returns the original response with `duplicate` set, even if the message is no longer queued.
 	//
 	// Reusing the ID with different content returns INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. A
 	// recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If no queue has space,
 	// returns RESOURCE_EXHAUSTED with reason QUEUE_FULL, unless the history can keep the message. A
 	// sender outside the group receives PERMISSION_DENIED with reason NOT_MEMBER.
+	//
+	// The content is the type, payload, media, conversation ID and the fields that make it a reply, a
+	// silent or a system message. Rejected sends are not recorded. A message to more than 250 devices
+	// is applied in steps, but becomes visible atomically.
 	SendMessage(ctx context.Context, in *SendMessageRequest, opts ...grpc.CallOption) (*SendMessageResponse, error)
-	// Sends up to 100 messages in order. The batch is not atomic: each message succeeds or fails as
-	// in SendMessage.
+	// Sends up to 100 messages in order. The batch is not atomic: each message succeeds or fails as in
+	// SendMessage. A batch can add about 5,000 messages to queues, counting each recipient device; see
+	// `allow_partial`.
 	BatchSendMessages(ctx context.Context, in *BatchSendMessagesRequest, opts ...grpc.CallOption) (*BatchSendMessagesResponse, error)
 	// Replaces the payload of a message in the history and in every queue that still holds it. Each
 	// device of the participants also receives an `edited` event. Only the sender's own messages can
 	// be named: any other, and a deleted or expired one, returns NOT_FOUND with reason
 	// MESSAGE_NOT_FOUND. In a group with `admins_only`, the sender must be an admin or owner.
+	//
+	// Further rules:
+	//
+	//   - Queued, scheduled and dead-lettered copies keep their position and gain an `edit_time`, if the
+	//     queue has space.
+	//   - The event replaces earlier `edited` events, expires with its message and has the same
+	//     `disappear_time`.
+	//   - A scheduled message can be edited until it is due, however far ahead that is, and causes no
+	//     event.
+	//   - A message that has expired in the queues can be edited while the history has it.
+	//   - Users who have left the group or block the sender keep their version, even after rejoining or
+	//     unblocking, and get no event. Users who joined later get none either.
 	EditMessage(ctx context.Context, in *EditMessageRequest, opts ...grpc.CallOption) (*EditMessageResponse, error)
-	// Deletes a message for everyone: removes it and its `edited` events from every queue, and leaves a
-	// placeholder in the history. Each device of the participants also receives a `deleted` event.
+	// Deletes a message for everyone: removes it and its `edited` events from every queue, and leaves
+	// a placeholder in the history. Each device of the participants also receives a `deleted` event.
 	// Deleting a message again succeeds. An unknown one returns NOT_FOUND with reason
 	// MESSAGE_NOT_FOUND. The application deletes any message, a group's admins and owners any in that
 	// group, and other users their own.
+	//
+	// Further rules:
+	//
+	//   - Deleting a scheduled message before it is due cancels it, without an event.
+	//   - Users who have left the group or block the sender also lose their copies and get the event,
+	//     former members for 366 days. Users who joined later get no event.
+	//   - A sender can delete their group messages for 366 days after leaving the group.
+	//   - The messages of a deleted group stay in the members' queues, where their senders and the
+	//     application can delete them. After 24 hours only the application can, by revision. The message
+	//     ID is then not verified, and `deleted` is true for any revision at which the group had
+	//     members.
 	DeleteMessage(ctx context.Context, in *DeleteMessageRequest, opts ...grpc.CallOption) (*DeleteMessageResponse, error)
 	// Streams messages for any number of devices and accepts acknowledgements.
+	//
+	// After any interruption, delivery restarts at the first unacknowledged message. If the client
+	// stops reading, the node buffers 64 KiB, and closes the attachment with SLOW_CONSUMER after 60 s
+	// without progress. Under load, the node batches acknowledgements for up to 10 ms or 256 messages.
 	ReceiveMessages(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ReceiveMessagesRequest, ReceiveMessagesResponse], error)
 	// Returns the oldest messages of a queue, with optional long polling. Messages remain queued and
 	// are returned again until acknowledged. Intended for scripts.
@@ -88,11 +119,11 @@ type MessageServiceClient interface {
 	GetQueue(ctx context.Context, in *GetQueueRequest, opts ...grpc.CallOption) (*GetQueueResponse, error)
 	// Lists the queues of a user, or of all users.
 	ListQueues(ctx context.Context, in *ListQueuesRequest, opts ...grpc.CallOption) (*ListQueuesResponse, error)
-	// Deletes all messages in a queue, including scheduled ones.
+	// Deletes all messages in a queue, including scheduled ones. Dead letters are kept.
 	PurgeQueue(ctx context.Context, in *PurgeQueueRequest, opts ...grpc.CallOption) (*PurgeQueueResponse, error)
 	// Lists messages that could not be delivered, oldest first.
 	ListDeadLetters(ctx context.Context, in *ListDeadLettersRequest, opts ...grpc.CallOption) (*ListDeadLettersResponse, error)
-	// Moves dead letters to the end of their queue with new sequence numbers.
+	// Moves dead letters to the end of their queue with new sequence numbers and no collapse key.
 	RedriveDeadLetters(ctx context.Context, in *RedriveDeadLettersRequest, opts ...grpc.CallOption) (*RedriveDeadLettersResponse, error)
 	// Deletes dead letters.
 	DeleteDeadLetters(ctx context.Context, in *DeleteDeadLettersRequest, opts ...grpc.CallOption) (*DeleteDeadLettersResponse, error)
@@ -248,31 +279,62 @@ func (c *messageServiceClient) DeleteDeadLetters(ctx context.Context, in *Delete
 // FAILED_PRECONDITION with reason NOT_LEADER and the metadata `leader_id` and `leader_address`. An
 // attachment receives a `Closed` event with the same information, and its stream stays open.
 type MessageServiceServer interface {
-	// Queues a message for every device of a user or of a group's members. Returns once the message
-	// is durable on a majority. For 24 hours, a retry with the same sender, message ID and
-	// destination returns the original response with `duplicate` set, even if the message is no
-	// longer queued.
+	// Queues a message for every device of a user or of a group's members. Returns once the message is
+	// durable on a majority. For 24 hours, a retry with the same sender, message ID and destination
+	// returns the original response with `duplicate` set, even if the message is no longer queued.
 	//
 	// Reusing the ID with different content returns INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. A
 	// recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If no queue has space,
 	// returns RESOURCE_EXHAUSTED with reason QUEUE_FULL, unless the history can keep the message. A
 	// sender outside the group receives PERMISSION_DENIED with reason NOT_MEMBER.
+	//
+	// The content is the type, payload, media, conversation ID and the fields that make it a reply, a
+	// silent or a system message. Rejected sends are not recorded. A message to more than 250 devices
+	// is applied in steps, but becomes visible atomically.
 	SendMessage(context.Context, *SendMessageRequest) (*SendMessageResponse, error)
-	// Sends up to 100 messages in order. The batch is not atomic: each message succeeds or fails as
-	// in SendMessage.
+	// Sends up to 100 messages in order. The batch is not atomic: each message succeeds or fails as in
+	// SendMessage. A batch can add about 5,000 messages to queues, counting each recipient device; see
+	// `allow_partial`.
 	BatchSendMessages(context.Context, *BatchSendMessagesRequest) (*BatchSendMessagesResponse, error)
 	// Replaces the payload of a message in the history and in every queue that still holds it. Each
 	// device of the participants also receives an `edited` event. Only the sender's own messages can
 	// be named: any other, and a deleted or expired one, returns NOT_FOUND with reason
 	// MESSAGE_NOT_FOUND. In a group with `admins_only`, the sender must be an admin or owner.
+	//
+	// Further rules:
+	//
+	//   - Queued, scheduled and dead-lettered copies keep their position and gain an `edit_time`, if the
+	//     queue has space.
+	//   - The event replaces earlier `edited` events, expires with its message and has the same
+	//     `disappear_time`.
+	//   - A scheduled message can be edited until it is due, however far ahead that is, and causes no
+	//     event.
+	//   - A message that has expired in the queues can be edited while the history has it.
+	//   - Users who have left the group or block the sender keep their version, even after rejoining or
+	//     unblocking, and get no event. Users who joined later get none either.
 	EditMessage(context.Context, *EditMessageRequest) (*EditMessageResponse, error)
-	// Deletes a message for everyone: removes it and its `edited` events from every queue, and leaves a
-	// placeholder in the history. Each device of the participants also receives a `deleted` event.
+	// Deletes a message for everyone: removes it and its `edited` events from every queue, and leaves
+	// a placeholder in the history. Each device of the participants also receives a `deleted` event.
 	// Deleting a message again succeeds. An unknown one returns NOT_FOUND with reason
 	// MESSAGE_NOT_FOUND. The application deletes any message, a group's admins and owners any in that
 	// group, and other users their own.
+	//
+	// Further rules:
+	//
+	//   - Deleting a scheduled message before it is due cancels it, without an event.
+	//   - Users who have left the group or block the sender also lose their copies and get the event,
+	//     former members for 366 days. Users who joined later get no event.
+	//   - A sender can delete their group messages for 366 days after leaving the group.
+	//   - The messages of a deleted group stay in the members' queues, where their senders and the
+	//     application can delete them. After 24 hours only the application can, by revision. The message
+	//     ID is then not verified, and `deleted` is true for any revision at which the group had
+	//     members.
 	DeleteMessage(context.Context, *DeleteMessageRequest) (*DeleteMessageResponse, error)
 	// Streams messages for any number of devices and accepts acknowledgements.
+	//
+	// After any interruption, delivery restarts at the first unacknowledged message. If the client
+	// stops reading, the node buffers 64 KiB, and closes the attachment with SLOW_CONSUMER after 60 s
+	// without progress. Under load, the node batches acknowledgements for up to 10 ms or 256 messages.
 	ReceiveMessages(grpc.BidiStreamingServer[ReceiveMessagesRequest, ReceiveMessagesResponse]) error
 	// Returns the oldest messages of a queue, with optional long polling. Messages remain queued and
 	// are returned again until acknowledged. Intended for scripts.
@@ -285,11 +347,11 @@ type MessageServiceServer interface {
 	GetQueue(context.Context, *GetQueueRequest) (*GetQueueResponse, error)
 	// Lists the queues of a user, or of all users.
 	ListQueues(context.Context, *ListQueuesRequest) (*ListQueuesResponse, error)
-	// Deletes all messages in a queue, including scheduled ones.
+	// Deletes all messages in a queue, including scheduled ones. Dead letters are kept.
 	PurgeQueue(context.Context, *PurgeQueueRequest) (*PurgeQueueResponse, error)
 	// Lists messages that could not be delivered, oldest first.
 	ListDeadLetters(context.Context, *ListDeadLettersRequest) (*ListDeadLettersResponse, error)
-	// Moves dead letters to the end of their queue with new sequence numbers.
+	// Moves dead letters to the end of their queue with new sequence numbers and no collapse key.
 	RedriveDeadLetters(context.Context, *RedriveDeadLettersRequest) (*RedriveDeadLettersResponse, error)
 	// Deletes dead letters.
 	DeleteDeadLetters(context.Context, *DeleteDeadLettersRequest) (*DeleteDeadLettersResponse, error)

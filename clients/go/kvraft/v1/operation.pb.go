@@ -374,6 +374,22 @@ var file_kvraft_v1_operation_proto_extTypes = []protoimpl.ExtensionInfo{
 		Tag:           "bytes,50105,opt,name=zero_error",
 		Filename:      "kvraft/v1/operation.proto",
 	},
+	{
+		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
+		ExtensionType: (*uint32)(nil),
+		Field:         50106,
+		Name:          "kvraft.v1.since",
+		Tag:           "varint,50106,opt,name=since",
+		Filename:      "kvraft/v1/operation.proto",
+	},
+	{
+		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
+		ExtensionType: (*uint32)(nil),
+		Field:         50107,
+		Name:          "kvraft.v1.effective_since",
+		Tag:           "varint,50107,opt,name=effective_since",
+		Filename:      "kvraft/v1/operation.proto",
+	},
 }
 
 // Extension fields to descriptorpb.MethodOptions.
@@ -408,6 +424,14 @@ var (
 	//
 	// optional string zero_error = 50105;
 	E_ZeroError = &file_kvraft_v1_operation_proto_extTypes[5]
+	// Minimum cluster feature level for a request that sets this field. Only the reference reads it.
+	//
+	// optional uint32 since = 50106;
+	E_Since = &file_kvraft_v1_operation_proto_extTypes[6]
+	// Below this feature level, the field is ignored or not recorded. Only the reference reads it.
+	//
+	// optional uint32 effective_since = 50107;
+	E_EffectiveSince = &file_kvraft_v1_operation_proto_extTypes[7]
 )
 
 var File_kvraft_v1_operation_proto protoreflect.FileDescriptor
@@ -450,7 +474,9 @@ const file_kvraft_v1_operation_proto_rawDesc = "" +
 	"mayBeEmpty:6\n" +
 	"\x06new_id\x12\x1d.google.protobuf.FieldOptions\x18\xb8\x87\x03 \x01(\bR\x05newId:>\n" +
 	"\n" +
-	"zero_error\x12\x1d.google.protobuf.FieldOptions\x18\xb9\x87\x03 \x01(\tR\tzeroErrorB3\n" +
+	"zero_error\x12\x1d.google.protobuf.FieldOptions\x18\xb9\x87\x03 \x01(\tR\tzeroError:5\n" +
+	"\x05since\x12\x1d.google.protobuf.FieldOptions\x18\xba\x87\x03 \x01(\rR\x05since:H\n" +
+	"\x0feffective_since\x12\x1d.google.protobuf.FieldOptions\x18\xbb\x87\x03 \x01(\rR\x0eeffectiveSinceB3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
 
 var (
@@ -485,12 +511,14 @@ var file_kvraft_v1_operation_proto_depIdxs = []int32{
 	5,  // 6: kvraft.v1.may_be_empty:extendee -> google.protobuf.FieldOptions
 	5,  // 7: kvraft.v1.new_id:extendee -> google.protobuf.FieldOptions
 	5,  // 8: kvraft.v1.zero_error:extendee -> google.protobuf.FieldOptions
-	3,  // 9: kvraft.v1.operation:type_name -> kvraft.v1.Operation
-	3,  // 10: kvraft.v1.part:type_name -> kvraft.v1.Operation
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	9,  // [9:11] is the sub-list for extension type_name
-	3,  // [3:9] is the sub-list for extension extendee
+	5,  // 9: kvraft.v1.since:extendee -> google.protobuf.FieldOptions
+	5,  // 10: kvraft.v1.effective_since:extendee -> google.protobuf.FieldOptions
+	3,  // 11: kvraft.v1.operation:type_name -> kvraft.v1.Operation
+	3,  // 12: kvraft.v1.part:type_name -> kvraft.v1.Operation
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	11, // [11:13] is the sub-list for extension type_name
+	3,  // [3:11] is the sub-list for extension extendee
 	0,  // [0:3] is the sub-list for field type_name
 }
 
@@ -506,7 +534,7 @@ func file_kvraft_v1_operation_proto_init() {
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_operation_proto_rawDesc), len(file_kvraft_v1_operation_proto_rawDesc)),
 			NumEnums:      3,
 			NumMessages:   1,
-			NumExtensions: 6,
+			NumExtensions: 8,
 			NumServices:   0,
 		},
 		GoTypes:           file_kvraft_v1_operation_proto_goTypes,

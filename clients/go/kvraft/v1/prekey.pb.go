@@ -292,7 +292,6 @@ type UploadPrekeysRequest struct {
 	RequestId *RequestId `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// The device receives a `low_prekeys` event when an algorithm's one-time prekeys fall below this
 	// number, and when they run out. At most 100 (0: never). If unset, the current threshold is kept.
-	// Needs feature level 4.
 	LowPrekeyThreshold *uint32 `protobuf:"varint,7,opt,name=low_prekey_threshold,json=lowPrekeyThreshold,proto3,oneof" json:"low_prekey_threshold,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -1180,7 +1179,7 @@ const file_kvraft_v1_prekey_proto_rawDesc = "" +
 	"\x0fhas_last_resort\x18\x04 \x01(\bR\rhasLastResort\"E\n" +
 	"\x0ePrekeyConflict\x12\x1c\n" +
 	"\talgorithm\x18\x01 \x01(\tR\talgorithm\x12\x15\n" +
-	"\x06key_id\x18\x02 \x01(\x04R\x05keyId\"\xd6\x02\n" +
+	"\x06key_id\x18\x02 \x01(\x04R\x05keyId\"\xdc\x02\n" +
 	"\x14UploadPrekeysRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12!\n" +
@@ -1188,8 +1187,8 @@ const file_kvraft_v1_prekey_proto_rawDesc = "" +
 	"\rsigned_prekey\x18\x04 \x01(\v2\x11.kvraft.v1.PrekeyR\fsignedPrekey\x12(\n" +
 	"\x04sets\x18\x05 \x03(\v2\x14.kvraft.v1.PrekeySetR\x04sets\x123\n" +
 	"\n" +
-	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x125\n" +
-	"\x14low_prekey_threshold\x18\a \x01(\rH\x00R\x12lowPrekeyThreshold\x88\x01\x01B\x17\n" +
+	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12;\n" +
+	"\x14low_prekey_threshold\x18\a \x01(\rB\x04л\x18\x04H\x00R\x12lowPrekeyThreshold\x88\x01\x01B\x17\n" +
 	"\x15_low_prekey_threshold\"\xb3\x01\n" +
 	"\x15UploadPrekeysResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12.\n" +

@@ -41,9 +41,10 @@ type PrekeyServiceClient interface {
 	// TOO_MANY_PREKEYS. A device without an identity key returns FAILED_PRECONDITION with reason
 	// IDENTITY_KEY_MISSING.
 	UploadPrekeys(ctx context.Context, in *UploadPrekeysRequest, opts ...grpc.CallOption) (*UploadPrekeysResponse, error)
-	// Consumes one prekey per algorithm for each of a user's devices. A one-time prekey is returned
-	// to only one caller. The last-resort prekey is returned instead if none remain, or if the actor
-	// has already taken the device's prekeys 5 times within the hour.
+	// Consumes one prekey per algorithm for each of a user's devices. A one-time prekey is returned to
+	// only one caller. The last-resort prekey is returned instead if none remain, or if the actor has
+	// already taken the device's prekeys 5 times within the hour. Blocks and privacy settings have no
+	// effect.
 	TakePrekeys(ctx context.Context, in *TakePrekeysRequest, opts ...grpc.CallOption) (*TakePrekeysResponse, error)
 	// Returns the remaining prekey counts of a user's devices, so that they can replenish them.
 	CountPrekeys(ctx context.Context, in *CountPrekeysRequest, opts ...grpc.CallOption) (*CountPrekeysResponse, error)
@@ -51,6 +52,10 @@ type PrekeyServiceClient interface {
 	// prekey. The user must be a member of the group, in any role; a user who names themselves as the
 	// peer reads their own devices. Blocks have no effect on the result. On each node, an end user can
 	// read the devices of 5,000 users at once, and then of 50 per second (RATE_LIMITED).
+	//
+	// In a sharded cluster, a group whose cell is unavailable during a key change learns of it shortly
+	// after the cell returns. After the restore of another cell, its version changes during the
+	// repair.
 	GetDeviceDirectory(ctx context.Context, in *GetDeviceDirectoryRequest, opts ...grpc.CallOption) (*GetDeviceDirectoryResponse, error)
 }
 
@@ -114,9 +119,10 @@ type PrekeyServiceServer interface {
 	// TOO_MANY_PREKEYS. A device without an identity key returns FAILED_PRECONDITION with reason
 	// IDENTITY_KEY_MISSING.
 	UploadPrekeys(context.Context, *UploadPrekeysRequest) (*UploadPrekeysResponse, error)
-	// Consumes one prekey per algorithm for each of a user's devices. A one-time prekey is returned
-	// to only one caller. The last-resort prekey is returned instead if none remain, or if the actor
-	// has already taken the device's prekeys 5 times within the hour.
+	// Consumes one prekey per algorithm for each of a user's devices. A one-time prekey is returned to
+	// only one caller. The last-resort prekey is returned instead if none remain, or if the actor has
+	// already taken the device's prekeys 5 times within the hour. Blocks and privacy settings have no
+	// effect.
 	TakePrekeys(context.Context, *TakePrekeysRequest) (*TakePrekeysResponse, error)
 	// Returns the remaining prekey counts of a user's devices, so that they can replenish them.
 	CountPrekeys(context.Context, *CountPrekeysRequest) (*CountPrekeysResponse, error)
@@ -124,6 +130,10 @@ type PrekeyServiceServer interface {
 	// prekey. The user must be a member of the group, in any role; a user who names themselves as the
 	// peer reads their own devices. Blocks have no effect on the result. On each node, an end user can
 	// read the devices of 5,000 users at once, and then of 50 per second (RATE_LIMITED).
+	//
+	// In a sharded cluster, a group whose cell is unavailable during a key change learns of it shortly
+	// after the cell returns. After the restore of another cell, its version changes during the
+	// repair.
 	GetDeviceDirectory(context.Context, *GetDeviceDirectoryRequest) (*GetDeviceDirectoryResponse, error)
 	mustEmbedUnimplementedPrekeyServiceServer()
 }

@@ -40,8 +40,12 @@ const (
 // Manages push tokens and serves the push feed. Served by every node.
 type PushServiceClient interface {
 	// Sets or replaces a device's push token, and deletes it from any other device of any user that
-	// has it. Removing the device or revoking its sessions deletes the token. An unknown device returns
-	// NOT_FOUND with reason DEVICE_NOT_FOUND.
+	// has it. Removing the device or revoking its sessions deletes the token. An unknown device
+	// returns NOT_FOUND with reason DEVICE_NOT_FOUND.
+	//
+	// Once the call returns, no entry of the previous device is leased with the token. In a sharded
+	// cluster, it therefore needs the cells of that device and of the token's digest; retry it after
+	// UNAVAILABLE.
 	SetPushToken(ctx context.Context, in *SetPushTokenRequest, opts ...grpc.CallOption) (*SetPushTokenResponse, error)
 	// Deletes a device's push tokens, and with the last one its feed entry.
 	DeletePushToken(ctx context.Context, in *DeletePushTokenRequest, opts ...grpc.CallOption) (*DeletePushTokenResponse, error)
@@ -51,7 +55,8 @@ type PushServiceClient interface {
 	// receives them until the lease ends. Entries that are not acknowledged by then return to the
 	// feed.
 	LeasePushEntries(ctx context.Context, in *LeasePushEntriesRequest, opts ...grpc.CallOption) (*LeasePushEntriesResponse, error)
-	// Reports the outcome of leased entries. An entry whose lease has ended is skipped.
+	// Reports the outcome of leased entries. An entry whose lease has ended, or whose token has been
+	// replaced, is skipped.
 	AcknowledgePushEntries(ctx context.Context, in *AcknowledgePushEntriesRequest, opts ...grpc.CallOption) (*AcknowledgePushEntriesResponse, error)
 }
 
@@ -120,8 +125,12 @@ func (c *pushServiceClient) AcknowledgePushEntries(ctx context.Context, in *Ackn
 // Manages push tokens and serves the push feed. Served by every node.
 type PushServiceServer interface {
 	// Sets or replaces a device's push token, and deletes it from any other device of any user that
-	// has it. Removing the device or revoking its sessions deletes the token. An unknown device returns
-	// NOT_FOUND with reason DEVICE_NOT_FOUND.
+	// has it. Removing the device or revoking its sessions deletes the token. An unknown device
+	// returns NOT_FOUND with reason DEVICE_NOT_FOUND.
+	//
+	// Once the call returns, no entry of the previous device is leased with the token. In a sharded
+	// cluster, it therefore needs the cells of that device and of the token's digest; retry it after
+	// UNAVAILABLE.
 	SetPushToken(context.Context, *SetPushTokenRequest) (*SetPushTokenResponse, error)
 	// Deletes a device's push tokens, and with the last one its feed entry.
 	DeletePushToken(context.Context, *DeletePushTokenRequest) (*DeletePushTokenResponse, error)
@@ -131,7 +140,8 @@ type PushServiceServer interface {
 	// receives them until the lease ends. Entries that are not acknowledged by then return to the
 	// feed.
 	LeasePushEntries(context.Context, *LeasePushEntriesRequest) (*LeasePushEntriesResponse, error)
-	// Reports the outcome of leased entries. An entry whose lease has ended is skipped.
+	// Reports the outcome of leased entries. An entry whose lease has ended, or whose token has been
+	// replaced, is skipped.
 	AcknowledgePushEntries(context.Context, *AcknowledgePushEntriesRequest) (*AcknowledgePushEntriesResponse, error)
 	mustEmbedUnimplementedPushServiceServer()
 }

@@ -138,7 +138,8 @@ def test_the_same_without_an_event_loop() -> None:
 def test_every_kind_of_line_of_an_export_is_described() -> None:
     kinds = re.findall(r'(?:yield\s+\(?|\[\s*\(|append\(\()\s*"(\w+)"', Path(export.__file__).read_text())
     yielded = {*kinds, "end"}
-    page = (ROOT / "docs" / "guides" / "user-data.md").read_text()
-    rows = page.partition("| `kind` | Content |\n|---|---|\n")[2].partition("\n\n")[0].splitlines()
-    described = {kind for row in rows for kind in re.findall(r"`(\w+)`", row.split("|")[1])}
+    proto = (ROOT / "protos" / "kvraft" / "v1" / "admin.proto").read_text()
+    comment = proto.partition("message ExportUserResponse")[0].rpartition("}")[2]
+    terms = re.findall(r"(?m)^// - ([^:]+):", comment)
+    described = set(re.findall(r"`(\w+)`", " ".join(terms)))
     assert described == yielded
