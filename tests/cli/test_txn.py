@@ -10,10 +10,8 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
-from google.protobuf import json_format
 
 from kvctl.root import kvctl
-from kvraft.v1 import kv_pb2
 from tests.fakes.machine_server import MachineServer
 
 Run = Callable[..., Result]
@@ -290,17 +288,14 @@ def test_what_the_cluster_refuses_names_the_field(run: Run) -> None:
 
 
 def _documented(language: str) -> list[str]:
-    """What docs/guides/transactions.md shows in this language."""
-    page = (Path(__file__).parents[2] / "docs" / "guides" / "transactions.md").read_text()
+    """What docs/guides/kv.md shows in this language."""
+    page = (Path(__file__).parents[2] / "docs" / "guides" / "kv.md").read_text()
     return re.findall(rf"```{language}\n(.*?)```", page, re.DOTALL)
 
 
 def test_the_documented_transactions_are_understood(run: Run) -> None:
-    text, for_grpcurl = (
-        re.findall(r"<<'?END'?\n(.*?)END\n", block, re.DOTALL)[0] for block in _documented("sh")
-    )
+    (script,) = _documented("sh")
+    (text,) = re.findall(r"<<END\n(.*?)END\n", script, re.DOTALL)
     assert run("txn", stdin=text.replace("$lease", "17")).exit_code == 1
-    document, grpcurl_answer = _documented("json")
+    (document,) = _documented("json")
     assert run("txn", "--json", stdin=document).exit_code == 1
-    json_format.Parse(for_grpcurl, kv_pb2.TxnRequest())
-    json_format.Parse(grpcurl_answer, kv_pb2.TxnResponse())

@@ -16,11 +16,13 @@ from tests.docs.running import Page, commands_of, looks_like
 LONG_PAGES = {
     "contacts.md",
     "groups.md",
+    "kv.md",
     "kvctl.md",
     "leases.md",
+    "moderation.md",
     "python.md",
+    "quotas.md",
     "sessions.md",
-    "transactions.md",
     "watch.md",
 }
 MARKS = dict.fromkeys(LONG_PAGES, pytest.mark.nightly)
@@ -73,6 +75,8 @@ NOT_RUN = {
     "encryption.md: tests/clients/chat/test_package.py does",
     "etcd.md: tests/cluster/test_etcd.py does",
     "etcd.md: tests/unit/etcd/test_services.py does",
+    "jwts.md: needs an identity provider",
+    "jwts.md: tests/cluster/test_keycloak.py does",
     "kvctl-commands.md: tests/docs/test_examples.py does",
     "kubernetes.md: needs Docker and a cluster",
     "kubernetes.md: needs a cluster",
@@ -105,7 +109,6 @@ NOT_RUN = {
     "sharding.md: tests/docs/test_restoring.py does",
     "sharding.md: tests/cluster/test_cell_operations.py does",
     "testing.md: it runs the tests",
-    "transactions.md: needs grpcurl",
     "tutorial.md: tests/docs/test_tutorial.py does",
 }
 
