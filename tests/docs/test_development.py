@@ -1,4 +1,4 @@
-"""Applies the diff in docs/internals/development.md to a copy of the tree, and calls the new operation."""
+"""Applies each diff in docs/internals/development.md to a copy of the tree, and uses what it adds."""
 
 from __future__ import annotations
 
@@ -87,13 +87,17 @@ def run(copy: Path, *command: str, given: str = "") -> None:
     assert ran.returncode == 0, ran.stdout + ran.stderr
 
 
-def example() -> str:
-    (diff,) = [block.code for block in blocks_of(PAGE) if block.language == "diff"]
+def example(name: str) -> str:
+    (diff,) = [block.code for block in blocks_of(PAGE) if block.language == "diff" and name in block.code]
     return diff
 
 
+def changed_by(diff: str) -> set[str]:
+    return {line.removeprefix("+++ b/") for line in diff.splitlines() if line.startswith("+++ ")}
+
+
 def test_a_new_write_takes_at_most_four_server_files() -> None:
-    changed = {line.removeprefix("+++ b/") for line in example().splitlines() if line.startswith("+++ ")}
+    changed = changed_by(example("UnblockAllUsers"))
     server_files = {file for file in changed if not file.startswith("kvraft/client/")}
     assert "kvraft/gateway/http.yaml" in server_files
     assert len(server_files) <= SERVER_FILES_MAX
@@ -103,7 +107,7 @@ def test_a_new_write_takes_at_most_four_server_files() -> None:
 @pytest.mark.nightly
 @pytest.mark.needs("git")
 def test_the_new_write_works_through_the_library_and_rest(copy: Path) -> None:
-    run(copy, "git", "apply", "-", given=example())
+    run(copy, "git", "apply", "-", given=example("UnblockAllUsers"))
     protos = sorted(str(path.relative_to(copy)) for path in copy.glob("protos/**/*.proto"))
     made = ("--python_out=.", "--pyi_out=.", "--grpc_python_out=.")
     run(copy, sys.executable, "-m", "grpc_tools.protoc", "-I", "protos", *made, *protos)
@@ -112,3 +116,16 @@ def test_the_new_write_works_through_the_library_and_rest(copy: Path) -> None:
     run(
         copy, sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/test_story.py", *COVERING
     )
+
+
+def test_a_new_kind_of_row_takes_at_most_two_files() -> None:
+    assert len(changed_by(example("drafts.py"))) <= 2
+
+
+@pytest.mark.slow
+@pytest.mark.needs("git")
+def test_moves_checks_exports_sizes_and_erasure_cover_the_new_row(tmp_path: Path) -> None:
+    shutil.copytree(ROOT / "kvraft", tmp_path / "kvraft", ignore=shutil.ignore_patterns("_extensions"))
+    (tmp_path / "tests").symlink_to(ROOT / "tests")
+    run(tmp_path, "git", "apply", "-", given=example("drafts.py"))
+    run(tmp_path, sys.executable, "-m", "tests.docs.new_row")

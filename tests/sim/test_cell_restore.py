@@ -10,7 +10,8 @@ from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import RestoreReport
 from kvraft.machine.cells import copies, directory, restores, retried_sends
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import conversation_rows, group_rows, keys, previews
+from kvraft.machine.users.core import group_rows, keys, previews
+from kvraft.machine.users.history import conversation_rows
 from kvraft.machine.users.push import token_claims
 from kvraft.machine.users.queues import push_feed, queues
 from kvraft.node.cells import references

@@ -8,7 +8,7 @@ import random
 import pytest
 
 from kvraft.machine.users.accounts import conversation_settings
-from kvraft.machine.users.core import conversation_rows
+from kvraft.machine.users.history import conversation_rows
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.users.history.history_service import HistoryServicer
 from kvraft.v1 import admin_pb2, history_pb2, message_pb2

@@ -17,11 +17,11 @@ from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import conversation_settings
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import conversation_rows, effects, group_rows, journal, keys, outbox, placement
+from kvraft.machine.users.core import effects, group_rows, keys, outbox, placement
 from kvraft.machine.users.core.invariants import COUNTER_LAW, DANGLING_REFERENCE, Finding, queue_subject
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures, repairs
-from kvraft.machine.users.history import conversations, history_rows, unread
+from kvraft.machine.users.history import conversation_rows, conversations, history_rows, journal, unread
 from kvraft.machine.users.history.history_rows import DIRECT, GROUP, THREAD, Place
 from kvraft.machine.users.media import media_repairs, media_rows
 from kvraft.machine.users.push import old_tokens, push_tokens, token_claims

@@ -19,11 +19,11 @@ from kvraft.internal.v1.cell_pb2 import Effect
 from kvraft.machine import features, plain
 from kvraft.machine.plain import Delivery, Outgoing, Posted
 from kvraft.machine.users.accounts import fanout
-from kvraft.machine.users.core import effects, journal, keys, outbox, timers
+from kvraft.machine.users.core import effects, keys, outbox, timers
 from kvraft.machine.users.core.row_kinds import Kind, Timer
 from kvraft.machine.users.core.rows import devices_of
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history_rows, removals, revisions, threads
+from kvraft.machine.users.history import history_rows, journal, removals, revisions, threads
 from kvraft.machine.users.messages.deduplication import fingerprint
 from kvraft.machine.users.queues import outcomes
 from kvraft.machine.users.queues.queued_copies import Search

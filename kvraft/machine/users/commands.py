@@ -1,9 +1,9 @@
 """Dispatches a command of user data to its handler."""
 
-# ruff: noqa: F401 - importing a module registers its commands
-
 from __future__ import annotations
 
+import importlib
+import pkgutil
 from collections.abc import Callable, Generator, Iterator
 from typing import Any
 
@@ -11,32 +11,27 @@ from google.protobuf.message import Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from kvraft.api.reasons import Reason
+from kvraft.machine import users
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.send_result import SendResult
-from kvraft.machine.users import erasure
-from kvraft.machine.users.accounts import (
-    blocks,
-    contacts,
-    conversation_settings,
-    devices,
-    prekeys,
-    quota_updates,
-    sessions,
-    settings,
-    suspensions,
-)
-from kvraft.machine.users.auth import audit, rbac
-from kvraft.machine.users.changes import change_leases, subscriptions
+from kvraft.machine.users import erasure  # noqa: F401 - declares its commands
 from kvraft.machine.users.core.registry import COMMANDS, PLAIN_WORK, Declaration, Outcome, Steps
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.groups import group_commands
-from kvraft.machine.users.media import media
-from kvraft.machine.users.messages import acknowledgements, clearing, edits, reactions, read_markers, sends
-from kvraft.machine.users.push import push_leases, push_tokens
-from kvraft.machine.users.queues import dead_letters, purges
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import user_data_pb2
+
+
+def _import_features() -> None:
+    """Imports every module of every feature, which declares its commands, effects and rows."""
+    for feature in pkgutil.iter_modules(users.__path__, f"{users.__name__}."):
+        if feature.ispkg:
+            path = importlib.import_module(feature.name).__path__
+            for module in pkgutil.iter_modules(path, f"{feature.name}."):
+                importlib.import_module(module.name)
+
+
+_import_features()
 
 
 class _Undeclared:

@@ -21,7 +21,7 @@ from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.command_pb2 import ClockCorrection, CommandBatch
 from kvraft.machine.cells import directory
-from kvraft.machine.users.core import conversation_rows
+from kvraft.machine.users.history import conversation_rows
 from kvraft.node.cells import host
 from kvraft.node.leader_clock import LeaderClock
 from kvraft.raft.configuration import Configuration

@@ -5,9 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kvraft.machine.users.accounts import contacts
-from kvraft.machine.users.core import conversation_rows, journal
 from kvraft.machine.users.groups import memberships
-from kvraft.machine.users.history import eviction, history, reaction_writes, retention, revisions, versions
+from kvraft.machine.users.history import (
+    conversation_rows,
+    eviction,
+    history,
+    journal,
+    reaction_writes,
+    retention,
+    revisions,
+    versions,
+)
 from kvraft.machine.users.messages import clearing, read_markers
 from kvraft.rpc.users.history import sync_reactions, synchronization
 from tests.sim.cells.mutants import Mutant, _edit, _mutant

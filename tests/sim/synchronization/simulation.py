@@ -12,8 +12,7 @@ import pytest
 from google.protobuf.message import Message
 
 from kvraft.api.limits import DAY_MS
-from kvraft.machine.users.core import journal
-from kvraft.machine.users.history import retention
+from kvraft.machine.users.history import journal, retention
 from kvraft.node.cells import leading
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.cluster import cell_service

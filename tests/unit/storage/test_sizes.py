@@ -15,8 +15,8 @@ from kvraft.api.shards import SHARDS
 from kvraft.machine import keys as machine_keys
 from kvraft.machine import shards
 from kvraft.machine.users.changes import change_rows
-from kvraft.machine.users.core import journal, keys, outbox, timers
-from kvraft.machine.users.history import history_rows
+from kvraft.machine.users.core import keys, outbox, timers
+from kvraft.machine.users.history import history_rows, journal
 from kvraft.machine.users.media import media_rows
 from kvraft.machine.users.queues import push_feed
 from kvraft.raft.types import SnapshotMetadata

@@ -10,7 +10,7 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.machine import leases
 from kvraft.machine.users.accounts import contacts, sessions
 from kvraft.machine.users.accounts.conversation_check import ConversationCheck
-from kvraft.machine.users.core import journal, keys, placement, row_kinds
+from kvraft.machine.users.core import keys, placement, row_kinds
 from kvraft.machine.users.core.invariants import (
     DANGLING_REFERENCE,
     MISPLACED_INDEX,
@@ -19,6 +19,7 @@ from kvraft.machine.users.core.invariants import (
     read_row,
 )
 from kvraft.machine.users.core.rows import find_device
+from kvraft.machine.users.history import journal
 from kvraft.machine.users.history.history_check import HistoryCheck
 from kvraft.machine.users.queues.queue_check import QueueCheck
 from kvraft.v1 import contact_pb2, group_pb2, session_pb2

@@ -14,10 +14,11 @@ from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
-from kvraft.machine.users.core import conversation_rows, journal, keys, policy
+from kvraft.machine.users.core import keys, policy
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import conversation_rows, journal
 from kvraft.machine.users.queues import locators, outcomes, purges
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, message_pb2

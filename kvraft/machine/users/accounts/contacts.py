@@ -16,10 +16,11 @@ from kvraft.api.limits import CONTACTS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.results import Failed
-from kvraft.machine.users.core import conversation_rows, journal, keys
+from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.registry import command
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import conversation_rows, journal
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2
 

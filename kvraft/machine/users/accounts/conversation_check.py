@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 
-from kvraft.machine.users.core import conversation_rows
-from kvraft.machine.users.core.conversation_rows import Pool
 from kvraft.machine.users.core.invariants import MISPLACED_INDEX, Report
+from kvraft.machine.users.history import conversation_rows
+from kvraft.machine.users.history.conversation_rows import Pool
 
 
 class ConversationCheck:

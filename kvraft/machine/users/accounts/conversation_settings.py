@@ -15,13 +15,13 @@ from kvraft.internal.v1 import cell_pb2
 from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import contacts, fanout, settings
-from kvraft.machine.users.core import calendar_time, conversation_rows, effects, incarnations, keys, previews
-from kvraft.machine.users.core.conversation_rows import Pool, Row
+from kvraft.machine.users.core import calendar_time, effects, incarnations, keys, previews
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import PLAIN_WORK, command, reading
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history_rows
+from kvraft.machine.users.history import conversation_rows, history_rows
+from kvraft.machine.users.history.conversation_rows import Pool, Row
 from kvraft.machine.users.queues import collapse_keys, queues
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2

@@ -16,12 +16,12 @@ from kvraft.api.limits import DIRECTORY_EVENT_MEMBERS_MAX, DIRECTORY_EVENT_PEERS
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
 from kvraft.machine.users.accounts import blocks, fanout
-from kvraft.machine.users.core import conversation_rows, effects, group_rows, keys, placement, previews
+from kvraft.machine.users.core import effects, group_rows, keys, placement, previews
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.row_kinds import Kind
 from kvraft.machine.users.core.rows import find_user, put_user, unqueued_receipt_devices
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversations
+from kvraft.machine.users.history import conversation_rows, conversations
 from kvraft.storage.interfaces import StateReader
 
 VERSION_LENGTH = 24

@@ -3,11 +3,11 @@ from libc.stdint cimport int64_t
 
 from kvraft.machine.plain cimport Order, Outgoing, Posted
 from kvraft.machine.users.accounts cimport blocks
-from kvraft.machine.users.core cimport journal, keys
+from kvraft.machine.users.core cimport keys
 from kvraft.machine.users.core.effects cimport Effect
 from kvraft.machine.users.core.rows cimport devices_and_blocks, unqueued_receipt_devices
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.history cimport history, retention
+from kvraft.machine.users.history cimport history, journal, retention
 from kvraft.machine.users.history.history_rows cimport Thread
 from kvraft.machine.users.queues cimport open_queue, queues
 from kvraft.machine.users.queues.open_queue cimport OpenQueue

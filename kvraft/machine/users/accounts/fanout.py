@@ -12,7 +12,7 @@ from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
 from kvraft.machine.plain import Outgoing, Posted
 from kvraft.machine.users.accounts import blocks
-from kvraft.machine.users.core import conversation_rows, effects, journal, keys, policy
+from kvraft.machine.users.core import effects, keys, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import (
     Device,
@@ -22,7 +22,7 @@ from kvraft.machine.users.core.rows import (
     unqueued_receipt_devices,
 )
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history, retention
+from kvraft.machine.users.history import conversation_rows, history, journal, retention
 from kvraft.machine.users.history.history_rows import Thread
 from kvraft.machine.users.queues import bodies, open_queue, outcomes, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue

@@ -1,9 +1,6 @@
 """What every feature builds on.
 
 keys, rows, group_rows   the key layout, and the rows of users and groups
-conversation_rows        a user's settings for each conversation
-cleared_rows             what a user has cleared of each conversation
-journal                  which of a user's conversations have changed
 space                    what one command reads, writes and costs
 registry, row_kinds      declarations of commands, and of rows and their timers
 effects, outbox          cross-owner effects, and where those for other cells wait

@@ -1,13 +1,16 @@
-"""Declarations of the kinds of rows in `keys.OWNED`. Moves, the invariant check and erasure read them."""
+"""Declarations of the kinds of rows in `keys.OWNED`. Moves, checks, exports and erasure read them."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
+
+from google.protobuf.message import Message
 
 from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.invariants import MISPLACED_INDEX, Report
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.storage.interfaces import USER_TAGS, StateReader
 
 USER = keys.RowKind.USER
 _TAGGED = (USER, keys.RowKind.GROUP, keys.RowKind.GROUP_HISTORY)
@@ -39,6 +42,8 @@ class Kind(NamedTuple):
     """Given a key and a row, checks more than that the timers and the index entry exist."""
     on_erase: tuple[int, Callable[[UserSpace, str], Iterable[int]]] | None = None
     """A unique rank, which orders the effects, and steps that run before a user's rows are deleted."""
+    export: Callable[[StateReader, str], Iterable[tuple[str, Message | dict[str, Any]]]] | None = None
+    """Given a user ID, yields the kind and the fields of each line of the user's export."""
     is_estimated: bool = False
     """Whether `erasure` can estimate the work for these rows. If not, one row makes it proceed in steps."""
 
@@ -51,6 +56,11 @@ class Kind(NamedTuple):
 
 
 KINDS: dict[tuple[int, bytes], Kind] = {}
+
+
+def new_tag(size_class: str, number: int) -> bytes:
+    """Returns one of the 16 tags for a user's rows of a size class. It is stored, and must never change."""
+    return bytes((USER_TAGS[size_class][number],))
 
 
 def of_row(row_key: bytes) -> Kind | None:

@@ -14,13 +14,13 @@ from kvraft.api.reasons import Reason
 from kvraft.machine import features, work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import settings
-from kvraft.machine.users.core import group_rows, journal
+from kvraft.machine.users.core import group_rows
 from kvraft.machine.users.core.group_rows import ADMIN, MEMBER, OWNER
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import memberships, schedules
 from kvraft.machine.users.groups.memberships import Change, announce
-from kvraft.machine.users.history import history_rows, retention
+from kvraft.machine.users.history import history_rows, journal, retention
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2, message_pb2
 

@@ -13,13 +13,20 @@ from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, conversation_settings, directory, fanout
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import conversation_rows, effects, group_rows, incarnations, journal, keys
+from kvraft.machine.users.core import effects, group_rows, incarnations, keys
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.rows import find_user, put_user, unqueued_receipt_devices
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures, schedules
-from kvraft.machine.users.history import history, history_rows, retention, versions
+from kvraft.machine.users.history import (
+    conversation_rows,
+    history,
+    history_rows,
+    journal,
+    retention,
+    versions,
+)
 from kvraft.machine.users.media import media_links
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2, message_pb2

@@ -14,12 +14,12 @@ from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import work
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import effects, group_rows, journal, keys, placement
+from kvraft.machine.users.core import effects, group_rows, keys, placement
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures, memberships
-from kvraft.machine.users.history import history, history_rows
+from kvraft.machine.users.history import history, history_rows, journal
 from kvraft.machine.users.history.conversations import Conversation
 from kvraft.machine.users.history.history_rows import GAP, SPAN, Place, Span, Thread, decode_thread
 from kvraft.machine.users.queues.open_queue import OpenQueue

@@ -4,6 +4,8 @@ history_rows, history      the row layout, and appending
 entries                    all reads and writes of entries
 entry_blocks, packing      the format of packed entries; packing them in the background
 conversations, retention   reading as one user; deletion by age, count and disappear time
+conversation_rows          a user's settings for each conversation
+journal                    which of a user's conversations have changed
 unread                     the stored unread counts of direct conversations
 revisions, versions        edits and deletions; earlier versions for those who left or block
 removals, gaps, threads    removing entries and empty threads

@@ -7,8 +7,16 @@ from dataclasses import dataclass
 from itertools import islice
 
 from kvraft.machine.protowire import Reader, Writer
-from kvraft.machine.users.core import conversation_rows, keys, placement
-from kvraft.machine.users.history import entries, gaps, history_rows, reaction_reads, unread, versions
+from kvraft.machine.users.core import keys, placement
+from kvraft.machine.users.history import (
+    conversation_rows,
+    entries,
+    gaps,
+    history_rows,
+    reaction_reads,
+    unread,
+    versions,
+)
 from kvraft.machine.users.history.history_rows import (
     MARKER,
     SILENT,

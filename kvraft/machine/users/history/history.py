@@ -9,13 +9,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvraft.machine import features
-from kvraft.machine.users.core import effects, journal, keys, previews, timers
+from kvraft.machine.users.core import effects, keys, previews, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import (
     conversations,
     entries,
     eviction,
+    journal,
     packing,
     removals,
     retention,

@@ -7,10 +7,10 @@ from itertools import islice
 
 from kvraft.api.limits import REACTION_COUNTS_MAX
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.users.core import calendar_time, journal, keys, timers
+from kvraft.machine.users.core import calendar_time, keys, timers
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import log_sweep, reaction_check, sizes, threads
+from kvraft.machine.users.history import journal, log_sweep, reaction_check, sizes, threads
 from kvraft.machine.users.history import reaction_rows as rows
 from kvraft.machine.users.history.history_rows import Place
 from kvraft.machine.users.history.reaction_rows import (

@@ -13,7 +13,7 @@ from kvraft.api import binary
 from kvraft.api.limits import DAY_MS, HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
 from kvraft.internal.v1 import cell_pb2, row_pb2
 from kvraft.machine import features
-from kvraft.machine.users.core import effects, journal, keys, placement, timers
+from kvraft.machine.users.core import effects, keys, placement, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
@@ -22,6 +22,7 @@ from kvraft.machine.users.history import (
     eviction,
     gaps,
     history_rows,
+    journal,
     packing,
     removals,
     sizes,

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from kvraft.machine import features
-from kvraft.machine.users.core import journal, keys
+from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import (
     entries,
     eviction,
     history,
     history_rows,
+    journal,
     reaction_writes,
     sizes,
     threads,

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from kvraft.machine.users.core import journal, keys, timers
+from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import gaps, packing, sizes
+from kvraft.machine.users.history import gaps, journal, packing, sizes
 from kvraft.machine.users.history.history_rows import MARKER, MEMBERSHIPS, TIMER, Place, Thread, decode_thread
 
 

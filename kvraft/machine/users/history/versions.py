@@ -14,8 +14,9 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from kvraft.machine import features, work
-from kvraft.machine.users.core import group_rows, journal, keys, placement
+from kvraft.machine.users.core import group_rows, keys, placement
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import journal
 from kvraft.machine.users.history.history_rows import (
     MEMBERSHIPS,
     MISSED,

@@ -316,5 +316,6 @@ Kind(
     index_key=_object_key,
     on_move=_count_moved,
     on_erase=(2, _erase),
+    export=lambda state, user_id: (("media", each) for each in media_rows.files_of(state, user_id)),
     is_estimated=True,
 ).declare()

@@ -6,5 +6,6 @@ scheduled                        the checks of a scheduled message when it is du
 edits, copies                    editing and deleting for everyone; its effect on each user
 reactions                        setting a reaction; removing those of an erased user
 acknowledgements, read_markers   delivery and reading, and their receipts
-clearing, disappearing           clearing a conversation for one user; disappear times
+clearing, cleared_rows           clearing a conversation for one user; what they have cleared
+disappearing                     disappear times
 """

@@ -9,12 +9,13 @@ from kvraft.machine import work
 from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
-from kvraft.machine.users.core import cleared_rows, effects, journal, keys, previews
+from kvraft.machine.users.core import effects, keys, previews
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversations, history, history_rows, removals
+from kvraft.machine.users.history import conversations, history, history_rows, journal, removals
+from kvraft.machine.users.messages import cleared_rows
 from kvraft.machine.users.queues import collapse_keys, missed, outcomes, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.queue_rows import EntryRow

@@ -14,13 +14,13 @@ from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features, work
 from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.users.accounts import blocks, fanout
-from kvraft.machine.users.core import cleared_rows, effects, keys, policy
+from kvraft.machine.users.core import effects, keys, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import history, history_rows, retention, revisions, versions
-from kvraft.machine.users.messages import device_payloads
+from kvraft.machine.users.messages import cleared_rows, device_payloads
 from kvraft.machine.users.queues import missed, outcomes, queued_copies, queues
 from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS, new_entry
 from kvraft.machine.users.queues.queued_copies import Copy, Search, Versions

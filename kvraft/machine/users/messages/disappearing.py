@@ -5,8 +5,9 @@ from __future__ import annotations
 from functools import lru_cache
 
 from kvraft.machine.plain import Outgoing
-from kvraft.machine.users.core import conversation_rows, keys
+from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import conversation_rows
 from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS
 from kvraft.v1.group_pb2 import Group
 from kvraft.v1.message_pb2 import Message

@@ -17,12 +17,12 @@ from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import effects, group_rows, journal, keys, previews
+from kvraft.machine.users.core import effects, group_rows, keys, previews
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.rows import devices_and_blocks
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversations, entries, history_rows, unread
+from kvraft.machine.users.history import conversations, entries, history_rows, journal, unread
 from kvraft.machine.users.history.conversations import Conversation
 from kvraft.machine.users.history.history_rows import Entry, Place, Thread
 from kvraft.machine.users.queues import collapse_keys, queues

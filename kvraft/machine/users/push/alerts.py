@@ -9,9 +9,9 @@ from itertools import islice, takewhile
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import features, plain, work
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import conversation_rows, keys, placement, policy
+from kvraft.machine.users.core import keys, placement, policy
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversations, entries, history_rows, unread
+from kvraft.machine.users.history import conversation_rows, conversations, entries, history_rows, unread
 from kvraft.machine.users.history.conversations import Conversation
 from kvraft.machine.users.history.history_rows import Thread
 from kvraft.machine.users.queues import missed, queues

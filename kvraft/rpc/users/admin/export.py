@@ -22,11 +22,10 @@ from kvraft.machine.machine import read_memory
 from kvraft.machine.users.accounts import blocks, contacts, prekeys, sessions
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import subscriptions
-from kvraft.machine.users.core import conversation_rows, group_rows, journal, keys, previews
+from kvraft.machine.users.core import group_rows, keys, previews, row_kinds
 from kvraft.machine.users.groups import departures
-from kvraft.machine.users.history import conversations, reaction_reads
+from kvraft.machine.users.history import conversation_rows, conversations, journal, reaction_reads
 from kvraft.machine.users.history.history_rows import Place
-from kvraft.machine.users.media import media_rows
 from kvraft.machine.users.queues import push_feed, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.rpc.users.admin import export_changes
@@ -99,8 +98,9 @@ def _items(state: StateReader, user_id: str, user: row_pb2.UserRow, clock_ms: in
     if user.HasField("settings"):
         yield "settings", _fields(user.settings)
     yield from _history(state, user_id)
-    for media in media_rows.files_of(state, user_id):
-        yield "media", _fields(media)
+    for declared in row_kinds.of_users():
+        for kind, fields in declared.export(state, user_id) if declared.export else ():
+            yield kind, _fields(fields) if isinstance(fields, Message) else fields
     for subscription in subscriptions.of(state):
         yield partial(_changes, user_id, subscription, None, clock_ms)
 

@@ -19,10 +19,11 @@ from kvraft.machine.cells import inbox
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.plain import outgoing
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import conversation_rows, group_rows, keys, outbox, placement, quotas
+from kvraft.machine.users.core import group_rows, keys, outbox, placement, quotas
 from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.core.traces import CLOCK_MARGIN_MS
 from kvraft.machine.users.groups import departures
+from kvraft.machine.users.history import conversation_rows
 from kvraft.machine.users.messages import deduplication
 from kvraft.machine.users.queues import outcomes, queues, shares
 from kvraft.machine.users.queues.queue_rows import EntryRow

@@ -15,8 +15,14 @@ from kvraft.api.limits import MEMBERS_MAX, PAGE_SIZE_MAX, USER_ID_BYTES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine import features, shards
 from kvraft.machine.machine import read_memory
-from kvraft.machine.users.core import conversation_rows, group_rows, keys, previews
-from kvraft.machine.users.history import conversations, history_rows, reaction_reads, unread
+from kvraft.machine.users.core import group_rows, keys, previews
+from kvraft.machine.users.history import (
+    conversation_rows,
+    conversations,
+    history_rows,
+    reaction_reads,
+    unread,
+)
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.page_tokens import unknown_token
 from kvraft.rpc.core.pages import PAGE_BYTES_MAX, PAGE_SIZE_DEFAULT, Page, last_id

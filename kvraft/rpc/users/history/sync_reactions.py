@@ -11,8 +11,8 @@ from collections.abc import Iterator, Sequence
 
 from kvraft.api.limits import SYNCHRONIZED_ENTRIES_MAX
 from kvraft.api.shards import shard_of
-from kvraft.machine.users.core import calendar_time, conversation_rows, group_rows, journal, keys, placement
-from kvraft.machine.users.history import conversations, reaction_reads
+from kvraft.machine.users.core import calendar_time, group_rows, keys, placement
+from kvraft.machine.users.history import conversation_rows, conversations, journal, reaction_reads
 from kvraft.machine.users.history.history_rows import DIRECT, Place, group_log
 from kvraft.machine.users.history.reaction_rows import Change, last_change
 from kvraft.rpc.users.history.history_reads import Metered

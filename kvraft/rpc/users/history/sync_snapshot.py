@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from heapq import merge
 from itertools import groupby
 
-from kvraft.machine.users.core import conversation_rows, group_rows, keys
-from kvraft.machine.users.history import conversations, history_rows
+from kvraft.machine.users.core import group_rows, keys
+from kvraft.machine.users.history import conversation_rows, conversations, history_rows
 from kvraft.machine.users.history.history_rows import Place
 from kvraft.storage.interfaces import StateReader
 

@@ -20,8 +20,14 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import CURSOR_AGE_MS_MAX, SYNCHRONIZED_ENTRIES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
-from kvraft.machine.users.core import conversation_rows, group_rows, journal, keys, placement, previews
-from kvraft.machine.users.history import conversations, history_rows, reaction_reads
+from kvraft.machine.users.core import group_rows, keys, placement, previews
+from kvraft.machine.users.history import (
+    conversation_rows,
+    conversations,
+    history_rows,
+    journal,
+    reaction_reads,
+)
 from kvraft.machine.users.history.conversations import Conversation
 from kvraft.machine.users.history.history_rows import Entry, Place
 from kvraft.rpc.core.pages import PAGE_BYTES_MAX

@@ -9,7 +9,7 @@ import pytest
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.accounts import conversation_settings
 from kvraft.machine.users.check import StateCheck
-from kvraft.machine.users.core import conversation_rows
+from kvraft.machine.users.history import conversation_rows
 from kvraft.v1 import admin_pb2, group_pb2, message_pb2
 from tests.unit.machine.users.message_store import MessageStore
 

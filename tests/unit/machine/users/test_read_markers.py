@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from kvraft.machine import features
-from kvraft.machine.users.core import journal
+from kvraft.machine.users.history import journal
 from kvraft.v1 import admin_pb2, contact_pb2, group_pb2, history_pb2, message_pb2, session_pb2
 from tests.unit.machine.users.message_store import MessageStore
 from tests.unit.machine.users.test_gateway_leases import connect

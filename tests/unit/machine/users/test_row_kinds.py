@@ -121,6 +121,12 @@ def test_storage_counts_each_kind_under_its_declared_size_class() -> None:
         assert sizes.KINDS[sizes.kind_of(row_key)] == kind.size_class, kind
 
 
+@pytest.mark.parametrize("size_class", ["accounts", "history", "queues", "groups", "media", "push"])
+def test_storage_counts_a_new_tag_under_its_size_class(size_class: str) -> None:
+    row_keys = [keys.user_key("ann") + row_kinds.new_tag(size_class, number) for number in range(16)]
+    assert {sizes.KINDS[sizes.kind_of(each)] for each in row_keys} == {size_class}
+
+
 EXPORTED_AS = {
     b"b": "blocked",
     b"c": "contact",
@@ -129,7 +135,6 @@ EXPORTED_AS = {
     b"h": "history_entry",
     b"j": "changed_conversation",
     b"l": "former_group",
-    b"m": "media",
     b"n": "push_token",
     b"o": "conversation_settings",
     b"p": "prekeys",
@@ -147,7 +152,8 @@ NOT_EXPORTED = {
 
 
 def test_each_kind_of_a_user_is_exported_or_has_a_reason() -> None:
-    assert {kind.tag for kind in row_kinds.of_users()} == EXPORTED_AS.keys() | NOT_EXPORTED.keys()
+    without_export = {kind.tag for kind in row_kinds.of_users() if kind.export is None}
+    assert without_export == EXPORTED_AS.keys() | NOT_EXPORTED.keys()
     source = inspect.getsource(export)
     assert [line for line in EXPORTED_AS.values() if f'"{line}", ' not in source] == []
 

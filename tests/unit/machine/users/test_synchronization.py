@@ -11,7 +11,8 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import DAY_MS
 from kvraft.api.reasons import Reason
 from kvraft.machine.machine import read_memory
-from kvraft.machine.users.core import journal, keys
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.history import journal
 from kvraft.rpc.users.history import sync_cursor, synchronization
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, group_pb2, message_pb2

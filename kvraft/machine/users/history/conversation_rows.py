@@ -13,8 +13,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import IntEnum
 
-from kvraft.machine.users.core import calendar_time, journal, keys, timers
+from kvraft.machine.users.core import calendar_time, keys, timers
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import journal
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.contact_pb2 import Contact
 from kvraft.v1.message_pb2 import ConversationSettings

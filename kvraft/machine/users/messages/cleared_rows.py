@@ -12,9 +12,10 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from kvraft.api.limits import HISTORY_AGE_MS_MAX, REMEMBERED_MS
-from kvraft.machine.users.core import conversation_rows, keys, timers
+from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import conversation_rows
 from kvraft.storage.interfaces import StateReader
 
 TAG = TIMER = b"x"
