@@ -12,7 +12,7 @@ from kvraft.client.arguments import checked
 from kvraft.client.lazily import lazily
 from kvraft.client.releases import Releases
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.leader import Leader
+from kvraft.client.wire.leader import LeaderTracker
 from kvraft.client.wire.pipeline import Pipeline
 from kvraft.tls.files import TlsFiles
 
@@ -43,7 +43,7 @@ class _Shared:
 
     def __init__(self, failover: Failover) -> None:
         self._failover = failover
-        self.leader = Leader(failover)
+        self.leader = LeaderTracker(failover)
         self.router: CellRouter | None = None
 
     @lazily

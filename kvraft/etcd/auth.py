@@ -5,14 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 
 from kvraft.client.errors import Unauthenticated
-from kvraft.etcd.call import Call
+from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import EtcdError, Refusal
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header
 from kvraft.v1 import auth_pb2
 
 
-async def status(call: Call, _: rpc_pb2.AuthStatusRequest) -> rpc_pb2.AuthStatusResponse:
+async def status(call: EtcdCall, _: rpc_pb2.AuthStatusRequest) -> rpc_pb2.AuthStatusResponse:
     """Answers AuthStatus, also to whoever may do nothing. Raises KvraftError."""
     try:
         answer = await call.ask(auth_pb2.WhoAmIRequest(), auth_pb2.WhoAmIResponse)
@@ -21,7 +21,7 @@ async def status(call: Call, _: rpc_pb2.AuthStatusRequest) -> rpc_pb2.AuthStatus
     return rpc_pb2.AuthStatusResponse(header=header(answer.header), enabled=answer.enabled)
 
 
-async def authenticate(call: Call, request: rpc_pb2.AuthenticateRequest) -> rpc_pb2.AuthenticateResponse:
+async def authenticate(call: EtcdCall, request: rpc_pb2.AuthenticateRequest) -> rpc_pb2.AuthenticateResponse:
     """Answers Authenticate with the token that was given as password, if it is that of this principal. Raises
     KvraftError, EtcdError."""
     try:

@@ -30,7 +30,7 @@ _Stream = grpc.aio.UnaryStreamCall[Message, ResponseT] | grpc.aio.StreamStreamCa
 
 
 @dataclass(frozen=True, slots=True)
-class Call:
+class EtcdCall:
     """A call under way."""
 
     backend: Backend

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvraft.etcd.call import Call
+from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header
 from kvraft.v1 import cluster_pb2
@@ -16,7 +16,7 @@ _ALARMS = {
 }
 
 
-async def member_list(call: Call, _: rpc_pb2.MemberListRequest) -> rpc_pb2.MemberListResponse:
+async def member_list(call: EtcdCall, _: rpc_pb2.MemberListRequest) -> rpc_pb2.MemberListResponse:
     """Answers MemberList. Each member is said to be where etcd's protocol is served, since clients go to the
     addresses that they are told. Raises KvraftError."""
     answer = await _status(call)
@@ -33,7 +33,7 @@ async def member_list(call: Call, _: rpc_pb2.MemberListRequest) -> rpc_pb2.Membe
     return rpc_pb2.MemberListResponse(header=header(answer.header), members=members)
 
 
-async def status(call: Call, _: rpc_pb2.StatusRequest) -> rpc_pb2.StatusResponse:
+async def status(call: EtcdCall, _: rpc_pb2.StatusRequest) -> rpc_pb2.StatusResponse:
     """Answers Status, of the node that is asked just now. Raises KvraftError."""
     answer = await _status(call)
     own_id = answer.header.member_id
@@ -51,7 +51,7 @@ async def status(call: Call, _: rpc_pb2.StatusRequest) -> rpc_pb2.StatusResponse
     )
 
 
-async def alarm(call: Call, request: rpc_pb2.AlarmRequest) -> rpc_pb2.AlarmResponse:
+async def alarm(call: EtcdCall, request: rpc_pb2.AlarmRequest) -> rpc_pb2.AlarmResponse:
     """Answers Alarm. Those of kvraft begin and end by themselves: nobody can set or clear them. Raises
     KvraftError."""
     answer = await _status(call)
@@ -63,11 +63,11 @@ async def alarm(call: Call, request: rpc_pb2.AlarmRequest) -> rpc_pb2.AlarmRespo
     return rpc_pb2.AlarmResponse(header=header(answer.header), alarms=alarms)
 
 
-async def defragment(call: Call, _: rpc_pb2.DefragmentRequest) -> rpc_pb2.DefragmentResponse:
+async def defragment(call: EtcdCall, _: rpc_pb2.DefragmentRequest) -> rpc_pb2.DefragmentResponse:
     """Answers Defragment when the copy of the state has begun. Raises KvraftError."""
     answer = await call.ask(cluster_pb2.CompactStateRequest(), cluster_pb2.CompactStateResponse)
     return rpc_pb2.DefragmentResponse(header=header(answer.header))
 
 
-async def _status(call: Call) -> cluster_pb2.StatusResponse:
+async def _status(call: EtcdCall) -> cluster_pb2.StatusResponse:
     return await call.ask(cluster_pb2.StatusRequest(), cluster_pb2.StatusResponse)

@@ -1,6 +1,6 @@
 """The comparisons of transactions, and what of the state they rely on.
 
-kvraft's transactions cannot say everything that etcd's can. What they cannot is looked at before (`Seen`),
+kvraft's transactions cannot say everything that etcd's can. What they cannot is looked at before (`ReadSet`),
 and the transaction is done only if that is still so; else it is begun anew.
 """
 
@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import grpc
 
-from kvraft.etcd.call import Call
+from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import EtcdError, Refusal
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import key_range, to_unsigned
@@ -34,10 +34,10 @@ _RELATIONS: dict[int, tuple[kv_pb2.Compare.Relation, Callable[[int, int], bool]]
 }
 
 
-class Seen:
+class ReadSet:
     """What was looked at, as comparisons that hold as long as it stays so."""
 
-    def __init__(self, call: Call) -> None:
+    def __init__(self, call: EtcdCall) -> None:
         self._call = call
         self.compares: list[kv_pb2.Compare] = []
 
@@ -61,7 +61,7 @@ class Seen:
         return bool(answer.kvs)
 
 
-async def compare(asked: rpc_pb2.Compare, seen: Seen) -> kv_pb2.Compare | None:
+async def compare(asked: rpc_pb2.Compare, seen: ReadSet) -> kv_pb2.Compare | None:
     """Returns a comparison as kvraft makes it; None: it always holds. Raises KvraftError, EtcdError.
 
     To etcd a range without keys is like a key that does not exist. To kvraft every comparison of it holds.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvraft.client.errors import ResourceExhausted
-from kvraft.etcd.call import Call
+from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import EtcdError, Refusal
 from kvraft.etcd.operations import check_put
 from kvraft.etcd.txn import txn
@@ -15,7 +15,7 @@ _TOLD_KEYS_MAX = 1_000
 """Of what is deleted at once, where it is to be told what was there."""
 
 
-async def put(call: Call, request: rpc_pb2.PutRequest) -> rpc_pb2.PutResponse:
+async def put(call: EtcdCall, request: rpc_pb2.PutRequest) -> rpc_pb2.PutResponse:
     """Answers Put. Raises KvraftError, EtcdError."""
     check_put(request)
     if request.ignore_value or request.ignore_lease:
@@ -35,7 +35,7 @@ async def put(call: Call, request: rpc_pb2.PutRequest) -> rpc_pb2.PutResponse:
     return rpc_pb2.PutResponse(header=header(answer.header), prev_kv=previous)
 
 
-async def delete_range(call: Call, request: rpc_pb2.DeleteRangeRequest) -> rpc_pb2.DeleteRangeResponse:
+async def delete_range(call: EtcdCall, request: rpc_pb2.DeleteRangeRequest) -> rpc_pb2.DeleteRangeResponse:
     """Answers DeleteRange. The cluster deletes at most 10,000 keys at one revision, and more in steps. Raises
     KvraftError, EtcdError."""
     keys = key_range(request.key, request.range_end)
@@ -49,7 +49,7 @@ async def delete_range(call: Call, request: rpc_pb2.DeleteRangeRequest) -> rpc_p
     return response
 
 
-async def compact(call: Call, request: rpc_pb2.CompactionRequest) -> rpc_pb2.CompactionResponse:
+async def compact(call: EtcdCall, request: rpc_pb2.CompactionRequest) -> rpc_pb2.CompactionResponse:
     """Answers Compact, and does nothing: each node forgets by itself what is past. Raises KvraftError,
     EtcdError."""
     answer = await call.ask(kv_pb2.GetRequest(key=b"\0"), kv_pb2.GetResponse)
@@ -59,7 +59,7 @@ async def compact(call: Call, request: rpc_pb2.CompactionRequest) -> rpc_pb2.Com
 
 
 async def _delete_one(
-    call: Call, request: rpc_pb2.DeleteRangeRequest, *, exists: bool
+    call: EtcdCall, request: rpc_pb2.DeleteRangeRequest, *, exists: bool
 ) -> rpc_pb2.DeleteRangeResponse:
     if not exists:
         found = await call.ask(kv_pb2.GetRequest(key=request.key), kv_pb2.GetResponse)
@@ -72,7 +72,7 @@ async def _delete_one(
     )
 
 
-async def _delete(call: Call, keys: kv_pb2.KeyRange, response: rpc_pb2.DeleteRangeResponse) -> bool:
+async def _delete(call: EtcdCall, keys: kv_pb2.KeyRange, response: rpc_pb2.DeleteRangeResponse) -> bool:
     """Deletes the first keys of a range. Returns whether there are more."""
     answer = await call.ask(kv_pb2.DeleteRangeRequest(range=keys), kv_pb2.DeleteRangeResponse)
     response.header.CopyFrom(header(answer.header))
@@ -80,7 +80,9 @@ async def _delete(call: Call, keys: kv_pb2.KeyRange, response: rpc_pb2.DeleteRan
     return answer.more
 
 
-async def _delete_and_tell(call: Call, keys: kv_pb2.KeyRange, response: rpc_pb2.DeleteRangeResponse) -> bool:
+async def _delete_and_tell(
+    call: EtcdCall, keys: kv_pb2.KeyRange, response: rpc_pb2.DeleteRangeResponse
+) -> bool:
     """The same, with what they held: as many keys as fit an answer."""
     limit = _TOLD_KEYS_MAX
     while True:

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.client.errors import LeaseNotFound
-from kvraft.etcd.call import Call
+from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import EtcdError, Refusal
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, to_signed, to_unsigned
@@ -18,7 +18,7 @@ _RENEWED_MAX = 1_000
 _PAGE_SIZE = 1_000
 
 
-async def grant(call: Call, request: rpc_pb2.LeaseGrantRequest) -> rpc_pb2.LeaseGrantResponse:
+async def grant(call: EtcdCall, request: rpc_pb2.LeaseGrantRequest) -> rpc_pb2.LeaseGrantResponse:
     """Answers LeaseGrant. Raises KvraftError, EtcdError."""
     ttl_ms = max(LEASE_TTL_MS_MIN, request.TTL * 1_000)
     if ttl_ms > LEASE_TTL_MS_MAX:
@@ -30,7 +30,7 @@ async def grant(call: Call, request: rpc_pb2.LeaseGrantRequest) -> rpc_pb2.Lease
     )
 
 
-async def revoke(call: Call, request: rpc_pb2.LeaseRevokeRequest) -> rpc_pb2.LeaseRevokeResponse:
+async def revoke(call: EtcdCall, request: rpc_pb2.LeaseRevokeRequest) -> rpc_pb2.LeaseRevokeResponse:
     """Answers LeaseRevoke. Raises KvraftError, EtcdError."""
     if not request.ID:
         raise EtcdError.of(Refusal.LEASE_NOT_FOUND)
@@ -40,7 +40,7 @@ async def revoke(call: Call, request: rpc_pb2.LeaseRevokeRequest) -> rpc_pb2.Lea
 
 
 async def keep_alive(
-    call: Call,
+    call: EtcdCall,
     requests: AsyncIterator[rpc_pb2.LeaseKeepAliveRequest],
     send: Callable[[rpc_pb2.LeaseKeepAliveResponse], Awaitable[None]],
 ) -> None:
@@ -77,7 +77,7 @@ def _renewed(
 
 
 async def time_to_live(
-    call: Call, request: rpc_pb2.LeaseTimeToLiveRequest
+    call: EtcdCall, request: rpc_pb2.LeaseTimeToLiveRequest
 ) -> rpc_pb2.LeaseTimeToLiveResponse:
     """Answers LeaseTimeToLive. Raises KvraftError."""
     question = lease_pb2.GetLeaseRequest(lease_id=to_unsigned(request.ID), keys=request.keys)
@@ -96,13 +96,13 @@ async def time_to_live(
     )
 
 
-async def _now(call: Call) -> rpc_pb2.ResponseHeader:
+async def _now(call: EtcdCall) -> rpc_pb2.ResponseHeader:
     """Returns the header of an answer that no node gives. Raises KvraftError."""
     who = await call.ask(auth_pb2.WhoAmIRequest(), auth_pb2.WhoAmIResponse)
     return header(who.header)
 
 
-async def leases(call: Call, _: rpc_pb2.LeaseLeasesRequest) -> rpc_pb2.LeaseLeasesResponse:
+async def leases(call: EtcdCall, _: rpc_pb2.LeaseLeasesRequest) -> rpc_pb2.LeaseLeasesResponse:
     """Answers LeaseLeases. Raises KvraftError."""
     found: list[rpc_pb2.LeaseStatus] = []
     token = ""

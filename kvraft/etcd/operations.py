@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from kvraft.etcd import ranges
-from kvraft.etcd.call import Call
-from kvraft.etcd.compares import Seen
+from kvraft.etcd.call import EtcdCall
+from kvraft.etcd.compares import ReadSet
 from kvraft.etcd.errors import EtcdError, Refusal
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import key_range, key_value, to_unsigned
@@ -27,7 +27,7 @@ class Part(NamedTuple):
     """Takes as many results as there are operations."""
 
 
-async def put(request: rpc_pb2.PutRequest, seen: Seen) -> Part:
+async def put(request: rpc_pb2.PutRequest, seen: ReadSet) -> Part:
     """Raises KvraftError, EtcdError."""
     check_put(request)
     value, lease_id = request.value, to_unsigned(request.lease)
@@ -57,7 +57,7 @@ def check_put(request: rpc_pb2.PutRequest) -> None:
         raise EtcdError.of(Refusal.LEASE_PROVIDED)
 
 
-async def read(call: Call, request: rpc_pb2.RangeRequest) -> Part:
+async def read(call: EtcdCall, request: rpc_pb2.RangeRequest) -> Part:
     """What was there at a revision that is past will never be another, so it is read before. Raises
     KvraftError, EtcdError."""
     ranges.check(request)

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from contextlib import aclosing
 
 from kvraft.client.results import KeyValue
-from kvraft.etcd.call import Call
+from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import EtcdError, Refusal
 from kvraft.proxy.changes import Changes
 from kvraft.v1 import kv_pb2
@@ -20,7 +20,7 @@ Before = Mapping[bytes, KeyValue | None]
 """What keys held before they were changed; None: they were not there."""
 
 
-async def changed_since(call: Call, keys: kv_pb2.KeyRange, revision: int, now: int) -> Before:
+async def changed_since(call: EtcdCall, keys: kv_pb2.KeyRange, revision: int, now: int) -> Before:
     """Returns what those keys of a range held at a revision that were changed after it, up to the revision
     `now`. Raises KvraftError, EtcdError."""
     if revision > now:

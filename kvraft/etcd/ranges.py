@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
-from kvraft.etcd.call import Call, Pages
+from kvraft.etcd.call import EtcdCall, Pages
 from kvraft.etcd.errors import EtcdError, Refusal
 from kvraft.etcd.past import Before, changed_since
 from kvraft.etcd.v3 import kv_pb2 as mvcc
@@ -30,7 +30,7 @@ _STREAMED_KEYS_MAX = 1_000
 """Of one response of RangeStream."""
 
 
-async def read(call: Call, request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeResponse:
+async def read(call: EtcdCall, request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeResponse:
     """Answers Range. Raises KvraftError, EtcdError."""
     check(request)
     keys = key_range(request.key, request.range_end)
@@ -72,7 +72,9 @@ async def read(call: Call, request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeRespon
 
 
 async def stream(
-    call: Call, request: rpc_pb2.RangeRequest, send: Callable[[rpc_pb2.RangeStreamResponse], Awaitable[None]]
+    call: EtcdCall,
+    request: rpc_pb2.RangeRequest,
+    send: Callable[[rpc_pb2.RangeStreamResponse], Awaitable[None]],
 ) -> None:
     """Answers RangeStream: what `read` answers, in parts. Raises KvraftError, EtcdError."""
     whole = await read(call, request)
@@ -146,13 +148,15 @@ def _consistency(request: rpc_pb2.RangeRequest) -> common_pb2.Consistency:
     return common_pb2.CONSISTENCY_LINEARIZABLE
 
 
-async def _count(call: Call, request: rpc_pb2.RangeRequest, keys: kv_pb2.KeyRange) -> rpc_pb2.RangeResponse:
+async def _count(
+    call: EtcdCall, request: rpc_pb2.RangeRequest, keys: kv_pb2.KeyRange
+) -> rpc_pb2.RangeResponse:
     question = kv_pb2.RangeRequest(range=keys, count_only=True, consistency=_consistency(request))
     answer = await call.ask(question, kv_pb2.RangeResponse)
     return rpc_pb2.RangeResponse(header=header(answer.header), count=answer.count)
 
 
-async def _read_one(call: Call, request: rpc_pb2.RangeRequest, *, exists: bool) -> rpc_pb2.RangeResponse:
+async def _read_one(call: EtcdCall, request: rpc_pb2.RangeRequest, *, exists: bool) -> rpc_pb2.RangeResponse:
     """Reads a single key. Of a range that can hold none it is read for the revision alone."""
     question = kv_pb2.GetRequest(key=request.key, consistency=_consistency(request))
     answer = await call.ask(question, kv_pb2.GetResponse)

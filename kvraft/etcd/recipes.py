@@ -15,7 +15,7 @@ import grpc
 from kvraft.client.kv.keys import KeyRange
 from kvraft.client.kv.watch import EventKind
 from kvraft.etcd import keys, leases, ranges
-from kvraft.etcd.call import Call
+from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import EtcdError
 from kvraft.etcd.txn import txn
 from kvraft.etcd.v3 import election_pb2, lock_pb2, rpc_pb2
@@ -26,25 +26,25 @@ _TTL_S = 60
 """Of the lease of somebody who has none. Nobody renews it."""
 
 
-async def lock(call: Call, request: lock_pb2.LockRequest) -> lock_pb2.LockResponse:
+async def lock(call: EtcdCall, request: lock_pb2.LockRequest) -> lock_pb2.LockResponse:
     """Answers Lock when it is held. Raises KvraftError, EtcdError."""
     header, place = await _hold(call, request.name, request.lease, b"")
     return lock_pb2.LockResponse(header=header, key=place.key)
 
 
-async def unlock(call: Call, request: lock_pb2.UnlockRequest) -> lock_pb2.UnlockResponse:
+async def unlock(call: EtcdCall, request: lock_pb2.UnlockRequest) -> lock_pb2.UnlockResponse:
     """Answers Unlock. Raises KvraftError, EtcdError."""
     deleted = await keys.delete_range(call, rpc_pb2.DeleteRangeRequest(key=request.key))
     return lock_pb2.UnlockResponse(header=deleted.header)
 
 
-async def campaign(call: Call, request: election_pb2.CampaignRequest) -> election_pb2.CampaignResponse:
+async def campaign(call: EtcdCall, request: election_pb2.CampaignRequest) -> election_pb2.CampaignResponse:
     """Answers Campaign when the caller leads. Raises KvraftError, EtcdError."""
     header, place = await _hold(call, request.name, request.lease, request.value)
     return election_pb2.CampaignResponse(header=header, leader=place)
 
 
-async def proclaim(call: Call, request: election_pb2.ProclaimRequest) -> election_pb2.ProclaimResponse:
+async def proclaim(call: EtcdCall, request: election_pb2.ProclaimRequest) -> election_pb2.ProclaimResponse:
     """Answers Proclaim. Raises KvraftError, EtcdError."""
     put = rpc_pb2.PutRequest(key=request.leader.key, value=request.value, lease=request.leader.lease)
     answer = await _if_held(call, request.leader, rpc_pb2.RequestOp(request_put=put))
@@ -53,14 +53,14 @@ async def proclaim(call: Call, request: election_pb2.ProclaimRequest) -> electio
     return election_pb2.ProclaimResponse(header=answer.header)
 
 
-async def resign(call: Call, request: election_pb2.ResignRequest) -> election_pb2.ResignResponse:
+async def resign(call: EtcdCall, request: election_pb2.ResignRequest) -> election_pb2.ResignResponse:
     """Answers Resign. Raises KvraftError, EtcdError."""
     deletion = rpc_pb2.DeleteRangeRequest(key=request.leader.key)
     answer = await _if_held(call, request.leader, rpc_pb2.RequestOp(request_delete_range=deletion))
     return election_pb2.ResignResponse(header=answer.header)
 
 
-async def leader(call: Call, request: election_pb2.LeaderRequest) -> election_pb2.LeaderResponse:
+async def leader(call: EtcdCall, request: election_pb2.LeaderRequest) -> election_pb2.LeaderResponse:
     """Answers Leader. Raises KvraftError, EtcdError."""
     first = await _first(call, request.name)
     if not first.kvs:
@@ -69,7 +69,7 @@ async def leader(call: Call, request: election_pb2.LeaderRequest) -> election_pb
 
 
 async def observe(
-    call: Call,
+    call: EtcdCall,
     request: election_pb2.LeaderRequest,
     send: Callable[[election_pb2.LeaderResponse], Awaitable[None]],
 ) -> None:
@@ -85,7 +85,7 @@ async def observe(
 
 
 async def _hold(
-    call: Call, name: bytes, lease: int, value: bytes
+    call: EtcdCall, name: bytes, lease: int, value: bytes
 ) -> tuple[rpc_pb2.ResponseHeader, election_pb2.LeaderKey]:
     """Takes a place under a name, and returns when it is the first one. Who gives up leaves it."""
     if not lease:
@@ -106,7 +106,7 @@ async def _hold(
         raise
 
 
-async def _until_first(call: Call, place: election_pb2.LeaderKey) -> rpc_pb2.ResponseHeader:
+async def _until_first(call: EtcdCall, place: election_pb2.LeaderKey) -> rpc_pb2.ResponseHeader:
     """Waits until no older place is there, each time for the one right before."""
     while True:
         before = await _first(call, place.name, last_before=place.rev)
@@ -129,7 +129,7 @@ async def _until_first(call: Call, place: election_pb2.LeaderKey) -> rpc_pb2.Res
     return own.header
 
 
-async def _first(call: Call, name: bytes, last_before: int = 0) -> rpc_pb2.RangeResponse:
+async def _first(call: EtcdCall, name: bytes, last_before: int = 0) -> rpc_pb2.RangeResponse:
     """Reads the oldest place under a name; or the youngest of those that are older than a revision."""
     start, end = _places(name)
     request = rpc_pb2.RangeRequest(
@@ -144,7 +144,7 @@ async def _first(call: Call, name: bytes, last_before: int = 0) -> rpc_pb2.Range
 
 
 async def _if_held(
-    call: Call, place: election_pb2.LeaderKey, operation: rpc_pb2.RequestOp
+    call: EtcdCall, place: election_pb2.LeaderKey, operation: rpc_pb2.RequestOp
 ) -> rpc_pb2.TxnResponse:
     is_held = rpc_pb2.Compare(key=place.key, target=rpc_pb2.Compare.CREATE, create_revision=place.rev)
     return await txn(call, rpc_pb2.TxnRequest(compare=[is_held], success=[operation]))

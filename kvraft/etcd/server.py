@@ -19,7 +19,7 @@ from kvraft.api.authorization import token_in
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.client.errors import KvraftError
 from kvraft.etcd import auth, cluster, keys, leases, ranges, recipes, watches
-from kvraft.etcd.call import Call
+from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import EtcdError, etcd_error_of
 from kvraft.etcd.txn import txn
 from kvraft.etcd.unserved import Unserved
@@ -138,12 +138,12 @@ class EtcdServer:
 
         return method_handler(method, answer)
 
-    async def _call(self, context: _Context) -> Call:
+    async def _call(self, context: _Context) -> EtcdCall:
         """Returns a call with the rights of whoever makes it. Raises Unauthenticated."""
         metadata = dict(context.invocation_metadata() or ())
         token = metadata.get("token") or token_in(str(metadata.get("authorization", "")))
         left_s = context.time_remaining()
-        return Call(
+        return EtcdCall(
             self._backend,
             await self._backend.caller(str(token)),
             timeout_s=max(left_s, 0.001) if left_s else None,

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from kvraft.api.limits import TXN_OPERATIONS_MAX
 from kvraft.client.errors import Compacted
 from kvraft.etcd import operations, ranges
-from kvraft.etcd.call import Call
-from kvraft.etcd.compares import Seen, compare
+from kvraft.etcd.call import EtcdCall
+from kvraft.etcd.compares import ReadSet, compare
 from kvraft.etcd.errors import EtcdError, Refusal
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, key_range
@@ -16,12 +16,12 @@ from kvraft.v1 import kv_pb2
 
 _Answer = Callable[[kv_pb2.TxnResponse], rpc_pb2.TxnResponse]
 _Parts = Sequence[operations.Part]
-_Translate = Callable[[Call, Iterable[rpc_pb2.RequestOp], Seen], Awaitable[_Parts]]
+_Translate = Callable[[EtcdCall, Iterable[rpc_pb2.RequestOp], ReadSet], Awaitable[_Parts]]
 _AS_THINGS_ARE = (Refusal.KEY_NOT_FOUND.text, Refusal.FUTURE_REVISION.text)
 """What is wrong with an operation only where it is done."""
 
 
-async def txn(call: Call, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnResponse:
+async def txn(call: EtcdCall, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnResponse:
     """Answers Txn. Raises KvraftError, EtcdError."""
     _written(request.success)
     _written(request.failure)
@@ -30,7 +30,7 @@ async def txn(call: Call, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnResponse:
         answers = [rpc_pb2.ResponseOp(response_range=read)]
         return rpc_pb2.TxnResponse(header=read.header, succeeded=True, responses=answers)
     while True:
-        seen = Seen(call)
+        seen = ReadSet(call)
         question, answer = await _translated(call, request, seen, _branch)
         if _size(question) + len(seen.compares) > TXN_OPERATIONS_MAX:
             raise EtcdError.of(Refusal.TOO_MANY_OPERATIONS)
@@ -43,12 +43,12 @@ async def txn(call: Call, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnResponse:
             return _headed(answer(told.results[0].txn), header(told.header))
 
 
-async def _parts(call: Call, done: Iterable[rpc_pb2.RequestOp], seen: Seen) -> _Parts:
+async def _parts(call: EtcdCall, done: Iterable[rpc_pb2.RequestOp], seen: ReadSet) -> _Parts:
     """Returns the operations of a branch. Raises KvraftError, EtcdError."""
     return [await _part(call, each, seen) for each in done]
 
 
-async def _branch(call: Call, done: Iterable[rpc_pb2.RequestOp], seen: Seen) -> _Parts:
+async def _branch(call: EtcdCall, done: Iterable[rpc_pb2.RequestOp], seen: ReadSet) -> _Parts:
     """Returns the operations of a branch of the outermost transaction. If one cannot be done as things are,
     nothing is done instead of all of them, and the answer is why: should it be this branch. Raises
     KvraftError, EtcdError."""
@@ -66,7 +66,7 @@ async def _branch(call: Call, done: Iterable[rpc_pb2.RequestOp], seen: Seen) -> 
 
 
 async def _translated(
-    call: Call, request: rpc_pb2.TxnRequest, seen: Seen, parts: _Translate = _parts
+    call: EtcdCall, request: rpc_pb2.TxnRequest, seen: ReadSet, parts: _Translate = _parts
 ) -> tuple[kv_pb2.TxnRequest, _Answer]:
     """Returns what to ask, and what makes the answer of what is told. Raises KvraftError, EtcdError."""
     compares = [await compare(each, seen) for each in request.compare]
@@ -86,7 +86,7 @@ async def _translated(
     return question, answer
 
 
-async def _part(call: Call, operation: rpc_pb2.RequestOp, seen: Seen) -> operations.Part:
+async def _part(call: EtcdCall, operation: rpc_pb2.RequestOp, seen: ReadSet) -> operations.Part:
     match operation.WhichOneof("request"):
         case "request_range":
             return await operations.read(call, operation.request_range)

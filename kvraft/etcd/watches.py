@@ -12,7 +12,7 @@ from contextlib import aclosing
 
 from kvraft.client.errors import Compacted, DeadlineExceeded, KvraftError, Unavailable
 from kvraft.client.kv.watch import Event, EventKind
-from kvraft.etcd.call import Call
+from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import EtcdError, Refusal, etcd_error_of
 from kvraft.etcd.v3 import kv_pb2 as mvcc
 from kvraft.etcd.v3 import rpc_pb2
@@ -32,7 +32,7 @@ _TYPES = {EventKind.PUT: mvcc.Event.PUT, EventKind.DELETE: mvcc.Event.DELETE}
 Send = Callable[[rpc_pb2.WatchResponse], Awaitable[None]]
 
 
-async def watch(call: Call, requests: AsyncIterator[rpc_pb2.WatchRequest], send: Send) -> None:
+async def watch(call: EtcdCall, requests: AsyncIterator[rpc_pb2.WatchRequest], send: Send) -> None:
     """Serves Watch, until the client is gone. Raises EtcdError, in a group."""
     async with asyncio.TaskGroup() as tasks:
         stream = _Stream(call, send, tasks)
@@ -49,7 +49,7 @@ async def watch(call: Call, requests: AsyncIterator[rpc_pb2.WatchRequest], send:
 class _Stream:
     """The watches of a client's stream."""
 
-    def __init__(self, call: Call, send: Send, tasks: asyncio.TaskGroup) -> None:
+    def __init__(self, call: EtcdCall, send: Send, tasks: asyncio.TaskGroup) -> None:
         self.call = call
         self.send = send
         self._tasks = tasks

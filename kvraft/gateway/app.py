@@ -140,7 +140,7 @@ class Gateway:
         await receive()
         async with asyncio.TaskGroup() as tasks:
             if self.metrics_socket is not None:
-                seen = metrics.Seen(self._meters, self._streams, self._backend, self._shared.slots)
+                seen = metrics.GatewaySample(self._meters, self._streams, self._backend, self._shared.slots)
                 tasks.create_task(metrics.serve(self.metrics_socket, seen, ended))
             checking = await self._check_auth(tasks)
             await send({"type": "lifespan.startup.complete"})

@@ -52,7 +52,7 @@ class Shared:
         object.__setattr__(self, "cells", Multiplexer(self.backend, self.streams, self.slots))
 
 
-class Call:
+class GatewayCall:
     """One call with a single request. Use it in order: a `read_*` method, `admit`, `invoke`."""
 
     __slots__ = (

@@ -7,7 +7,7 @@ from typing import Any
 from google.protobuf.message import Message
 from starlette.requests import Request
 
-from kvraft.gateway.calls import Call
+from kvraft.gateway.calls import GatewayCall
 from kvraft.gateway.reading import read_revision
 from kvraft.proxy.parsing import invalid
 from kvraft.proxy.problems import Problem
@@ -32,7 +32,7 @@ def is_not_modified(request: Request, etag: str | None) -> bool:
     return etag is not None and bool(_tags(request, "if-none-match") & {"*", revision, f"W/{revision}"})
 
 
-async def write(call: Call, request: Request, asked: Any) -> Message:
+async def write(call: GatewayCall, request: Request, asked: Any) -> Message:
     """Executes a write under the request's conditions, if any. Raises Problem (412) and KvraftError."""
     expected = _expected_revision(request, asked)
     if expected is None:

@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 from google.rpc import status_pb2
 from starlette.responses import Response
 
-from kvraft.gateway.calls import Call
+from kvraft.gateway.calls import GatewayCall
 from kvraft.gateway.reading import read_off_loop
 from kvraft.gateway.transcoding import JSON, json_of
 from kvraft.gateway.unary import Unary
@@ -23,7 +23,7 @@ from kvraft.wire.status import to_status
 MEDIA_TYPES = (JSON, "application/proto")
 
 
-async def answer(call: Call, rpc: Unary, media_type: str) -> Response:
+async def answer(call: GatewayCall, rpc: Unary, media_type: str) -> Response:
     """Answers a call."""
 
     async def parse(body: bytes) -> Message:

@@ -72,7 +72,7 @@ class Told:
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class GatewaySample:
     """A gateway at one moment."""
 
     meters: Meters
@@ -81,7 +81,7 @@ class Seen:
     slots: Slots
 
 
-METRICS: tuple[Metric[Seen], ...] = (
+METRICS: tuple[Metric[GatewaySample], ...] = (
     Metric(
         Kind.COUNTER,
         "kvraft_gateway_requests_total",
@@ -151,7 +151,7 @@ METRICS: tuple[Metric[Seen], ...] = (
 )
 
 
-async def serve(listening: socket.socket, seen: Seen, until: asyncio.Event) -> None:
+async def serve(listening: socket.socket, seen: GatewaySample, until: asyncio.Event) -> None:
     """Serves the metrics and health probes of this process until the event is set."""
 
     async def is_ready() -> bool:

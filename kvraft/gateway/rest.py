@@ -34,7 +34,7 @@ from kvraft.gateway import (
     transcoding,
     tus,
 )
-from kvraft.gateway.calls import Call, Shared
+from kvraft.gateway.calls import GatewayCall, Shared
 from kvraft.gateway.devices.endpoints import SOCKET_PATH
 from kvraft.gateway.grpc_frames import media_type_of
 from kvraft.gateway.metrics import METHOD
@@ -130,7 +130,7 @@ class Rest:
             slot.release()
 
     async def _open(
-        self, call: Call, route: Route, asked: Message, request: Request, *, online: bool | None
+        self, call: GatewayCall, route: Route, asked: Message, request: Request, *, online: bool | None
     ) -> ASGIApp:
         """Returns a streamed response that has its first part."""
         is_event_stream = streams.EVENTS in request.headers.get("accept", "")
@@ -172,7 +172,7 @@ class Rest:
             404, "NOT_FOUND", f"no route matches {path}; see /openapi.json for the available routes"
         )
 
-    def _begin(self, request: Request, method: MethodDescriptor, upload: Upload, slot: Slot) -> Call:
+    def _begin(self, request: Request, method: MethodDescriptor, upload: Upload, slot: Slot) -> GatewayCall:
         """Starts a REST or Connect call. Raises Problem, KvraftError."""
         request.scope[METHOD] = method.name
         # An EventSource never reconnects after an error status, so it gets an empty stream instead.
@@ -180,7 +180,7 @@ class Rest:
             raise stopping()
         if "authorization" not in request.headers and is_foreign(request, self._origins):
             raise Problem(403, "FORBIDDEN", "this origin is not allowed; see --allow-origin")
-        return Call(self._shared, method, dict(request.scope["headers"]), upload, slot)
+        return GatewayCall(self._shared, method, dict(request.scope["headers"]), upload, slot)
 
 
 def _not_upgraded(path: str, http_version: str) -> Problem:
@@ -199,7 +199,7 @@ def _refusal(request: Request, problem: Problem) -> Response:
     return Response(problem.body, problem.status, problem.headers, TYPE)
 
 
-async def _once(call: Call, route: Route, asked: Message, request: Request) -> Response:
+async def _once(call: GatewayCall, route: Route, asked: Message, request: Request) -> Response:
     """Answers a call that has one answer."""
     reads = route.verb == "GET"
     answer = await (call.invoke(asked) if reads else conditions.write(call, request, asked))

@@ -22,7 +22,7 @@ from starlette.responses import Response
 from starlette.types import ASGIApp
 
 from kvraft.gateway import media_headers, media_upload, transcoding
-from kvraft.gateway.calls import Call
+from kvraft.gateway.calls import GatewayCall
 from kvraft.gateway.routes import Route, routes
 from kvraft.gateway.slots import Slot
 from kvraft.proxy.parsing import invalid
@@ -95,7 +95,7 @@ def with_version(request: Request, response: ASGIApp) -> ASGIApp:
     return response
 
 
-async def answer(call: Call, slot: Slot, found: Match) -> Response:
+async def answer(call: GatewayCall, slot: Slot, found: Match) -> Response:
     """Serves a request. Raises Problem, KvraftError."""
     request, action, query = found.request, found.action, found.request.scope["query_string"]
     if action is None:

@@ -18,7 +18,7 @@ from starlette.types import Receive, Send
 
 from kvraft.api.operations import contract
 from kvraft.gateway import refusals
-from kvraft.gateway.calls import Call, Headers, Shared
+from kvraft.gateway.calls import GatewayCall, Headers, Shared
 from kvraft.gateway.grpc_frames import START, framed, refuse
 from kvraft.gateway.metrics import GONE
 from kvraft.gateway.slots import Slot
@@ -54,7 +54,7 @@ async def serve(shared: Shared, unary: Unary, headers: Headers, receive: Receive
     """Answers one call. Returns its status."""
     try:
         with Upload(shared.budget, receive) as upload, Slot(shared.slots) as slot:
-            call = Call(shared, unary.method, headers, upload, slot)
+            call = GatewayCall(shared, unary.method, headers, upload, slot)
             answer = await call.invoke(
                 await call.admit(await call.read_grpc(), partial(decode, unary.request))
             )

@@ -33,7 +33,7 @@ MOVES_WITHOUT_REWRITE = 3
 CAUSAL_REVISIONS = 3
 """A command's revision exceeds those of the cells that it read. A send with copies reads its sender's."""
 URGENT_DELIVERY = 3
-"""An outbox entry that a client waits for is previewed or applied early while its channel is paused."""
+"""An outbox entry that a client waits for is pending or applied early while its channel is paused."""
 INCARNATIONS = 3
 """An effect for an erased user does not reach the next owner of the ID."""
 UNNUMBERED_ENTRIES = 3

@@ -30,7 +30,7 @@ cdef class Machine:
     cdef _apply_command(self, bytes data, term, bint is_local)
     cdef _refusal(self, Scanned scanned)
     cdef _dispatch(self, Scanned scanned, command, term)
-    cdef _trace(self, set untraced)
+    cdef _add_fingerprints(self, set without_fingerprint)
     cdef tuple _recall(self, data, command)
     cdef _execute(self, command, term)
     cdef _execute_owned(self, command, term)

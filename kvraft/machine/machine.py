@@ -34,7 +34,7 @@ from kvraft.machine import (
 )
 from kvraft.machine.caller import NOBODY, Caller
 from kvraft.machine.cells import commands as cell_commands
-from kvraft.machine.cells import foreign, named_users, residue, routing, shard_answers
+from kvraft.machine.cells import erasure_notices, foreign, named_users, routing, shard_answers
 from kvraft.machine.cells.load import ShardLoad
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.clients import Clients, fingerprint_of
@@ -266,7 +266,9 @@ class Machine:
             except DecodeError:
                 return Answer(self.revision, Failed(Reason.INVALID_ARGUMENT))
         if self.shards is not None and self._level >= features.TARGETED_REWRITES:
-            self._trace(named_users.untraced(self._state, self.shards, scanned, command))
+            self._add_fingerprints(
+                named_users.without_fingerprint(self._state, self.shards, scanned, command)
+            )
         self._caller = NOBODY
         if scanned.principal or scanned.rights_revision:
             self._caller = tuple.__new__(
@@ -308,11 +310,11 @@ class Machine:
         assert command is not None
         return self._execute(command, term)
 
-    def _trace(self, untraced: set[bytes]) -> None:
+    def _add_fingerprints(self, without_fingerprint: set[bytes]) -> None:
         """Records the users that a command has brought into the log, even if it is refused."""
-        if untraced:
+        if without_fingerprint:
             users = self._users(KvSpace(self._state, self.revision + 1, NOBODY))
-            residue.trace(users, untraced)
+            erasure_notices.add_fingerprints(users, without_fingerprint)
             self._finish_users(users, DoneResult())
 
     def _recall(self, data: bytes, command: command_pb2.Command) -> tuple[bytes, Answer | None]:

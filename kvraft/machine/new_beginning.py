@@ -27,7 +27,7 @@ from __future__ import annotations
 
 from kvraft.internal.v1.cell_pb2 import RestoreRow
 from kvraft.machine import features, keys, lease_commands, shards
-from kvraft.machine.cells import inbox, moves, numbering, residue, restores
+from kvraft.machine.cells import erasure_notices, inbox, moves, numbering, restores
 from kvraft.machine.machine import Machine, read_memory
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users.accounts import directory
@@ -77,7 +77,7 @@ def begin_incarnation(
     if (hold := state.get(shards.HOLD)) is not None:
         state.delete(shards.HOLD, hold)
     moves.after_restore(users)
-    residue.after_restore(users)
+    erasure_notices.after_restore(users)
     users.shards = table = _replace_status(state, shards.FROZEN, shards.OWNED)
     for shard in range(shards.HOME):
         for _ in numbering.advance_shard(users, shard, restore) if table[shard] == shards.OWNED else ():

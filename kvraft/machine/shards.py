@@ -9,7 +9,7 @@
     09 06 <from 2>              the inbox of HOME
     09 07 <shard 2>             the last move of a shard that this cell took part in
     09 08                       the number above which new queues start, from the shards that arrived
-    09 09                       the latest deletion that requires a rewrite of the files (`residue`)
+    09 09                       the latest deletion that requires a rewrite of the files (`erasure_notices`)
     09 0a                       an `ErasureNotice`
     09 0b                       the idempotency keys from before sharding (`earlier_keys`)
 

@@ -35,7 +35,7 @@ from kvraft.raft.ready import Ready, Refusal
 from kvraft.raft.types import NodeId
 
 
-class Leader(Core, Protocol):
+class LeadingReplica(Core, Protocol):
     """What is seen here of a replica."""
 
     proposals: Proposals
@@ -48,7 +48,7 @@ class Leader(Core, Protocol):
 class Leading:
     """The requests that one replica has given to its algorithm, or is to give."""
 
-    def __init__(self, replica: Leader, peers: Peers) -> None:
+    def __init__(self, replica: LeadingReplica, peers: Peers) -> None:
         self._replica = replica
         self._peers = peers
         self._forwarded: deque[tuple[NodeId, ForwardRequest]] = deque()

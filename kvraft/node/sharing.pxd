@@ -2,7 +2,7 @@ cimport cython
 from libc.stdint cimport int64_t
 
 @cython.final
-cdef class Share:
+cdef class ConnectionLimit:
     cdef dict _held
     cdef int64_t _limit, _taken
 

@@ -1,8 +1,8 @@
 """What clients share of a node: no connection takes all of anything.
 
-A limit of the node is a `Share`. A connection may hold as much of it as it leaves to the others: one alone
-gets half, and each that comes after others that are greedy half of what these have left (the dynamic
-thresholds of Choudhury and Hahne, 1998). Nothing is set aside, and nothing has to be configured.
+A limit of the node is a `ConnectionLimit`. A connection may hold as much of it as it leaves to the others:
+one alone gets half, and each that comes after others that are greedy half of what these have left (the
+dynamic thresholds of Choudhury and Hahne, 1998). Nothing is set aside, and nothing has to be configured.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ CALLER: ContextVar[Caller] = ContextVar("caller", default=NOBODY)
 """The principal for whom the running task works, where rights count."""
 
 
-class Share:
+class ConnectionLimit:
     """How much of one limit each connection holds."""
 
     __slots__ = ("_held", "_limit", "_taken")

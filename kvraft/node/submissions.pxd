@@ -2,7 +2,7 @@ cimport cython
 
 from kvraft.machine.protowire cimport Writer
 from kvraft.machine.results cimport Answer
-from kvraft.node.sharing cimport Share
+from kvraft.node.sharing cimport ConnectionLimit
 
 cdef class Submission:
     cdef public object caller, connection, on_ended, options
@@ -15,7 +15,7 @@ cdef class Submission:
 
 @cython.final
 cdef class Submissions:
-    cdef public Share pending_bytes
+    cdef public ConnectionLimit pending_bytes
     cdef object _node
     cdef dict _merged
     cdef list _single

@@ -20,7 +20,7 @@ from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions, Outcome
 from kvraft.node.proposals import HEAVY_WORK_MIN
-from kvraft.node.sharing import Share
+from kvraft.node.sharing import ConnectionLimit
 
 COMMAND_OVERHEAD_BYTES = 1_024
 """The approximate memory of a pending command, apart from its bytes."""
@@ -84,7 +84,7 @@ class Submissions:
 
     def __init__(self, node: Proposer, bytes_max: int) -> None:
         self._node = node
-        self.pending_bytes = Share(bytes_max)
+        self.pending_bytes = ConnectionLimit(bytes_max)
         self._single: list[Submission] = []
         self._merged: dict[tuple[Caller, bool], list[Submission]] = {}
         """By caller, and by whether a full disk forbids them."""

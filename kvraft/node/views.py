@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 
 from kvraft.api import errors
-from kvraft.node.sharing import CONNECTION, Share
+from kvraft.node.sharing import CONNECTION, ConnectionLimit
 from kvraft.storage.interfaces import StateView
 
 VIEWS_MAX = 256
@@ -19,24 +19,24 @@ VIEWS_MAX = 256
 class Views:
     """What clients read of one node."""
 
-    __slots__ = ("_take", "share")
+    __slots__ = ("_take", "limit")
 
     def __init__(self, take: Callable[[], StateView]) -> None:
         """`take` makes a view of the state as it is."""
         self._take = take
-        self.share = Share(VIEWS_MAX)
+        self.limit = ConnectionLimit(VIEWS_MAX)
 
     @contextmanager
     def admit(self) -> Iterator[Callable[[], StateView]]:
         """Keeps room for one view, and gives what takes it, later perhaps; whoever takes it closes it. Raises
         RequestError (OVERLOADED)."""
         connection = CONNECTION.get()
-        if not self.share.take(connection):
-            raise errors.overloaded(self.share.refusal(connection, "read snapshots"))
+        if not self.limit.take(connection):
+            raise errors.overloaded(self.limit.refusal(connection, "read snapshots"))
         try:
             yield self._take
         finally:
-            self.share.give_back(connection)
+            self.limit.give_back(connection)
 
     @contextmanager
     def open(self) -> Iterator[StateView]:

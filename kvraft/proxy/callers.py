@@ -25,7 +25,7 @@ from kvraft.client.results import Header
 from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.leader import Leader
+from kvraft.client.wire.leader import LeaderTracker
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.owners import owners_of
 from kvraft.client.wire.pipeline import Pipeline
@@ -287,7 +287,7 @@ class Service(Caller):
         """This service at other cells. Each has its own pipeline, so a slow cell delays no other."""
         self._failover = failover = PooledFailover(nodes.calls, headers)
         self._cache = cached(failover)
-        self._leader = Leader(failover)
+        self._leader = LeaderTracker(failover)
         self._pipeline = Pipeline(failover, self._leader)
         self._batch_calls: dict[Endpoint, BatchCalls] = {}
 

@@ -16,7 +16,7 @@ from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, Unavailable
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.leader import Leader, is_rejection
+from kvraft.client.wire.leader import LeaderTracker, is_rejection
 from kvraft.client.wire.pacing import Pacing
 from kvraft.client.wire.routes import KnownLeader, KnownNode, find_serving, health_of
 from kvraft.client.wire.token import Headers
@@ -130,7 +130,7 @@ class _LeaderCache:
         return found
 
     async def _look_up(self, headers: Headers) -> str | KvraftError:
-        leader = Leader(PooledFailover(self._pool, (*headers, _FIND_LEADER)))
+        leader = LeaderTracker(PooledFailover(self._pool, (*headers, _FIND_LEADER)))
         try:
             self._address = (await leader.find()).address
             self._found_s = asyncio.get_running_loop().time()

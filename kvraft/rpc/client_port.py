@@ -69,9 +69,9 @@ class ClientPort:
         self.authority = Authority(node, is_required=require_auth, expects_auth=expects_auth)
         self.gate = Gate(
             server,
-            judge=self.authority.judge,
+            authenticate=self.authority.authenticate,
             audit=Auditor(node),
-            shut=lambda: node.refusal or node.cells.refusal,
+            node_refusal=lambda: node.refusal or node.cells.refusal,
             level=lambda: node.feature_level if node.members.level else 0,
             on_storage_error=node.fail,
         )
@@ -82,7 +82,7 @@ class ClientPort:
         self.gate.relay = partial(relay.serve, node, reader_timeout_s)
         writes, write_quota = Writes(node, headers), self.authority.write_quota
         self.media = MediaServicer(node, headers, media or MediaSettings(), reader_timeout_s=reader_timeout_s)
-        rooms: dict[str, object] = {
+        servicers: dict[str, object] = {
             "KvService": KvServicer(node, headers, reader_timeout_s=reader_timeout_s),
             "ClientService": ClientServicer(node, headers),
             "PipelineService": PipelineServicer(node, headers, self.gate, reader_timeout_s=reader_timeout_s),
@@ -104,19 +104,21 @@ class ClientPort:
             "CellService": CellServicer(node, headers),
             "ClusterService": cluster,
         }
-        rooms["DeviceService"] = DeviceServicer()
-        host = DeviceHost(node, headers, self.gate, self.authority, rooms, readers={})
-        rooms["GatewayService"] = GatewayServicer(host)
-        self._add(server, rooms, writes, UnaryBatches(node, headers, self.gate.calls, self.authority))
+        servicers["DeviceService"] = DeviceServicer()
+        host = DeviceHost(node, headers, self.gate, self.authority, servicers, readers={})
+        servicers["GatewayService"] = GatewayServicer(host)
+        self._add(server, servicers, writes, UnaryBatches(node, headers, self.gate.calls, self.authority))
 
-    def _add(self, server: Server, rooms: dict[str, object], writes: Writes, batches: UnaryBatches) -> None:
+    def _add(
+        self, server: Server, servicers: dict[str, object], writes: Writes, batches: UnaryBatches
+    ) -> None:
         for service in client_services():
-            room = rooms.get(service.name)
+            servicer = servicers.get(service.name)
             self.gate.add_registered_method_handlers(
-                service.full_name, handlers(service, room, writes, self._router.wrap)
+                service.full_name, handlers(service, servicer, writes, self._router.wrap)
             )
             if isinstance(server, BatchingServer):
-                server.add_unary_handlers(batches.handlers(service, room))
+                server.add_unary_handlers(batches.handlers(service, servicer))
         self.service_names = tuple(self.gate.names)
         """kvraft's own, by full name."""
         self._health = health_aio.HealthServicer()

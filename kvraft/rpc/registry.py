@@ -1,6 +1,6 @@
 """From the contract to handlers: what serves each RPC.
 
-A service has a room, an object with a method for each RPC that wants code of its own, of the same name. All
+A servicer has a method for each RPC of its service that needs a handler, of the same name. All
 others are one command of the log (`kvraft.rpc.commands.writes`), and need none.
 """
 
@@ -32,17 +32,17 @@ def client_services() -> Iterator[ServiceDescriptor]:
 
 
 def handlers(
-    service: ServiceDescriptor, room: object, writes: Writes, wrap: Wrap = lambda _, behavior: behavior
+    service: ServiceDescriptor, servicer: object, writes: Writes, wrap: Wrap = lambda _, behavior: behavior
 ) -> Mapping[str, grpc.RpcMethodHandler[Any, Any]]:
     """Returns what serves the RPCs of a service, by their names. Raises NotServedError."""
-    return {method.name: _handler(method, room, writes, wrap) for method in service.methods}
+    return {method.name: _handler(method, servicer, writes, wrap) for method in service.methods}
 
 
 def _handler(
-    method: MethodDescriptor, room: object, writes: Writes, wrap: Wrap
+    method: MethodDescriptor, servicer: object, writes: Writes, wrap: Wrap
 ) -> grpc.RpcMethodHandler[Any, Any]:
     request = message_factory.GetMessageClass(method.input_type)
-    behavior = getattr(room, method.name, writes if request in TRANSLATIONS else None)
+    behavior = getattr(servicer, method.name, writes if request in TRANSLATIONS else None)
     if behavior is None:
-        raise NotServedError(f"{method.full_name} has no log command and no handler in {room}")
+        raise NotServedError(f"{method.full_name} has no log command and no handler in {servicer}")
     return method_handler(method, wrap(method, behavior))

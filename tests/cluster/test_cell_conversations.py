@@ -232,7 +232,7 @@ def test_a_backup_during_a_chat_restores_both_sides(site: Site, tmp_path: Path) 
 def test_a_backup_during_a_long_hold_restores_both_sides(
     site: Site, tmp_path: Path, cell_ids: tuple[int, int]
 ) -> None:
-    """The users chat between the cells' snapshots, so the second has previews of lost messages."""
+    """The users chat between the cells' snapshots, so the second has pending effects of lost messages."""
     users = ann, bob = site.user(0), site.user(1)
     (saved := tmp_path / "backup").mkdir()
     backups = {}

@@ -209,7 +209,7 @@ class Oracle:
         """Raises AssertionError."""
         grants, request = self._chance.grants(), self._chance.request()
         granted = [_range_span(grant.access, grant.keys) for grant in grants]
-        self._call.judgement = Rights("ann", (), grants)
+        self._call.permissions = Rights("ann", (), grants)
         CALL.set(self._call)
         is_wanting = not all(is_granted(need, granted) for need in needs(request))
         try:

@@ -439,7 +439,9 @@ class Story:
                     raise Violation(f"the new owner of {MORTAL} edited {name}")
         for cell in self._world.cells:
             at_rest.check_state(cell)
-            for key, row in cell.state.scan(b"\0", None):  # even stored responses, outboxes and previews
+            for key, row in cell.state.scan(
+                b"\0", None
+            ):  # even stored responses, outboxes and pending effects
                 self._search(f"a row of cell {cell.cell_id}", key + row, gone, set())
 
     async def _responses(self, user_id: str) -> list[tuple[str, bytes]]:

@@ -13,7 +13,7 @@ from kvraft.internal.v1.command_pb2 import Command, CommandBatch
 from kvraft.machine import features
 from kvraft.machine.machine import Machine
 from kvraft.machine.new_beginning import begin_anew
-from kvraft.machine.users.core import outbox, previews
+from kvraft.machine.users.core import outbox, pending_effects
 from kvraft.machine.users.history import conversations, history_rows
 from kvraft.machine.users.media import media_rows, media_shares
 from kvraft.machine.users.queues import queues
@@ -95,7 +95,7 @@ async def test_retention_and_deletion_count_entries_that_arrived_late(chat: Chat
 
 
 @chatting
-async def test_a_restore_keeps_no_preview_and_repeats_no_early_copy(chat: Chat) -> None:
+async def test_a_restore_keeps_no_pending_effect_and_repeats_no_early_copy(chat: Chat) -> None:
     await chat.site.apply(0, register_device={"user_id": ANN, "device_id": "web"})
     await chat.hold()
     await chat.send(ANN, BOB, "1", copy_to_sender=True)
@@ -114,7 +114,7 @@ async def test_a_restore_keeps_no_preview_and_repeats_no_early_copy(chat: Chat) 
                 version=1, time_ms=machine.clock_ms + 100_000, groups=[{"commands": [command]}]
             )
             assert succeeded(apply_entry(machine, data.SerializeToString(), 1, features.LATEST))
-        found = conversations.find(previews.including(restored, ANN), history_rows.direct(ANN, BOB))
+        found = conversations.find(pending_effects.including(restored, ANN), history_rows.direct(ANN, BOB))
         history = [conversations.shown(each).message.message_id for each in found.entries()] if found else []
         return history, [each.message.message_id for each in queues.live_after(restored, ANN, "web", 0, 0)]
 
@@ -247,7 +247,7 @@ def test_own_writes_are_read_if_their_delivery_exceeds_one_log_entry(monkeypatch
 
 
 @chatting
-async def test_a_previewed_message_of_a_blocked_sender_is_not_unread(chat: Chat) -> None:
+async def test_a_pending_message_of_a_blocked_sender_is_not_unread(chat: Chat) -> None:
     await chat.create_team()
     scope = contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS
     await chat.site.apply(1, block_user={"user_id": BOB, "blocked_id": CY, "scope": scope})
@@ -267,7 +267,7 @@ async def test_a_previewed_message_of_a_blocked_sender_is_not_unread(chat: Chat)
 
 
 @chatting
-async def test_reading_previews_counts_as_work(chat: Chat) -> None:
+async def test_reading_pending_effects_counts_as_work(chat: Chat) -> None:
     await chat.send(BOB, ANN, "question")
     await chat.hold()
     sends = [send(BOB, str(each), ANN, keep_history=True) for each in range(300)]
@@ -407,12 +407,12 @@ def test_the_sends_of_one_device_keep_their_order(obstacle: str) -> None:
 
 
 @chatting
-async def test_a_read_waits_for_a_backup_that_holds_back_many_previews(chat: Chat) -> None:
+async def test_a_read_waits_for_a_backup_that_holds_back_many_pending_effects(chat: Chat) -> None:
     await chat.hold()
     sends = [send(BOB, str(each), ANN, keep_history=True) for each in range(20)]
     assert all(map(succeeded, (await chat.site.write(0, batch(*sends))).result.answers))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(previews, "APPLIED_AT_ONCE_MAX", 10)
+        patch.setattr(pending_effects, "APPLIED_AT_ONCE_MAX", 10)
         assert len(await chat.history(ANN, BOB)) == len(sends), "a long backup only delays it"
         reading = asyncio.create_task(chat.history(ANN, BOB))
         assert not (await asyncio.wait([reading], timeout=1))[0]

@@ -143,7 +143,7 @@ def test_story(story) -> None:
 
 MUTANTS = {
     "a change does not await its groups": (_edit(directory.awaited, "found is not None", "False"), 0),
-    "a previewed group is not told": (_edit(directory._group_ids, ", *previewed", ","), 0),
+    "a pending group is not told": (_edit(directory._group_ids, ", *pending", ","), 0),
     "the version is read last": (
         _edit(
             DirectoryPage.read,

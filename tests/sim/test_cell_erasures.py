@@ -9,12 +9,12 @@ import pytest
 
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine.cells import residue
+from kvraft.machine.cells import erasure_notices
 from kvraft.machine.users.auth import audit, revocations
-from kvraft.machine.users.core import rewrites, traces
+from kvraft.machine.users.core import fingerprints, rewrites
 from kvraft.v1.message_pb2 import CHANGE_KIND_ERASURE, CHANGE_KIND_SEND
 from tests.sim.cells.cluster import World
-from tests.sim.cells.mutants import TRACE_MUTANTS
+from tests.sim.cells.mutants import FINGERPRINT_MUTANTS
 from tests.sim.cells.nemesis import Operator
 from tests.sim.cells.simulation import run
 from tests.sim.cells.site import CELLS, Site, on_three_cells, send, succeeded
@@ -130,13 +130,15 @@ def test_the_cells_with_the_users_bytes_rewrite(
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("life", TRACE_MUTANTS, ids=[each.name for each in TRACE_MUTANTS.values()])
+@pytest.mark.parametrize(
+    "life", FINGERPRINT_MUTANTS, ids=[each.name for each in FINGERPRINT_MUTANTS.values()]
+)
 def test_a_known_bug_is_found(life: str, monkeypatch: pytest.MonkeyPatch) -> None:
     async def story(site: Site) -> None:
         await globals()[life](site)
         assert await rewriters(site) != holders(site)
 
-    TRACE_MUTANTS[life].inject(monkeypatch)
+    FINGERPRINT_MUTANTS[life].inject(monkeypatch)
     on_three_cells(story)
 
 
@@ -169,7 +171,7 @@ def test_a_send_that_arrives_after_the_notice_causes_a_rewrite() -> None:
 def test_a_cell_that_missed_erasures_rewrites(
     listed: int, expected: set, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(residue, "RECENT_MAX", listed)
+    monkeypatch.setattr(erasure_notices, "RECENT_MAX", listed)
 
     async def story(site: Site) -> None:
         site.hang(2, 8)
@@ -186,20 +188,20 @@ def test_the_notice_of_a_later_erasure_does_not_settle_an_earlier_one() -> None:
         await asyncio.sleep(0.1)
         await site.apply(0, erase_user={"user_id": THIRD})
         await asyncio.sleep(2)
-        assert not residue.is_settled(site.node(2).state, erasure.time.ToMilliseconds())
+        assert not erasure_notices.is_settled(site.node(2).state, erasure.time.ToMilliseconds())
         await asyncio.sleep(15)
-        assert residue.is_settled(site.node(2).state, erasure.time.ToMilliseconds())
+        assert erasure_notices.is_settled(site.node(2).state, erasure.time.ToMilliseconds())
 
     on_three_cells(story)
 
 
 @pytest.mark.nightly
 def test_a_full_bucket_has_a_trace_of_everybody(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(traces, "BUCKET_BYTES_MAX", 0)
+    monkeypatch.setattr(fingerprints, "BUCKET_BYTES_MAX", 0)
 
     async def story(site: Site) -> None:
         await writes_to_a_neighbor_who_moves(site)
-        assert traces.has(site.node(2).state, revocations.digest(GONE)[:2] + b"any other")
+        assert fingerprints.has(site.node(2).state, revocations.digest(GONE)[:2] + b"any other")
         assert await rewriters(site) == {1, 2}
 
     on_three_cells(story)

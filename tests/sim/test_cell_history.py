@@ -48,7 +48,7 @@ async def test_an_edit_is_hidden_from_who_left_or_blocks_before_they_hear_of_it(
 
 
 @chatting
-async def test_messages_disappear_from_previews_and_after_a_move(chat: Chat) -> None:
+async def test_messages_disappear_from_pending_effects_and_after_a_move(chat: Chat) -> None:
     async def set_lifetime(seconds: int) -> None:
         settings = {"disappear_after": {"seconds": seconds}}
         await write(
@@ -76,7 +76,7 @@ async def test_messages_disappear_from_previews_and_after_a_move(chat: Chat) -> 
 
 
 @chatting
-async def test_clearing_covers_previews_and_part_of_a_group_in_another_cell(chat: Chat) -> None:
+async def test_clearing_covers_pending_effects_and_part_of_a_group_in_another_cell(chat: Chat) -> None:
     await chat.create_team()
     first = await chat.send(ANN, "team", "one")
     await chat.send(ANN, "team", "two")

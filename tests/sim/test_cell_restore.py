@@ -10,7 +10,7 @@ from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import RestoreReport
 from kvraft.machine.cells import copies, directory, restores, retried_sends
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import group_rows, keys, previews
+from kvraft.machine.users.core import group_rows, keys, pending_effects
 from kvraft.machine.users.history import conversation_rows
 from kvraft.machine.users.push import token_claims
 from kvraft.machine.users.queues import push_feed, queues
@@ -442,16 +442,16 @@ async def test_the_old_incarnation_is_fenced_when_it_returns(chat: Story) -> Non
 
 @pytest.mark.nightly
 @story
-async def test_previews_of_lost_entries_do_not_stay(chat: Story) -> None:
+async def test_pending_effects_of_lost_entries_do_not_stay(chat: Story) -> None:
     backup = await chat.back_up(1)
     await chat.hold()
     await chat.send(CY, BOB, "lost")
-    assert previews.of_user(chat.state_of(CY), CY)
+    assert pending_effects.of_user(chat.state_of(CY), CY)
     rollbacks.destroy(chat.world, 1)
     await asyncio.sleep(60)
     report = await chat.restore(1, backup)
     assert _repairs(report) == {"previews": 1}
-    assert not previews.of_user(chat.state_of(CY), CY)
+    assert not pending_effects.of_user(chat.state_of(CY), CY)
     assert await chat.history(CY, BOB) == ["lost"]
 
 

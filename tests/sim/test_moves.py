@@ -13,7 +13,7 @@ from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand, ShardCommand
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import shards
-from kvraft.machine.cells import directory, moves, residue
+from kvraft.machine.cells import directory, erasure_notices, moves
 from kvraft.machine.results import Answer, Failed
 from kvraft.machine.users.core import keys, outbox, rewrites
 from kvraft.machine.users.queues import bodies, queues
@@ -289,7 +289,7 @@ def test_the_destination_rewrites_its_files_only_for_an_erased_user(erasure: str
         await site.add_cells()
         if erasure in ("completed", "pending"):
             site.do(erase_user={"user_id": MEMBERS[1]})
-            await until(lambda: residue.notice(site.other.state).revision > 0)
+            await until(lambda: erasure_notices.notice(site.other.state).revision > 0)
             await asyncio.sleep(2 * site.world.erasure_delay_ms / 1_000 if erasure == "completed" else 0)
         noted = []
 

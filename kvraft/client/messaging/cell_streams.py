@@ -10,13 +10,13 @@ from kvraft.client.messaging.receive_stream import Attachable, Event, ReceiveStr
 from kvraft.client.wire.cell_router import CellRouter
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.leader import Leader
+from kvraft.client.wire.leader import LeaderTracker
 
 if TYPE_CHECKING:
     from kvraft.client.wire.cell_route import CellRoute
 
 
-class _CellLeader(Leader):
+class _CellLeader(LeaderTracker):
     """Follows the leader of a route, whose endpoints can change."""
 
     __slots__ = ("_route", "_used")
@@ -48,7 +48,9 @@ class _CellLeader(Leader):
 class _RoutedStream(ReceiveStream):
     """A stream that passes a device on when its user belongs to another cell."""
 
-    def __init__(self, failover: Failover, leader: Leader, router: CellRouter, root: CellStreams) -> None:
+    def __init__(
+        self, failover: Failover, leader: LeaderTracker, router: CellRouter, root: CellStreams
+    ) -> None:
         super().__init__(failover, leader)
         self._router = router
         self._root = root
@@ -99,7 +101,7 @@ class _RoutedStream(ReceiveStream):
 class CellStreams(_RoutedStream):
     """The stream to the configured endpoints, which also owns the streams to cells."""
 
-    def __init__(self, failover: Failover, leader: Leader, router: CellRouter) -> None:
+    def __init__(self, failover: Failover, leader: LeaderTracker, router: CellRouter) -> None:
         super().__init__(failover, leader, router, self)
         self._streams: dict[int, _RoutedStream] = {}
         self._detaching = 0

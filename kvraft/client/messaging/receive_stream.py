@@ -23,7 +23,7 @@ from kvraft.client.errors import ClientClosed, KvraftError, Unavailable
 from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.leader import Leader
+from kvraft.client.wire.leader import LeaderTracker
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_from_status, error_of_batch
 from kvraft.v1 import message_pb2, pipeline_pb2
@@ -84,7 +84,7 @@ class Attachable(Protocol):
 class ReceiveStream:
     """Keeps the stream open as long as a device wants to be attached."""
 
-    def __init__(self, failover: Failover, leader: Leader) -> None:
+    def __init__(self, failover: Failover, leader: LeaderTracker) -> None:
         self._failover = failover
         self.leader = leader
         self._devices: dict[int, Attachable] = {}
@@ -274,7 +274,7 @@ class _Listening:
 
     __slots__ = ("_endpoint", "_heard_at_s", "_is_superseded", "_leader", "_stream", "has_served", "is_over")
 
-    def __init__(self, stream: ReceiveStream, leader: Leader, endpoint: Endpoint) -> None:
+    def __init__(self, stream: ReceiveStream, leader: LeaderTracker, endpoint: Endpoint) -> None:
         self._stream = stream
         self._leader = leader
         self._endpoint = endpoint

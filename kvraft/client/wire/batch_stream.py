@@ -29,7 +29,7 @@ from kvraft.client.wire.batches import Batch, ReadBatch, ReadCall, WriteBatch, W
 from kvraft.client.wire.deadlines import Deadlines
 from kvraft.client.wire.endpoint import CONNECT_WAIT_S, Endpoint
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.leader import Leader
+from kvraft.client.wire.leader import LeaderTracker
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pacing import pause_s
 from kvraft.client.wire.registration import Registration
@@ -86,7 +86,9 @@ class BatchStream:
     """Batches the calls of a client (see `pipeline`). Callers wait only for their own calls. If the
     background task ends, the next call or periodic check restarts it."""
 
-    def __init__(self, failover: Failover, leader: Leader, *, registers: bool, keyed: bool = False) -> None:
+    def __init__(
+        self, failover: Failover, leader: LeaderTracker, *, registers: bool, keyed: bool = False
+    ) -> None:
         self._failover = failover
         self._registers = registers and not keyed
         self._keyed = keyed

@@ -17,7 +17,7 @@ from kvraft.v1 import common_pb2, pipeline_pb2
 ResultT = TypeVar("ResultT")
 
 
-class Call(Generic[ResultT]):
+class BatchedCall(Generic[ResultT]):
     """A call of a batch, and who waits for it."""
 
     __slots__ = ("batch", "done", "ends_at_s", "name", "span", "timeout_s")
@@ -43,7 +43,7 @@ class Call(Generic[ResultT]):
             self.done.set_exception(error)
 
 
-class WriteCall(Call[pipeline_pb2.WriteResult]):
+class WriteCall(BatchedCall[pipeline_pb2.WriteResult]):
     """A command that somebody waits for."""
 
     __slots__ = ("command", "size_bytes")
@@ -61,7 +61,7 @@ class WriteCall(Call[pipeline_pb2.WriteResult]):
         self.size_bytes = command.ByteSize()
 
 
-class ReadCall(Call[pipeline_pb2.ReadResult]):
+class ReadCall(BatchedCall[pipeline_pb2.ReadResult]):
     """A look at one key."""
 
     __slots__ = ("consistency", "key")
@@ -230,7 +230,7 @@ class ReadBatch(Batch):
         return self.calls if position is None else self.calls[position : position + 1]
 
 
-def _parents_of(calls: Sequence[Call[Any]]) -> list[str]:
+def _parents_of(calls: Sequence[BatchedCall[Any]]) -> list[str]:
     return [call.span.parent for call in calls if call.span is not None]
 
 

@@ -19,7 +19,7 @@ from kvraft.client.wire.batch_stream import BatchStream
 from kvraft.client.wire.batches import Batch, ReadCall, WriteCall
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.leader import Leader
+from kvraft.client.wire.leader import LeaderTracker
 from kvraft.client.wire.method import Method, ResponseT
 from kvraft.client.wire.pacing import Pacing
 from kvraft.client.wire.registration import Registration
@@ -51,7 +51,7 @@ class _Nodes(Failover):
     def __init__(self, base: Failover, endpoints: Sequence[Endpoint], on_failure: Callable[[], None]) -> None:
         self._derive(base, endpoints)
         self._on_failure = on_failure
-        self.leader = Leader(self)
+        self.leader = LeaderTracker(self)
 
     def leave(self, endpoint: Endpoint) -> None:
         if self.uses(endpoint):
@@ -141,7 +141,7 @@ class CellRoute:
         self.stream.cell_id = cell_id
 
     @property
-    def leader(self) -> Leader:
+    def leader(self) -> LeaderTracker:
         """The leader of the endpoints in use. It is another object after they have changed."""
         return self._nodes.leader
 

@@ -43,7 +43,7 @@ ELECTION_S = 2.0
 """How long an election may take until it is asked again."""
 
 
-class Leader:
+class LeaderTracker:
     """What a client knows of the leader, until it proves wrong."""
 
     __slots__ = ("_asking", "_elsewhere", "_failover", "_found", "_heard", "_heard_at", "_search", "_term")

@@ -23,7 +23,7 @@ from kvraft.client.wire.batch_stream import BatchStream
 from kvraft.client.wire.batches import ReadCall, WriteCall
 from kvraft.client.wire.cell_router import CellRouter
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.leader import Leader
+from kvraft.client.wire.leader import LeaderTracker
 from kvraft.v1 import common_pb2, pipeline_pb2
 
 
@@ -36,7 +36,7 @@ class Pipeline:
     def __init__(
         self,
         failover: Failover,
-        leader: Leader,
+        leader: LeaderTracker,
         *,
         registers: bool = True,
         keyed: bool = False,

@@ -39,7 +39,7 @@ SILENCE_S = 10.0
 SLOT_S = 1.0
 """A call that takes longer, such as one for a cell that is down, stops counting against the others."""
 RETRY_S = (0.02, 0.5)
-SPONSORS_MAX = 10
+LOOKUP_CONNECTIONS_MAX = 10
 """Established devices whose tokens one lookup of the leader tries."""
 REQUEST_BYTES = 256 << 10
 _PATH = "/kvraft.v1.GatewayService/Multiplex"
@@ -275,7 +275,7 @@ class CellStream:
         finally:
             self.task = None
 
-    def sponsor(self, excluded: Container[Handle] = ()) -> Handle | None:
+    def lookup_connection(self, excluded: Container[Handle] = ()) -> Handle | None:
         """Returns the connection whose token is used for lookups. Anybody can connect with an invalid one, so
         it is the newest that a node has accepted, and otherwise the one that has waited longest."""
         alive = [each for each in self.connections.values() if not (each.has_ended or each in excluded)]
@@ -285,7 +285,7 @@ class CellStream:
         """Returns the leader's address. Raises KvraftError."""
         refused: set[Handle] = set()
         while True:
-            connection = self.sponsor(refused)
+            connection = self.lookup_connection(refused)
             if connection is None:
                 raise Unavailable("no device is left", reason=Reason.CONNECT_FAILED.name)
             try:
@@ -297,7 +297,7 @@ class CellStream:
                     connection.end(error)
                 else:  # it stays open, but must not delay the others
                     refused.add(connection)
-                    if len(refused) == SPONSORS_MAX:
+                    if len(refused) == LOOKUP_CONNECTIONS_MAX:
                         raise
 
     async def _serve(self, address: str) -> None:

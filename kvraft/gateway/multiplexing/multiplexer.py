@@ -100,8 +100,8 @@ class Multiplexer:
 
     async def reconsider(self, cell: CellStream) -> None:
         """Moves the connections of an unreachable cell whose users another cell serves by now."""
-        if (sponsor := cell.sponsor()) is not None:
-            await self._backend.refresh_cells(headers_for(sponsor.token))
+        if (connection := cell.lookup_connection()) is not None:
+            await self._backend.refresh_cells(headers_for(connection.token))
         for connection in list(cell.connections.values()):
             if (owner := self._cell_of(connection)) is not cell:
                 cell.remove(connection, closes=False)

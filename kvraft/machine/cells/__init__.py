@@ -13,7 +13,7 @@ Ownership is checked when a command is applied, so a node with a stale shard map
     move_digest     the digest that verifies a move's copy
     indexes         the indexes that are rebuilt as a shard's rows arrive or leave
     named_users     the users whose bytes a command brings into the files
-    residue         schedules the removal of other cells' users from the files
+    erasure_notices  schedules the removal of other cells' users from the files
     tracker         records the changes to a shard while it is copied
     load            the recent rate of commands of each shard
     restores        the incarnations of the cells that were restored alone

@@ -13,11 +13,11 @@ from kvraft.machine.cells import (
     copies,
     directory,
     earlier_keys,
+    erasure_notices,
     inbox,
     moves,
     references,
     rejoining,
-    residue,
     restores,
     routing,
 )
@@ -26,7 +26,7 @@ from kvraft.machine.plain import Confirmation, Delivery
 from kvraft.machine.results import DONE, DoneResult, Failed
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.auth import audit
-from kvraft.machine.users.core import outbox, traces
+from kvraft.machine.users.core import fingerprints, outbox
 from kvraft.machine.users.core.keys import BY_LEASE
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.storage.interfaces import StateReader
@@ -54,7 +54,7 @@ def confirm(space: UserSpace, entry: Confirmation) -> DoneResult | Failed:
     if failed := routing.refusal(space.shards, entry.source, False):
         return failed
     if posted_ms := outbox.confirm(space, entry.source, entry.destination, entry.seq):
-        residue.note_if_overtaken(space, posted_ms)
+        erasure_notices.note_if_overtaken(space, posted_ms)
     return DONE
 
 
@@ -81,13 +81,13 @@ def apply(space: UserSpace, command: CellCommand) -> Generator[int, None, DoneRe
         case "copy_auth":
             copies.copy_auth(space, command.copy_auth)
         case "copy_erasure_notice":
-            residue.copy_notice(space, command.copy_erasure_notice)
+            erasure_notices.copy_notice(space, command.copy_erasure_notice)
         case "earlier_keys":
             earlier_keys.store(space, command.earlier_keys)
         case "merge_revocations":
             copies.merge_revocations(space, command.merge_revocations)
         case "merge_traces":
-            copies.merge_traces(space, command.merge_traces)
+            copies.merge_fingerprints(space, command.merge_traces)
         case "end_sessions":
             _end_sessions(space, command.end_sessions)
         case "hold":
@@ -137,7 +137,7 @@ def _join(space: UserSpace, row: CellRow) -> Failed | None:
     space.put(shards.TABLE, bytes((*statuses, shards.OWNED)), None)
     if space.level >= features.TARGETED_REWRITES:
         has_users = next(space.state.scan(shards.OWNERS, keys.prefix_end(shards.OWNERS)), None) is not None
-        traces.begin(space, space.clock_ms if has_users else 0)
+        fingerprints.begin(space, space.clock_ms if has_users else 0)
     # This also makes every cell appear in an audit export, which a restore checks.
     audit.record(space, AuditEntry.ACTION_OPERATE, subject=f"cell {row.cell_id} joined")
     return None

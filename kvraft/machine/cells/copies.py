@@ -1,4 +1,4 @@
-"""A cell's copies of cell 0's shard map and auth rows, of all revocations, and of traces. None goes back."""
+"""A cell's copies of the shard map, auth rows, revocations and user fingerprints. None goes back."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from kvraft.internal.v1.cell_pb2 import RowsCommand
 from kvraft.machine import features, shards
 from kvraft.machine.cells import directory
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import keys, traces
+from kvraft.machine.users.core import fingerprints, keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import outcomes
 from kvraft.storage.interfaces import StateReader
@@ -63,11 +63,11 @@ def merge_revocations(space: UserSpace, command: RowsCommand) -> None:
         revocations.merge(space, row.key, row_pb2.RevocationRow.FromString(row.value))
 
 
-def merge_traces(space: UserSpace, command: RowsCommand) -> None:
-    """Merges the traces of the source of a move, whose rows may name any of these users, and the
+def merge_fingerprints(space: UserSpace, command: RowsCommand) -> None:
+    """Merges the fingerprints of the source of a move, whose rows may name any of these users, and the
     start of its logs of outcomes."""
     for row in command.rows:
         if row.key == outcomes.START and space.level >= features.OUTCOME_LOGS:
             outcomes.postpone_start(space.state, row.value)
         else:
-            traces.merge(space, row.key, row.value)
+            fingerprints.merge(space, row.key, row.value)

@@ -7,7 +7,7 @@ channel after either end was restored: what the source no longer holds will neve
 
 An *urgent* entry is one that a client waits for. If a backup or an earlier entry keeps it from being applied,
 it is *received* instead, and applied later as usual. A received entry either takes effect early, if that
-cannot make a backup inconsistent, or becomes a preview (`users.core.previews`).
+cannot make a backup inconsistent, or becomes a pending effect (`users.core.pending_effects`).
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from kvraft.api.binary import Layout
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.cell_pb2 import Effect
 from kvraft.machine import features, plain, work
-from kvraft.machine.cells import residue, retried_sends, routing
+from kvraft.machine.cells import erasure_notices, retried_sends, routing
 from kvraft.machine.plain import Delivery, Posted
 from kvraft.machine.results import DONE, DoneResult, Failed
 from kvraft.machine.users.accounts import fanout
-from kvraft.machine.users.core import effects, outbox, placement, previews
+from kvraft.machine.users.core import effects, outbox, pending_effects, placement
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.messages import copies, read_markers
 from kvraft.storage.interfaces import StateReader
@@ -119,14 +119,14 @@ def _converted(found: Iterable[tuple[int, Effect]]) -> Iterable[tuple[int, Poste
 
 
 def _skip(space: UserSpace, entry: Delivery, at: Position) -> list[tuple[int, Effect]]:
-    """Passes over the entries that a restore has lost. Returns those of which users have seen previews."""
+    """Skips the entries that a restore has lost. Returns those that users have seen as pending effects."""
     if entry.destination != effects.HOME:
         row = placement.restore_row(space.state, entry.destination)
         if placement.is_unrepaired(row) and entry.effect.revision <= row.lost_after:
             row.lost_after = entry.effect.revision - 1  # the source's revisions were behind this cell's
             placement.put_restore_row(space, entry.destination, row)
-    has_previews = at.received > at.applied and entry.destination != effects.HOME
-    return previews.take_before(space, entry) if has_previews else []
+    has_pending = at.received > at.applied and entry.destination != effects.HOME
+    return pending_effects.take_before(space, entry) if has_pending else []
 
 
 @effects.handler("flush", always_posted=True)
@@ -140,19 +140,19 @@ def _advance(
     """Stores the channel's new position. Returns the due effects, with their revisions of arrival."""
     effect = entry.effect
     space.advance_to(effect.revision + 1)
-    residue.note_if_overtaken(space, effect.clock_ms)
+    erasure_notices.note_if_overtaken(space, effect.clock_ms)
     applied = entry.seq if is_applied else at.applied
     new = Position(applied, max(at.received, entry.seq), at.early_revision, at.early_seq)
     due = _early(space, entry, effect.sender_copy(), new) if effect.has_copy else []
-    is_visible, taken = previews.is_visible(effect), None
+    is_visible, taken = pending_effects.is_visible(effect), None
     if not is_visible and effects.may_be_early(effect):
         due = _early(space, entry, effect, new)
     elif not is_visible or (is_applied and entry.seq > at.received):
         due += [(space.revision, effect)] if is_applied else []
     elif is_applied:  # what users have seen stands, whomever they have blocked since
-        taken = _converted(previews.take(space, entry))
+        taken = _converted(pending_effects.take(space, entry))
     else:
-        previews.add(space, entry, fanout.without_blockers(space, effect.parsed()))
+        pending_effects.add(space, entry, fanout.without_blockers(space, effect.parsed()))
     _store(space, entry.source, entry.destination, new)
     space.touched.received[entry.source, entry.destination] = new.received
     return due if taken is None else chain(due, taken)
@@ -169,7 +169,7 @@ def _early(space: UserSpace, entry: Delivery, effect: Posted, new: Position) -> 
 def after_restore(space: UserSpace) -> None:
     """Forgets the received entries, which the backup of their source may lack."""
     for shard in range(SHARDS):
-        previews.remove_all(space, shard)
+        pending_effects.remove_all(space, shard)
         for row_key, row in list(
             space.state.scan(outbox.inbox_key(0, shard), outbox.inbox_key(SHARDS, shard))
         ):

@@ -24,13 +24,13 @@ from kvraft.api.digest import MASK
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import MoveRow, ShardCommand
 from kvraft.machine import features, shards, sweeps
-from kvraft.machine.cells import indexes, residue
+from kvraft.machine.cells import erasure_notices, indexes
 from kvraft.machine.cells.directory import refused, shards_of
 from kvraft.machine.cells.move_digest import MoveDigest, body_hash
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import gateway_leases
-from kvraft.machine.users.core import calendar_time, rewrites, traces
+from kvraft.machine.users.core import calendar_time, fingerprints, rewrites
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import bodies
 from kvraft.machine.work import PAGE_BYTES
@@ -246,10 +246,10 @@ def _verify(space: UserSpace, row: MoveRow, command: ShardCommand) -> str:
 def _adopt(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
     space.advance_to(row.seal.revision + 1)
     is_clean = space.level >= features.MOVES_WITHOUT_REWRITE and row.seal.HasField("clean_notice_revision")
-    if not is_clean or residue.notice(space.state).revision > row.seal.clean_notice_revision:
+    if not is_clean or erasure_notices.notice(space.state).revision > row.seal.clean_notice_revision:
         rewrites.note(space)  # the imported rows and answers may be of a user who has just been erased
-    if traces.is_enabled(space) and not row.seal.has_traces:
-        traces.lose(space, space.clock_ms + traces.CLOCK_MARGIN_MS)
+    if fingerprints.is_enabled(space) and not row.seal.has_traces:
+        fingerprints.lose(space, space.clock_ms + fingerprints.CLOCK_MARGIN_MS)
     floor = space.get(shards.SEQUENCE_FLOOR)
     if row.seal.sequence_floor > int.from_bytes(floor or b""):
         space.put(shards.SEQUENCE_FLOOR, row.seal.sequence_floor.to_bytes(8), floor)

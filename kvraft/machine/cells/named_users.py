@@ -21,20 +21,22 @@ from kvraft.machine.caller import END_USER
 from kvraft.machine.plain import Acknowledgement, Delivery, MarkRead, Outgoing, Plain, Scanned
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import change_rows
-from kvraft.machine.users.core import keys, traces
+from kvraft.machine.users.core import fingerprints, keys
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 _OTHER_IDS = ("device_id", "message_id", "media_id", "token_id", "conversation_id")
 _WITHOUT_USERS = ("confirm", "copy_auth", "copy_erasure_notice", "merge_revocations", "merge_traces", "shard")
-"""The rows of a move come with their source's traces."""
+"""The rows of a move come with their source's fingerprints."""
 _USER_KIND = keys.user_key("")[3:4]
 
 _Reader = Callable[[Any, set[str]], None]
 
 
-def untraced(state: StateReader, table: bytes, scanned: Scanned, command: Command | None) -> set[bytes]:
-    """Returns the digests of the users that a command or a list names, and of whom there is no trace.
+def without_fingerprint(
+    state: StateReader, table: bytes, scanned: Scanned, command: Command | None
+) -> set[bytes]:
+    """Returns the digests of the users that a command or a list names, and of whom there is no fingerprint.
     `command` is None if `scanned` is whole. Scanning saves a search, and never affects the result."""
     found: set[str] = set()
     part: Command | None
@@ -57,7 +59,7 @@ def untraced(state: StateReader, table: bytes, scanned: Scanned, command: Comman
         found.add(caller)
     missing = set()
     for user_id in found:
-        if not traces.has(state, user := revocations.digest(user_id)):
+        if not fingerprints.has(state, user := revocations.digest(user_id)):
             missing.add(user)
     return missing
 

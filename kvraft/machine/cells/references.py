@@ -29,7 +29,12 @@ from kvraft.machine.users.queues import push_feed
 from kvraft.storage.interfaces import StateReader
 
 MEMBERSHIPS, VIEWS, MARKERS, TIMELINES = "memberships", "history views", "read markers", "timelines"
-TOKENS, PREVIEWS, SHARES, SETTINGS = "push tokens", "previews", "media shares", "conversation settings"
+TOKENS, PENDING_EFFECTS, SHARES, SETTINGS = (
+    "push tokens",
+    "previews",
+    "media shares",
+    "conversation settings",
+)
 REACTIONS = "reactions"
 """The kinds of repairs."""
 
@@ -287,7 +292,7 @@ def _compare_channel(state: StateReader, reference: Reference) -> Difference | N
     subject = f"channel from shard {source} to shard {destination}"
     if at.received > at.applied and not channel.count():
         detail = f"has received entry {at.received}, which its source has lost"
-        return Difference(PREVIEWS, Finding(DANGLING_REFERENCE, subject, detail), reference)
+        return Difference(PENDING_EFFECTS, Finding(DANGLING_REFERENCE, subject, detail), reference)
     if at.applied > channel.last and at.applied > outbox.first_number(state, source):
         detail = f"has applied entry {at.applied}, and will discard new entries up to that number"
         return Difference("", Finding(COUNTER_LAW, subject, detail), reference)

@@ -71,7 +71,7 @@ class StateCheck(Report):
         for row_key, row in self.state.scan(*keys.OWNED):
             yield
             kind = keys.kind_of_row(row_key)
-            if kind in (keys.RowKind.OUTBOX, keys.RowKind.INBOX, keys.RowKind.PREVIEW):
+            if kind in (keys.RowKind.OUTBOX, keys.RowKind.INBOX, keys.RowKind.PENDING_EFFECT):
                 continue
             if kind is keys.RowKind.MEDIA_LINK:
                 self._media.link(row_key, row)

@@ -21,13 +21,13 @@ from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.changes import recording, subscriptions
 from kvraft.machine.users.core import (
     effects,
+    fingerprints,
     group_rows,
-    incarnations,
     keys,
+    pending_effects,
     placement,
-    previews,
     row_kinds,
-    traces,
+    user_incarnations,
 )
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command
@@ -70,18 +70,18 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
         join_revision = int.from_bytes(space.get(keys.user_group_key(user_id, group_id)) or b"")
         yield from memberships.end_for_erased(space, user_id, group_id, join_revision)
         yield 0
-    for _, preview in previews.of_user(space.state, user_id):
-        if preview.joined:
-            yield from memberships.end_for_erased(space, user_id, preview.joined, preview.revision)
-        elif preview.keep_for_sender:
-            log = history_rows.direct(user_id, Message.FromString(preview.message).user_id)
-            removals.report(space, log, preview.revision, preview.message)
+    for _, pending in pending_effects.of_user(space.state, user_id):
+        if pending.joined:
+            yield from memberships.end_for_erased(space, user_id, pending.joined, pending.revision)
+        elif pending.keep_for_sender:
+            log = history_rows.direct(user_id, Message.FromString(pending.message).user_id)
+            removals.report(space, log, pending.revision, pending.message)
     for group_id, _ in list(departures.of_user(space.state, user_id)):
         memberships.forget_departure(space, user_id, group_id)
         yield 0
     yield from reactions.erase(space, user_id)
-    previews.remove_all(space, user_id)
-    incarnations.end(space, user_id)
+    pending_effects.remove_all(space, user_id)
+    user_incarnations.end(space, user_id)
     for _, erase in sorted(kind.on_erase for kind in row_kinds.of_users() if kind.on_erase):
         yield from erase(space, user_id)
     # Not across the queues: to pass over so many rows that were deleted just now is a long step by itself.
@@ -118,11 +118,11 @@ def _revoke(space: UserSpace, user_id: str, user: row_pb2.UserRow) -> bool:
 
 
 def _report(space: UserSpace, user_id: str, user: row_pb2.UserRow) -> Effect:
-    """Traces the user, whom the outbox may name after the rewrite. Returns the effect for cell 0."""
-    if not traces.is_enabled(space):
+    """Fingerprints the user, whom the outbox may name after the rewrite. Returns the effect for cell 0."""
+    if not fingerprints.is_enabled(space):
         return Effect(space, "erasure", True)
     erased = ErasedUser(digest=revocations.digest(user_id), create_ms=user.create_ms)
-    traces.add(space, erased.digest)
+    fingerprints.add(space, erased.digest)
     return Effect(space, "erased_user", erased)
 
 

@@ -27,14 +27,14 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import CellCommand, MoveRow, ShardCommand, StateRow
 from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse
 from kvraft.machine import features, shards
-from kvraft.machine.cells import directory, indexes, moves, residue
+from kvraft.machine.cells import directory, erasure_notices, indexes, moves
 from kvraft.machine.cells.move_digest import MoveDigest, body_hash
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users.core import calendar_time, rewrites
 from kvraft.machine.users.queues import bodies, sequences
 from kvraft.node.cells.host import Host, apply, read_map
-from kvraft.node.cells.replicator import Traces
+from kvraft.node.cells.replicator import Fingerprints
 from kvraft.node.erasures import cleanable_revision
 from kvraft.node.leader_clock import SKEW_MS_MAX
 from kvraft.storage.interfaces import StateReader
@@ -198,7 +198,7 @@ class _Copy:
         """Of the bodies that were sent. Those of localized entries cancel out of the digest."""
         self._clean_at = 0
         """The snapshot's revision, if it has nothing left of an erased user."""
-        self._traces = Traces(host, move.destination)
+        self._fingerprints = Fingerprints(host, move.destination)
 
     async def send_snapshot(self, view: StateReader) -> None:
         """Sends the rows as they were when the tracker began."""
@@ -285,15 +285,15 @@ class _Copy:
         with closing(await self._host.moment()) as view:
             await self._send(view, ((key, view.get(key)) for key in changed))
 
-    async def _send_traces(self) -> None:
+    async def _send_fingerprints(self) -> None:
         if self._level >= features.TARGETED_REWRITES:
-            await self._traces.send()
+            await self._fingerprints.send()
             self._seal.has_traces = True
 
     async def catch_up(self) -> None:
         """Sends the changes until few are left, and checks that the freeze can be short."""
         for _ in range(ROUNDS_MAX):
-            await self._send_traces()
+            await self._send_fingerprints()
             await self._send_changes()
             if len(self._tracker.changed) <= FREEZE_ROWS_MAX:
                 break
@@ -316,13 +316,13 @@ class _Copy:
         """Freezes the shards, sends the last changes and has the destination verify its copy."""
         host, seal, tracker = self._host, self._seal, self._tracker
         await apply(host, host.cell_id, _step(self._move, ShardCommand.STEP_FREEZE))
-        await self._send_traces()
+        await self._send_fingerprints()
         while tracker.changed:
             await self._send_changes()
         seal.revision, seal.clock_ms = read_memory(host.state)
         seal.lead_ms = calendar_time.read(host.state).lead_ms
         if self._clean_at > rewrites.latest(host.state)[0]:
-            seal.clean_notice_revision = residue.notice(host.state).revision
+            seal.clean_notice_revision = erasure_notices.notice(host.state).revision
         seal.rows += tracker.digest.rows
         seal.digest = (seal.digest + tracker.digest.total(self._body_hashes.__getitem__)) & MASK
         while True:

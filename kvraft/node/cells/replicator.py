@@ -11,11 +11,11 @@ from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
 from kvraft.internal.v1.row_pb2 import RevocationRow
 from kvraft.machine import keys as machine_keys
 from kvraft.machine import leases, shards
-from kvraft.machine.cells import copies, directory, earlier_keys, residue
+from kvraft.machine.cells import copies, directory, earlier_keys, erasure_notices
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import calendar_time, keys, traces
+from kvraft.machine.users.core import calendar_time, fingerprints, keys
 from kvraft.machine.users.queues import outcomes
 from kvraft.node.cells.host import Host, apply
 from kvraft.storage.interfaces import StateReader
@@ -53,7 +53,7 @@ class Replicator:
         shard_map, auth_version = directory.read(state), copies.auth_version(state)
         if auth_version != self._auth_version:
             commands.append(auth_copy(state))
-        if (notice := residue.notice(state)).revision != self._notice_revision:
+        if (notice := erasure_notices.notice(state)).revision != self._notice_revision:
             commands.append(CellCommand(copy_erasure_notice=notice))
         if shard_map.version != self._version:
             commands.append(CellCommand(copy_map=shard_map))
@@ -121,8 +121,8 @@ def _corrected(state: StateReader, row: bytes) -> bytes:
     return revocations.corrected(state, RevocationRow.FromString(row)).SerializeToString(deterministic=True)
 
 
-class Traces:
-    """Sends this cell's traces to the destination of a move."""
+class Fingerprints:
+    """Sends this cell's fingerprints to the destination of a move."""
 
     def __init__(self, host: Host, cell_id: int) -> None:
         self._host = host
@@ -133,7 +133,7 @@ class Traces:
         """Sends the rows that have changed since the last call. Raises RequestError."""
         state = self._host.state
         current = [
-            *traces.rows(state, read_memory(state)[1]),
+            *fingerprints.rows(state, read_memory(state)[1]),
             *state.scan(outcomes.START, outcomes.START + b"\0"),
         ]
         rows = [row for row in current if self._sent.get(row[0]) != row[1]]

@@ -12,7 +12,7 @@ from kvraft.api.errors import RequestError
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import shards
 from kvraft.machine.protowire import Writer
-from kvraft.machine.users.core import incarnations, outbox
+from kvraft.machine.users.core import outbox, user_incarnations
 from kvraft.node.cells.host import RoutingHost
 from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.cells.parts import Part
@@ -47,7 +47,7 @@ class SenderRows:
         state, sender = self._node.state, shards.of_owner(part.sender_id)
         if not (self._host.serves_shard(sender) and outbox.is_empty(state, sender, part.shard)):
             return False
-        writer, key = Writer(), incarnations.key(part.sender_id)
+        writer, key = Writer(), user_incarnations.key(part.sender_id)
         writer.integer(Command.FOREIGN_REVISION_FIELD_NUMBER, self._node.revision)
         if (row := state.get(key)) is not None:
             writer.fields(Command(foreign_rows=[{"key": key, "value": row}]).SerializeToString())

@@ -1,8 +1,8 @@
 """Delivers the outbox entries that a client is waiting for, without waiting for the `courier`.
 
 The node that accepted the request reads them from the source's outbox and proposes them in the destination,
-which applies them or shows them as previews (`kvraft.machine.cells.inbox`). The courier still sends and
-confirms every entry, so a failure here only delays them.
+which applies them or shows them as pending effects (`kvraft.machine.cells.inbox`). The courier still sends
+and confirms every entry, so a failure here only delays them.
 """
 
 from __future__ import annotations

@@ -60,7 +60,7 @@ from kvraft.node.deliveries.events import (
     Delivered,
 )
 from kvraft.node.refusals import request_error
-from kvraft.node.sharing import Share
+from kvraft.node.sharing import ConnectionLimit
 from kvraft.v1 import message_pb2
 
 NODE_ATTACHMENTS_MAX = 100_000
@@ -107,8 +107,8 @@ class DeliveryHub:
         "_stalled",
         "_streams",
         "_under_way",
+        "limit",
         "reaction_devices",
-        "share",
     )
 
     def __init__(self, replica: Proposer) -> None:
@@ -129,7 +129,7 @@ class DeliveryHub:
         self._is_shut = False
         self.reaction_devices: dict[str, list[tuple[str, str]]] = {}
         """By user, the attached devices that have asked for `reacted` events."""
-        self.share = Share(NODE_ATTACHMENTS_MAX)
+        self.limit = ConnectionLimit(NODE_ATTACHMENTS_MAX)
         """Of attached devices."""
 
     @property
@@ -269,7 +269,7 @@ class DeliveryHub:
         earlier = self._by_device.get(device)
         if earlier is not None:
             self._end(earlier, Reason.SESSION_SUPERSEDED, _ATTACHED_AGAIN, failed=True)
-        self.share.add(stream.connection)
+        self.limit.add(stream.connection)
         row = queues.find(self._replica.state, *device)
         device_revision = self._registered(device)
         attachment = Attachment(self._replica, stream, order, row)
@@ -385,8 +385,8 @@ class DeliveryHub:
                 "the epoch does not match the device's session, which ended or was taken over; open a new "
                 "session",
             )
-        if device not in self._by_device and not self.share.has_room(stream.connection):
-            message = self.share.refusal(stream.connection, "attached devices")
+        if device not in self._by_device and not self.limit.has_room(stream.connection):
+            message = self.limit.refusal(stream.connection, "attached devices")
             return Closed(attachment_id, Reason.OVERLOADED, message)
         return None
 
@@ -419,7 +419,7 @@ class DeliveryHub:
             self.reaction_devices[device[0]].remove(device)
             if not self.reaction_devices[device[0]]:
                 del self.reaction_devices[device[0]]
-        self.share.give_back(stream.connection)
+        self.limit.give_back(stream.connection)
         stream.forget(attachment)
         if attachment.delayed:
             self._delays = [delay for delay in self._delays if delay[2] is not attachment]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from kvraft.api import errors
-from kvraft.node.sharing import CONNECTION, Share
+from kvraft.node.sharing import CONNECTION, ConnectionLimit
 
 WAITERS_MAX = 30_000
 
@@ -13,12 +13,12 @@ WAITERS_MAX = 30_000
 class QueueWaiters:
     """The waiters of one node, by (user, device)."""
 
-    __slots__ = ("_waiters", "share")
+    __slots__ = ("_waiters", "limit")
 
     def __init__(self) -> None:
         self._waiters: dict[tuple[str, str], dict[Callable[[], None], str]] = {}
         """And the connection of each."""
-        self.share = Share(WAITERS_MAX)
+        self.limit = ConnectionLimit(WAITERS_MAX)
 
     def __bool__(self) -> bool:
         """Returns whether anybody waits."""
@@ -27,14 +27,14 @@ class QueueWaiters:
     def add(self, device: tuple[str, str], on_change: Callable[[], None]) -> None:
         """Calls `on_change` whenever the queue changed, until it is removed. Raises RequestError."""
         connection = CONNECTION.get()
-        if not self.share.take(connection):
-            raise errors.overloaded(self.share.refusal(connection, "calls waiting for messages"))
+        if not self.limit.take(connection):
+            raise errors.overloaded(self.limit.refusal(connection, "calls waiting for messages"))
         self._waiters.setdefault(device, {})[on_change] = connection
 
     def remove(self, device: tuple[str, str], on_change: Callable[[], None]) -> None:
         """Ends what `add` began."""
         waiters = self._waiters[device]
-        self.share.give_back(waiters.pop(on_change))
+        self.limit.give_back(waiters.pop(on_change))
         if not waiters:
             del self._waiters[device]
 

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 from kvraft.api import errors
 from kvraft.machine.users.core.space import Touched
-from kvraft.node.sharing import CONNECTION, Share
+from kvraft.node.sharing import CONNECTION, ConnectionLimit
 
 NODE_USERS_MAX = 500_000
 """Maximum watched users per node, summed over all subscriptions."""
@@ -43,12 +43,12 @@ class Subscription:
 class PresenceSubscriptions:
     """All subscriptions of a node, by watched user."""
 
-    __slots__ = ("_by_user", "_by_viewer", "share")
+    __slots__ = ("_by_user", "_by_viewer", "limit")
 
     def __init__(self) -> None:
         self._by_user: dict[str, dict[Subscription, None]] = {}
         self._by_viewer = Counter[str]()
-        self.share = Share(NODE_USERS_MAX)
+        self.limit = ConnectionLimit(NODE_USERS_MAX)
 
     @contextmanager
     def subscribe(
@@ -58,8 +58,8 @@ class PresenceSubscriptions:
         connection, count = CONNECTION.get(), len(user_ids)
         if self._by_viewer[viewer_id] + count > VIEWER_USERS_MAX:
             raise errors.overloaded(f"a viewer may watch at most {VIEWER_USERS_MAX:,} users on one node")
-        if not self.share.take(connection, count):
-            raise errors.overloaded(self.share.refusal(connection, "users in presence subscriptions"))
+        if not self.limit.take(connection, count):
+            raise errors.overloaded(self.limit.refusal(connection, "users in presence subscriptions"))
         self._by_viewer[viewer_id] += count
         subscription = Subscription(on_change)
         for user_id in user_ids:
@@ -74,7 +74,7 @@ class PresenceSubscriptions:
             self._by_viewer[viewer_id] -= count
             if not self._by_viewer[viewer_id]:
                 del self._by_viewer[viewer_id]
-            self.share.give_back(connection, count)
+            self.limit.give_back(connection, count)
 
     def publish(self, touched: Touched) -> None:
         """Marks the users whose sessions or visibility an applied entry changed."""

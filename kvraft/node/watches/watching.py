@@ -24,7 +24,7 @@ from enum import Enum, auto
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import NODE_WATCHES_MAX, STREAM_WATCHES_MAX
 from kvraft.api.reasons import Reason
-from kvraft.node.sharing import CONNECTION, Share
+from kvraft.node.sharing import CONNECTION, ConnectionLimit
 from kvraft.node.watches.presence import PresenceSubscriptions
 from kvraft.node.watches.watched_keys import RowRange, WatchedKeys
 from kvraft.storage.interfaces import Change, HistoryCompactedError, StateStore
@@ -136,7 +136,7 @@ class WatchHub:
         """`state`, whose history has begun, is at `revision`."""
         self._state = state
         self.revision = revision
-        self.share = Share(NODE_WATCHES_MAX)
+        self.limit = ConnectionLimit(NODE_WATCHES_MAX)
         """Of ranges that are watched."""
         self.presence = PresenceSubscriptions()
         self.revocations = 0
@@ -160,7 +160,7 @@ class WatchHub:
     @property
     def is_used(self) -> bool:
         """Whether any client watches keys, sessions or presence."""
-        return self.share.taken > 0 or self.presence.share.taken > 0
+        return self.limit.taken > 0 or self.presence.limit.taken > 0
 
     @property
     def lags(self) -> bool:
@@ -235,9 +235,9 @@ class WatchHub:
         elif len(stream.watches) >= STREAM_WATCHES_MAX:
             refused = Reason.TOO_MANY_WATCHES
             message = f"a stream has at most {STREAM_WATCHES_MAX:,} watches; open another one"
-        elif not self.share.take(stream.connection, len(order.ranges)):
+        elif not self.limit.take(stream.connection, len(order.ranges)):
             refused = Reason.TOO_MANY_WATCHES
-            message = f"{self.share.refusal(stream.connection, 'watches')}; use another node"
+            message = f"{self.limit.refusal(stream.connection, 'watches')}; use another node"
         if refused is not None:
             stream.refuse(order.watch_id, refused, message, oldest_revision=oldest_revision)
             return
@@ -250,7 +250,7 @@ class WatchHub:
         resume_revision = self._resume_revision(watch)
         self._leave(watch)
         del watch.stream.watches[watch.order.watch_id]
-        self.share.give_back(watch.stream.connection, len(watch.order.ranges))
+        self.limit.give_back(watch.stream.connection, len(watch.order.ranges))
         watch.stream.queue(
             Canceled(
                 watch_id=watch.order.watch_id,
@@ -274,7 +274,7 @@ class WatchHub:
     def close(self, stream: WatchStream) -> None:
         for watch in stream.watches.values():
             self._leave(watch)
-            self.share.give_back(stream.connection, len(watch.order.ranges))
+            self.limit.give_back(stream.connection, len(watch.order.ranges))
         stream.watches.clear()
         self._streams.pop(stream, None)
 

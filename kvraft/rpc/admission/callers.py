@@ -1,4 +1,4 @@
-"""What a caller shows, and the judgement on them (`kvraft.rpc.auth.authority` makes it)."""
+"""A caller's credentials, and the permissions that `kvraft.rpc.auth.authority` derives from them."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ class Credentials(NamedTuple):
     """Whether the token looks as if an issuer had signed it (RFC 7519)."""
 
 
-class Judgement(Protocol):
-    """What somebody may do."""
+class Permissions(Protocol):
+    """What a caller may do."""
 
     @property
     def caller(self) -> Caller:
@@ -62,7 +62,7 @@ class Judgement(Protocol):
 
 
 class Member(Protocol):
-    """The judgement on an end user."""
+    """The permissions of an end user."""
 
     def check_member(self, group_id: str) -> None:
         """Raises RequestError unless this cell serves the group and the user is a member."""
@@ -74,7 +74,7 @@ class Member(Protocol):
 
 
 class Refused:
-    """The judgement on a caller who is nobody."""
+    """The result of a failed authentication, which permits nothing."""
 
     __slots__ = ("cause", "issuer", "may_be_new", "reason")
 

@@ -19,9 +19,9 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.caller import NOBODY
-from kvraft.node.sharing import CALLER, CONNECTION, Share
+from kvraft.node.sharing import CALLER, CONNECTION, ConnectionLimit
 from kvraft.rpc.admission import connections
-from kvraft.rpc.admission.callers import Credentials, Judgement, LatestCredentials, Refused
+from kvraft.rpc.admission.callers import Credentials, LatestCredentials, Permissions, Refused
 from kvraft.rpc.core.context import CallerContext
 from kvraft.rpc.core.meters import Meters
 from kvraft.storage.interfaces import StateReader
@@ -52,7 +52,7 @@ class Calls:
         "full",
         "level",
         "meters",
-        "shut",
+        "node_refusal",
         "state",
         "streams",
         "under_way",
@@ -60,12 +60,12 @@ class Calls:
 
     def __init__(
         self,
-        shut: Callable[[], RequestError | None] = lambda: None,
+        node_refusal: Callable[[], RequestError | None] = lambda: None,
         level: Callable[[], int] = lambda: 0,
         *,
         end_connection: Callable[[str], object] = connections.end,
     ) -> None:
-        self.shut = shut
+        self.node_refusal = node_refusal
         """Returns the error for all operations except those about the node, if there is one."""
         self.level = level
         """The feature level of the cluster, or 0 until the node knows it."""
@@ -75,8 +75,8 @@ class Calls:
         self.streams: set[Call] = set()
         """The long-lived calls: streams and waiting pulls."""
         self._end_connection = end_connection
-        self.under_way = Share(CALLS_MAX)
-        self.answer_bytes = Share(ANSWER_BYTES_MAX)
+        self.under_way = ConnectionLimit(CALLS_MAX)
+        self.answer_bytes = ConnectionLimit(ANSWER_BYTES_MAX)
         self.full: set[str] = set()
         """Connections that have exceeded their limit of unread bytes. Their calls are refused until they read
         a response."""
@@ -108,14 +108,14 @@ class Calls:
         is_full = connection in self.full or not self.answer_bytes.has_room(connection)
         return not is_full and self.under_way.take(connection, count)
 
-    def waits(self, call: Call) -> None:
+    def start_read_timeout(self, call: Call) -> None:
         """Starts the read timeout of a call that has unread responses."""
         loop = asyncio.get_running_loop()
         self._unread_since_s[call] = loop.time()
         if self._timer is None:
             self._timer = loop.call_later(PATIENCE_S, self._close_stalled)
 
-    def waits_no_more(self, call: Call) -> None:
+    def stop_read_timeout(self, call: Call) -> None:
         """Stops the read timeout of a call."""
         self._unread_since_s.pop(call, None)
 
@@ -155,14 +155,14 @@ class Call:
         "in_flight",
         "is_end_user",
         "is_stream",
-        "judgement",
         "lapse",
         "last_tag",
         "latest",
         "level",
         "meters",
+        "node_refusal",
+        "permissions",
         "recheck",
-        "shut",
         "task",
     )
 
@@ -170,13 +170,13 @@ class Call:
         self._calls = calls
         self._held_bytes = 0
         self.connection = connection
-        self.shut = calls.shut
+        self.node_refusal = calls.node_refusal
         self.level = calls.level
         self.meters = calls.meters
         self.task: asyncio.Task[Any] | None = None
         """The task that serves it, until it ends."""
         self.credentials: Credentials | None = None
-        self.judgement: Judgement | None = None
+        self.permissions: Permissions | None = None
         """The caller's permissions; None if auth is disabled."""
         self.ended_by: RequestError | None = None
         """The error with which this node has ended it."""
@@ -204,7 +204,7 @@ class Call:
     def is_lapsed_at(self, validity: tuple[int, int]) -> bool:
         """Like `is_lapsed`, given the current `Authority.validity`."""
         version, now_ms = validity
-        has_expired = self.judgement is not None and 0 < self.judgement.expire_ms <= now_ms
+        has_expired = self.permissions is not None and 0 < self.permissions.expire_ms <= now_ms
         return (has_expired or self.checked_version != version or self.lapse is not None) and self.is_lapsed()
 
     def verify(self) -> None:
@@ -252,7 +252,7 @@ class Call:
                 self._calls.full.add(self.connection)
             return False
         if not self._held_bytes:
-            self._calls.waits(self)
+            self._calls.start_read_timeout(self)
         self._held_bytes += size_bytes
         return True
 
@@ -261,9 +261,9 @@ class Call:
         if size_bytes > SMALL_ANSWER_BYTES:
             self._uncharge(size_bytes)
             # The client is reading, so its timeout restarts.
-            self._calls.waits_no_more(self)
+            self._calls.stop_read_timeout(self)
             if self._held_bytes:
-                self._calls.waits(self)
+                self._calls.start_read_timeout(self)
 
     def end(self, _: Any) -> None:
         """Releases everything, once gRPC has finished the call."""
@@ -272,7 +272,7 @@ class Call:
         self._calls.under_way.give_back(self.connection)
         if self._held_bytes:
             self._uncharge(self._held_bytes)
-            self._calls.waits_no_more(self)
+            self._calls.stop_read_timeout(self)
 
     def _uncharge(self, size_bytes: int) -> None:
         self._calls.answer_bytes.give_back(self.connection, size_bytes)

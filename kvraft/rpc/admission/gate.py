@@ -48,7 +48,7 @@ Decode = Callable[[bytes], Any]
 Encode = Callable[[Any], bytes]
 Behavior = Callable[[Any, Context], Any]
 UnaryBehavior = Callable[[Any, UnaryContext], Any]
-Judge = Callable[[Call, Operation], Awaitable[None]]
+Authenticate = Callable[[Call, Operation], Awaitable[None]]
 Audit = Callable[[Operation, Message], Awaitable[None]]
 Relay = Callable[[str, bytes, Context], Awaitable[None]]
 
@@ -85,10 +85,10 @@ def admit(operation: Operation, request: Message, call: Call, count: int = 1) ->
     once; the puts or deletes of a batch pass together, with their `count`. Raises RequestError."""
     call.meters.operations[operation.name] += count
     _authorize(operation, request, call)
-    if call.judgement is not None and call.judgement.pace is not None and operation.is_limited:
-        call.judgement.pace.take(count)
+    if call.permissions is not None and call.permissions.pace is not None and operation.is_limited:
+        call.permissions.pace.take(count)
     if call.is_end_user and operation.stores:
-        cast(Member, call.judgement).charge(operation, request)
+        cast(Member, call.permissions).charge(operation, request)
     if operation.access == operation_pb2.ACCESS_NODE:
         raise RequestError(
             Reason.INVALID_ARGUMENT, "is an internal command that clients cannot send", field=""
@@ -102,14 +102,14 @@ def admit_part(part: Message) -> None:
 
 
 def _authorize(operation: Operation, request: Message | None, call: Call) -> None:
-    if call.judgement is not None and operation is not _GRPC_OPERATION:
+    if call.permissions is not None and operation is not _GRPC_OPERATION:
         try:
-            call.judgement.check(operation, request)
+            call.permissions.check(operation, request)
         except RequestError as refusal:
             if not (_is_probe(request) and refusal.reason in _EXPECTED_BY_PROBES):
                 _log_refusal(call, operation, refusal)
             raise
-    refused = None if operation.resource == operation_pb2.RESOURCE_NODE else call.shut()
+    refused = None if operation.resource == operation_pb2.RESOURCE_NODE else call.node_refusal()
     if refused is not None and operation.name != "RejoinCell":  # every cell may be waiting to rejoin
         raise refused
     if operation.since and operation.since > (level := call.level()):
@@ -118,9 +118,9 @@ def _authorize(operation: Operation, request: Message | None, call: Call) -> Non
 
 def _log_refusal(call: Call, operation: Operation, refusal: RequestError) -> None:
     """Logs a denied operation, without the ID of an end user."""
-    if isinstance(call.judgement, Refused) and call.judgement.cause:
+    if isinstance(call.permissions, Refused) and call.permissions.cause:
         # The cause is part of the event, so that the log's rate limit applies to each cause separately.
-        event = f"refused: {call.judgement.cause}"
+        event = f"refused: {call.permissions.cause}"
     else:
         event = "refused"
     principal = "an end user" if call.is_end_user else call.caller.name
@@ -133,12 +133,12 @@ def _is_probe(request: Message | None) -> bool:
 
 def _is_unprivileged_probe(operation: Operation, request: Message, call: Call) -> bool:
     """Returns whether an authenticated caller reads `LEADER_PROBE_KEY` without permission to see it."""
-    if call.judgement is None or not _is_probe(request):
+    if call.permissions is None or not _is_probe(request):
         return False
     try:
-        call.judgement.check(operation, request)
+        call.permissions.check(operation, request)
     except RequestError as refusal:
-        return refusal.reason is Reason.FORBIDDEN and call.shut() is None
+        return refusal.reason is Reason.FORBIDDEN and call.node_refusal() is None
     return False
 
 
@@ -156,17 +156,17 @@ class Gate(grpc.GenericRpcHandler):
         self,
         server: Server,
         *,
-        shut: Callable[[], RequestError | None] = lambda: None,
+        node_refusal: Callable[[], RequestError | None] = lambda: None,
         level: Callable[[], int] = lambda: levels.OWN.level_max,
-        judge: Judge = _no_authentication,
+        authenticate: Authenticate = _no_authentication,
         audit: Audit = _no_audit,
         on_storage_error: Callable[[StorageError], None],
     ) -> None:
-        """`shut` returns the error for all operations except those about the node, if there is one. `level`
-        returns the feature level. `judge` authenticates a call. `audit` records an audited operation.
-        `on_storage_error` stops the node."""
-        self.calls = Calls(shut, level)
-        self._authenticate = judge
+        """`node_refusal` returns the error for all operations except those about the node, if there is one.
+        `level` returns the feature level. `audit` records an audited operation. `on_storage_error` stops the
+        node."""
+        self.calls = Calls(node_refusal, level)
+        self._authenticate = authenticate
         self._audit = audit
         self._on_storage_error = on_storage_error
         self.names: list[str] = []
@@ -341,7 +341,7 @@ class Gate(grpc.GenericRpcHandler):
 
         meter = self.calls.meters.calls[name]
 
-        async def letting_go(requests: Any, context: Context) -> Any:
+        async def serve_with_status(requests: Any, context: Context) -> Any:
             running = meter.begin(partial(parents_in, context) if is_timed else None)
             outcome = GIVEN_UP
             try:
@@ -369,7 +369,7 @@ class Gate(grpc.GenericRpcHandler):
             finally:
                 meter.end(outcome, running)
 
-        return letting_go
+        return serve_with_status
 
 
 class _VerifiedRequests:

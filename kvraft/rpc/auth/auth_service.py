@@ -26,23 +26,23 @@ class AuthServicer:
         self._authority = authority
 
     async def WhoAmI(self, request: auth_pb2.WhoAmIRequest, context: Context) -> auth_pb2.WhoAmIResponse:
-        judgement = self._authority.rights_of(credentials_of(context))
+        permissions = self._authority.rights_of(credentials_of(context))
         response = auth_pb2.WhoAmIResponse(
             header=self._headers.at(self._node.revision),
             enabled=self._authority.is_enabled,
-            principal=judgement.caller.name,
+            principal=permissions.caller.name,
             can=not self._authority.is_enabled,
         )
-        if isinstance(judgement, EndUser):
-            response.user_id = judgement.user_id
-        if isinstance(judgement, Rights):
-            response.roles.extend(judgement.roles)
-            response.grants.extend(judgement.grants)
+        if isinstance(permissions, EndUser):
+            response.user_id = permissions.user_id
+        if isinstance(permissions, Rights):
+            response.roles.extend(permissions.roles)
+            response.grants.extend(permissions.grants)
         if request.HasField("can") and self._authority.is_enabled:
             resolve_placeholder(request.can)
-            response.can = isinstance(judgement, Rights) and judgement.includes(request.can)
-        if judgement.expire_ms:
-            response.expire_time.FromMilliseconds(judgement.expire_ms)
+            response.can = isinstance(permissions, Rights) and permissions.includes(request.can)
+        if permissions.expire_ms:
+            response.expire_time.FromMilliseconds(permissions.expire_ms)
         return response
 
     async def GetAuth(self, _request: auth_pb2.GetAuthRequest, _context: Context) -> auth_pb2.GetAuthResponse:

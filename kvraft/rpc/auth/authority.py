@@ -32,8 +32,8 @@ from kvraft.node.serving import Serving
 from kvraft.rpc.admission.callers import (
     EXPIRED,
     Credentials,
-    Judgement,
     LatestCredentials,
+    Permissions,
     Refused,
     credentials_of,
     header_of,
@@ -61,7 +61,7 @@ _THROTTLED = Refused(Reason.RATE_LIMITED, "too many requests with this invalid o
 
 
 class Authority:
-    """Judges the callers of one node."""
+    """Authenticates the callers of one node."""
 
     def __init__(self, node: Serving, *, is_required: bool = False, expects_auth: bool = False) -> None:
         """`is_required`: the setting `require_auth`."""
@@ -96,7 +96,7 @@ class Authority:
         """Whether the state has come to where the cluster was when this node started."""
         self._refresh()
 
-    async def judge(self, call: Call, operation: Operation) -> None:
+    async def authenticate(self, call: Call, operation: Operation) -> None:
         """Authenticates a new call. Raises RequestError if this node cannot decide now."""
         if not self.is_current and operation.resource != operation_pb2.RESOURCE_NODE:
             await self._catch_up()
@@ -104,8 +104,8 @@ class Authority:
         if self.is_enabled:
             assert call.context is not None
             call.credentials = credentials_of(call.context)
-            call.judgement = await self._authenticate(call.credentials)
-            if isinstance(call.judgement, Refused):
+            call.permissions = await self._authenticate(call.credentials)
+            if isinstance(call.permissions, Refused):
                 return
         elif self.is_required and not self._is_exempt(call, operation):
             raise RequestError.of(Reason.AUTH_DISABLED)
@@ -119,8 +119,8 @@ class Authority:
         rights = self._rights_of(credentials_of(call.context))
         return isinstance(rights, Rights) and rights.includes(_ADMINISTER_AUTH)
 
-    def judge_now(self, call: Call) -> bool:
-        """Authenticates a new call without waiting. Returns False if `judge` must decide, or refuse."""
+    def authenticate_now(self, call: Call) -> bool:
+        """Authenticates a new call without waiting. Returns False if `authenticate` must decide."""
         if not self.is_current:
             return False
         self._refresh()
@@ -129,8 +129,8 @@ class Authority:
             call.credentials = credentials_of(call.context)
             if self._is_throttled(call.credentials):
                 return False
-            call.judgement = self._rights_of(call.credentials)
-            if isinstance(call.judgement, Refused):
+            call.permissions = self._rights_of(call.credentials)
+            if isinstance(call.permissions, Refused):
                 return False
         elif self.is_required:
             return False
@@ -138,16 +138,16 @@ class Authority:
         return True
 
     def _begin(self, call: Call) -> None:
-        if call.credentials is not None and call.judgement is not None:
+        if call.credentials is not None and call.permissions is not None:
             call.is_end_user = call.credentials.is_signed
-            self._note_latest(call, call.credentials, call.judgement.caller.name)
+            self._note_latest(call, call.credentials, call.permissions.caller.name)
         call.recheck = self._recheck
         self._accept(call)
 
     def _accept(self, call: Call) -> None:
         call.checked_revision, call.checked_version = self._node.revision, self._version()
-        if call.judgement is not None:
-            call.caller = call.judgement.caller
+        if call.permissions is not None:
+            call.caller = call.permissions.caller
         elif self._node.feature_level >= features.DURABLE_REVOCATION:
             call.caller = self._anonymous
 
@@ -170,26 +170,26 @@ class Authority:
             self._failures.clear()
         return bool(self._failures) and self._failures[hash(credentials.token)] >= FAILURES_MAX
 
-    async def _authenticate(self, credentials: Credentials) -> Judgement:
+    async def _authenticate(self, credentials: Credentials) -> Permissions:
         if self._is_throttled(credentials):
             return _THROTTLED
-        judgement = self._rights_of(credentials)
-        if isinstance(judgement, Refused) and judgement.may_be_new:
-            judgement = await self._latest_rights_of(credentials)
-        if isinstance(judgement, Refused) and judgement.issuer:
-            is_conclusive = await self.refresher.demand(judgement.issuer)
-            judgement = await self._latest_rights_of(credentials)
-            if isinstance(judgement, Refused) and judgement.issuer and not is_conclusive:
+        permissions = self._rights_of(credentials)
+        if isinstance(permissions, Refused) and permissions.may_be_new:
+            permissions = await self._latest_rights_of(credentials)
+        if isinstance(permissions, Refused) and permissions.issuer:
+            is_conclusive = await self.refresher.demand(permissions.issuer)
+            permissions = await self._latest_rights_of(credentials)
+            if isinstance(permissions, Refused) and permissions.issuer and not is_conclusive:
                 return _JWKS_UNAVAILABLE
         if (
             credentials.is_signed
-            and isinstance(judgement, Refused)
-            and judgement.reason is Reason.CREDENTIALS_INVALID
+            and isinstance(permissions, Refused)
+            and permissions.reason is Reason.CREDENTIALS_INVALID
         ):
             self._failures[hash(credentials.token)] += 1
-        return judgement
+        return permissions
 
-    async def _latest_rights_of(self, credentials: Credentials) -> Judgement:
+    async def _latest_rights_of(self, credentials: Credentials) -> Permissions:
         await self._node.fresh()
         await self._node.cells.refresh_auth()
         return self.rights_of(credentials)
@@ -212,12 +212,12 @@ class Authority:
         if call.is_stream:
             call.latest = latest
 
-    def rights_of(self, credentials: Credentials) -> Judgement:
-        """Returns what somebody may do who shows these, whether rights count or not."""
+    def rights_of(self, credentials: Credentials) -> Permissions:
+        """Returns the permissions of these credentials, even if auth is disabled."""
         self._refresh()
         return self._rights_of(credentials)
 
-    def _rights_of(self, credentials: Credentials, before: Judgement | None = None) -> Judgement:
+    def _rights_of(self, credentials: Credentials, before: Permissions | None = None) -> Permissions:
         if credentials.is_signed:
             if self._jwts is None:
                 from kvraft.rpc.auth.jwt_cache import JwtCache
@@ -233,12 +233,12 @@ class Authority:
             known = self._known[credentials] = found
         return Refused(Reason.CREDENTIALS_INVALID, EXPIRED) if self._has_expired(known) else known
 
-    def _has_expired(self, judgement: Judgement) -> bool:
-        return 0 < judgement.expire_ms <= self.clock.expiry_time_ms()
+    def _has_expired(self, permissions: Permissions) -> bool:
+        return 0 < permissions.expire_ms <= self.clock.expiry_time_ms()
 
     def _recheck(self, call: Call) -> Refused | None:
         """Returns why a call may not continue. Reads the state only if it changed since the last check."""
-        before = call.judgement
+        before = call.permissions
         if call.checked_revision == self._node.revision and (before is None or not self._has_expired(before)):
             return None
         self._refresh()
@@ -251,17 +251,17 @@ class Authority:
                 return current
             if before is None or current.allows != before.allows:
                 return _CHANGED
-            call.judgement = current
+            call.permissions = current
         elif before is not None:
             return _CHANGED
         self._accept(call)
         return None
 
-    def _current(self, call: Call) -> Judgement:
+    def _current(self, call: Call) -> Permissions:
         """Authenticates an open call again, with its client's newer token if its own has become invalid."""
         if call.credentials is None:  # it began while auth was disabled
             return _CHANGED if call.context is None else self._rights_of(credentials_of(call.context))
-        current, latest = self._rights_of(call.credentials, call.judgement), call.latest
+        current, latest = self._rights_of(call.credentials, call.permissions), call.latest
         if isinstance(current, Refused) and latest and (latest.has_client_id or current.cause == EXPIRED):
             call.credentials = latest.credentials
             return self._rights_of(latest.credentials)
@@ -286,7 +286,7 @@ class Authority:
         )
         affected, other_users = [], []
         for call in calls:
-            who = call.judgement
+            who = call.permissions
             if call.lapse is not None or (who is not None and 0 < who.expire_ms <= now_ms):
                 affected.append(call)
             elif isinstance(who, EndUser) and self.is_enabled:

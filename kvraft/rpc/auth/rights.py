@@ -1,7 +1,7 @@
 """What one caller may do: the grants of their roles, against the rows of the table of operations.
 
 A row names the fields of a request that say whose data it is about, and who does it (`request_fields`). So a
-new operation is judged by its row, and no list of operations is kept here.
+new operation is authorized by its row, and no list of operations is kept here.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ class ListBuilder:
         self._pending = command_pb2.CommandList()
         """Commands that follow those in `_writer`."""
         self._has_pending = False
-        self._checks_permissions = CALL.get().judgement is not None
+        self._checks_permissions = CALL.get().permissions is not None
         self.puts = self.sends = 0
         """How many have yet to be admitted."""
         self.work = 0

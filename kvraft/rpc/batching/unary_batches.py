@@ -59,12 +59,12 @@ class UnaryBatches:
         self._reads = BatchedReads(node, headers)
         self._writes = BatchedWrites(node, headers)
 
-    def handlers(self, service: ServiceDescriptor, room: object) -> Mapping[str, UnaryHandler]:
-        """Returns the handlers of a service's batched RPCs, by path. `room` is as in `registry`."""
+    def handlers(self, service: ServiceDescriptor, servicer: object) -> Mapping[str, UnaryHandler]:
+        """Returns the handlers of a service's batched RPCs, by path. `servicer` is as in `registry`."""
         return {
             f"/{service.full_name}/{method.name}": partial(self._serve, route)
             for method in service.methods
-            if (route := self._route(method, has_handler=hasattr(room, method.name))) is not None
+            if (route := self._route(method, has_handler=hasattr(servicer, method.name))) is not None
         }
 
     def _route(self, method: MethodDescriptor, *, has_handler: bool) -> _Route | None:
@@ -112,6 +112,6 @@ class UnaryBatches:
 
     def _is_authenticated(self, call: Call) -> bool:
         try:
-            return self._authority.judge_now(call)
+            return self._authority.authenticate_now(call)
         except Exception:  # noqa: BLE001 - the ordinary handler meets it again, and reports it
             return False

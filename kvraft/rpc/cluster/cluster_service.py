@@ -229,6 +229,6 @@ def _load(node: Serving, meters: Meters) -> cluster_pb2.Load:
         calls_open=sum(meter.under_way for meter in meters.calls.values()),
         command_counts=node.command_seconds.counts,
         command_seconds_max=node.command_seconds.bounds,
-        receivers=node.deliveries.share.taken,
-        watches=node.watches.share.taken,
+        receivers=node.deliveries.limit.taken,
+        watches=node.watches.limit.taken,
     )

@@ -62,9 +62,9 @@ class DeviceCall(Call):
     async def authenticate(self, user_id: str, device_id: str) -> tuple[str, str]:
         """Verifies the token, and its permission to open the device's session. Returns the user and device,
         which default to the token's. Raises RequestError."""
-        await self._host.authority.judge(self, _CONNECT)
-        if isinstance(self.judgement, EndUser):
-            user_id = user_id or self.judgement.user_id
+        await self._host.authority.authenticate(self, _CONNECT)
+        if isinstance(self.permissions, EndUser):
+            user_id = user_id or self.permissions.user_id
         request = session_pb2.OpenSessionRequest(user_id=user_id, device_id=device_id)
         gate.admit(_OPEN_SESSION, request, self)
         return request.user_id, request.device_id
@@ -79,7 +79,7 @@ class DeviceCall(Call):
             raise (other if error.reason is Reason.FORBIDDEN else error) from None
         if new.caller.name != self.caller.name:
             raise other
-        self.context, self.credentials, self.judgement = new.context, new.credentials, new.judgement
+        self.context, self.credentials, self.permissions = new.context, new.credentials, new.permissions
         self.caller = new.caller
         self.checked_revision, self.checked_version = new.checked_revision, new.checked_version
 

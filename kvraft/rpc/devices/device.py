@@ -286,7 +286,7 @@ class Device:
         return 0 if device is None else device.create_time.ToMilliseconds()
 
     def _expire_time(self) -> Timestamp | None:
-        expire_ms = 0 if self.call.judgement is None else self.call.judgement.expire_ms
+        expire_ms = 0 if self.call.permissions is None else self.call.permissions.expire_ms
         return Timestamp(seconds=expire_ms // 1_000, nanos=expire_ms % 1_000 * 10**6) if expire_ms else None
 
     def refresh(self, token: str) -> None:

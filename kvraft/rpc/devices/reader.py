@@ -52,7 +52,7 @@ class Reader(Device):
 
     def _is_token_expiring(self) -> bool:
         """The node that serves the stream may see the expiry before this one."""
-        expire_ms = 0 if self.call.judgement is None else self.call.judgement.expire_ms
+        expire_ms = 0 if self.call.permissions is None else self.call.permissions.expire_ms
         node = self.carrier.host.node
         return 0 < expire_ms <= calendar_time.at(node.state, node.time_ms()) + SKEW_MS_MAX
 

@@ -9,7 +9,7 @@ from typing import TypeVar
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine.users.core import previews
+from kvraft.machine.users.core import pending_effects
 from kvraft.machine.users.core.rows import find_user
 from kvraft.node.serving import Serving
 from kvraft.rpc.core.freshness import SHARD, check_served, until_fresh
@@ -18,7 +18,7 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import common_pb2
 
 T = TypeVar("T")
-_PREVIEW_POLL_S, _PREVIEW_POLLS_MAX = 0.1, 30
+_PENDING_POLL_S, _PENDING_POLLS_MAX = 0.1, 30
 
 
 class UserService:
@@ -36,13 +36,13 @@ class UserService:
         check_served(self._node)
         return self._node.state
 
-    async def _await_few_previews(self, user_id: str) -> None:
+    async def _await_few_pending(self, user_id: str) -> None:
         """Gives a backup some time to end, if it holds back so many of a user's effects that a read, which
         applies them all, would stall the node."""
-        for _ in range(_PREVIEW_POLLS_MAX):
-            if not previews.are_many(self._node.state, user_id):
+        for _ in range(_PENDING_POLLS_MAX):
+            if not pending_effects.are_many(self._node.state, user_id):
                 return
-            await asyncio.sleep(_PREVIEW_POLL_S)
+            await asyncio.sleep(_PENDING_POLL_S)
 
     async def _read(self, read: Callable[[StateReader], T]) -> T:
         """Runs a read of a fresh state that may need rows of other cells. It may run several times."""

@@ -22,7 +22,7 @@ _PHASES = {
 }
 
 
-class Seen(Protocol):
+class CellSample(Protocol):
     """A node at one moment."""
 
     @property
@@ -32,7 +32,7 @@ class Seen(Protocol):
     def cluster_name(self) -> str: ...
 
 
-def _if_sharded(read: Callable[[Node], Value | Labelled]) -> Callable[[Seen], Value | Labelled]:
+def _if_sharded(read: Callable[[Node], Value | Labelled]) -> Callable[[CellSample], Value | Labelled]:
     return lambda seen: read(seen.node) if seen.node.cells.is_sharded else {}
 
 
@@ -41,7 +41,7 @@ def _shards(node: Node) -> Value:
     return sum(status in shards.COMPLETE for status in table[:SHARDS])  # HOME and FEED follow
 
 
-def _map_version(seen: Seen) -> Labelled:
+def _map_version(seen: CellSample) -> Labelled:
     version = directory.read(seen.node.state).version
     return {(seen.cluster_name,): version} if version else {}
 

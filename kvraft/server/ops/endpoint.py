@@ -22,7 +22,7 @@ from kvraft.metrics import exposition
 from kvraft.metrics.http import HttpServer, Request, Response
 from kvraft.process.logs import LogLevel, set_log_level
 from kvraft.server.ops import debugging, readiness
-from kvraft.server.ops.metrics import METRICS, Seen, Subject
+from kvraft.server.ops.metrics import METRICS, NodeSample, Subject
 from kvraft.server.ops.pulse import Pulse
 
 T = TypeVar("T")
@@ -101,7 +101,7 @@ class OpsEndpoint:
             families = []
         else:
             families = await self._of_node(
-                lambda: exposition.read(METRICS, Seen(subject, subject.node.status()))
+                lambda: exposition.read(METRICS, NodeSample(subject, subject.node.status()))
             )
         body, content_type = exposition.encode(families, request.accept)
         return Response(body, content_type=content_type)

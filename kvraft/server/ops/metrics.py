@@ -63,7 +63,7 @@ class Subject:
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class NodeSample:
     """A node at one moment."""
 
     subject: Subject
@@ -80,19 +80,19 @@ class Seen:
         return self.subject.node
 
 
-def _of_leader(value_of: Callable[[Iterable[cluster_pb2.Member]], float]) -> Callable[[Seen], Labelled]:
+def _of_leader(value_of: Callable[[Iterable[cluster_pb2.Member]], float]) -> Callable[[NodeSample], Labelled]:
     """Reads something of all members together; only a leader knows it."""
     return lambda seen: {(): value_of(seen.status.members)} if seen.node.leads else {}
 
 
-def _members(value_of: Callable[[cluster_pb2.Member], float]) -> Callable[[Seen], Labelled]:
+def _members(value_of: Callable[[cluster_pb2.Member], float]) -> Callable[[NodeSample], Labelled]:
     """Reads something of every member; only a leader knows it."""
     return lambda seen: {
         (str(member.id),): value_of(member) for member in (seen.status.members if seen.node.leads else ())
     }
 
 
-def _calls_ended(seen: Seen) -> Labelled:
+def _calls_ended(seen: NodeSample) -> Labelled:
     return {
         (method, outcome): count
         for method, meter in seen.subject.calls.meters.calls.items()
@@ -100,36 +100,36 @@ def _calls_ended(seen: Seen) -> Labelled:
     }
 
 
-def _calls_open(seen: Seen) -> Labelled:
+def _calls_open(seen: NodeSample) -> Labelled:
     meters = seen.subject.calls.meters.calls.items()
     return {(method,): meter.under_way for method, meter in meters if meter.under_way or meter.ended}
 
 
-def _call_seconds(seen: Seen) -> Labelled:
+def _call_seconds(seen: NodeSample) -> Labelled:
     meters = seen.subject.calls.meters.calls.items()
     return {(method,): meter.seconds for method, meter in meters if any(meter.seconds.counts)}
 
 
-def _disk_free(seen: Seen) -> Value | Labelled:
+def _disk_free(seen: NodeSample) -> Value | Labelled:
     room = seen.node.replica.upkeep.room
     return {} if room is None else room.space.free_bytes
 
 
-def _token_expiry(seen: Seen) -> Value | Labelled:
+def _token_expiry(seen: NodeSample) -> Value | Labelled:
     expiry_ms = seen.subject.auth_alarms.next_expiry_ms()
     return {} if expiry_ms is None else expiry_ms / 1_000
 
 
-def _push_entries(seen: Seen) -> Value:
+def _push_entries(seen: NodeSample) -> Value:
     return sum(1 for _ in islice(push_feed.ready(seen.node.state), PUSH_ENTRIES_COUNTED_MAX))
 
 
-def _push_age(seen: Seen) -> Value:
+def _push_age(seen: NodeSample) -> Value:
     oldest = next(push_feed.ready(seen.node.state), None)
     return _seconds_since(seen, None if oldest is None else oldest[0])
 
 
-def _subscriptions(value_of: Callable[[backlog.Backlog, int], float]) -> Callable[[Seen], Labelled]:
+def _subscriptions(value_of: Callable[[backlog.Backlog, int], float]) -> Callable[[NodeSample], Labelled]:
     """Reads something of every subscription's backlog, given the replicated time."""
     return lambda seen: {
         (each.name,): value_of(backlog.of(backlog.first_rows(seen.node.state, each.id)), seen.node.time_ms())
@@ -137,22 +137,24 @@ def _subscriptions(value_of: Callable[[backlog.Backlog, int], float]) -> Callabl
     }
 
 
-def _seconds_since(seen: Seen, time_ms: int | None) -> Value:
+def _seconds_since(seen: NodeSample, time_ms: int | None) -> Value:
     """Returns the replicated time that has passed since then; 0 for a future time or none."""
     return 0 if time_ms is None else max(0, seen.node.time_ms() - time_ms) / 1000
 
 
-def _backups(read: Callable[[ScheduledBackups], Value | Labelled]) -> Callable[[Seen], Value | Labelled]:
+def _backups(
+    read: Callable[[ScheduledBackups], Value | Labelled],
+) -> Callable[[NodeSample], Value | Labelled]:
     """Reads something of the backups that the cluster makes by itself, if it does."""
 
-    def value(seen: Seen) -> Value | Labelled:
+    def value(seen: NodeSample) -> Value | Labelled:
         backups = seen.subject.backups()
         return {} if backups is None else read(backups)
 
     return value
 
 
-def _archive_lag_s(seen: Seen) -> Value | Labelled:
+def _archive_lag_s(seen: NodeSample) -> Value | Labelled:
     archiver = seen.subject.archiver
     return {} if archiver is None or (lag_s := archiver.lag_s) is None else lag_s
 
@@ -163,10 +165,10 @@ def _last_backup_s(backups: ScheduledBackups) -> Value | Labelled:
     return 0 if backups.done is None else backups.done.timestamp()
 
 
-def _certificates(read: Callable[[Certificate], datetime]) -> Callable[[Seen], Labelled]:
+def _certificates(read: Callable[[Certificate], datetime]) -> Callable[[NodeSample], Labelled]:
     """Reads a timestamp from the certificate of each port that uses TLS."""
 
-    def value(seen: Seen) -> Labelled:
+    def value(seen: NodeSample) -> Labelled:
         found: dict[tuple[str, ...], Value] = {}
         for link, port in seen.subject.tls.ports():
             from kvraft.tls.validation import certificates_in
@@ -179,7 +181,7 @@ def _certificates(read: Callable[[Certificate], datetime]) -> Callable[[Seen], L
 
 
 GAUGE, COUNTER, HISTOGRAM = Kind
-METRICS: tuple[Metric[Seen], ...] = (
+METRICS: tuple[Metric[NodeSample], ...] = (
     Metric(
         GAUGE,
         "kvraft_build_info",
@@ -291,19 +293,19 @@ METRICS: tuple[Metric[Seen], ...] = (
         GAUGE,
         "kvraft_watches",
         "Key ranges watched on this node.",
-        lambda seen: seen.node.watches.share.taken,
+        lambda seen: seen.node.watches.limit.taken,
     ),
     Metric(
         GAUGE,
         "kvraft_receivers",
         "Devices attached for message delivery; nonzero only on the leader.",
-        lambda seen: seen.node.deliveries.share.taken,
+        lambda seen: seen.node.deliveries.limit.taken,
     ),
     Metric(
         GAUGE,
         "kvraft_views",
         "Open read snapshots (exports, backups, counts). They delay the reuse of free pages.",
-        lambda seen: seen.node.views.share.taken,
+        lambda seen: seen.node.views.limit.taken,
     ),
     # --- the loop ---
     Metric(

@@ -6,7 +6,7 @@ from itertools import product
 
 from kvraft.api.shards import SHARDS, shard_of
 from kvraft.machine import leases, shards
-from kvraft.machine.cells import copies, directory, moves, residue
+from kvraft.machine.cells import copies, directory, erasure_notices, moves
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.accounts import gateway_leases, sessions
 from kvraft.machine.users.auth import revocations
@@ -43,7 +43,7 @@ def unfinished(world: World) -> str:
             return f"cell {cell.cell_id} has a scheduled message"
         if directory.read(state) != shard_map or _auth(state) != _auth(home):
             return f"cell {cell.cell_id} has an old map, old auth rows or old revocations"
-        if residue.notice(state) != residue.notice(home):
+        if erasure_notices.notice(state) != erasure_notices.notice(home):
             return f"cell {cell.cell_id} has an old erasure notice"
         if lease_id := next(gateway_leases.due(state, leases.END_OF_TIME_MS), None):
             return f"gateway lease {lease_id} has not expired in cell {cell.cell_id}"
@@ -78,7 +78,7 @@ def check(world: World, mail: Mail) -> None:
         if left := [key for key in owned if key[0] == 4 and key[3:4] == outbox.KIND and len(key) > 6]:
             raise Violation(f"6: {name} has the outbox rows {left}")
         merged.rows.update(owned)
-        if residue.notice(state).erase_ms != mail.last_erase_ms:
+        if erasure_notices.notice(state).erase_ms != mail.last_erase_ms:
             raise Violation(f"8: {name} does not know of the last erasure")
         check_state(cell)
     for cell in world.cells:

@@ -117,9 +117,9 @@ class Incident:
                 patch.setattr(token_clock, "wall_clock_ms", cell.clock.wall_ms)
                 tokens = JwtCache(node, token_clock.TokenClock(node))
                 tokens.configure(1)
-                judgement = tokens.authenticate(token)
-            if isinstance(judgement, Refused) == is_valid:
-                raise Violation(f"in cell {cell.cell_id}, {what} gets {judgement}")
+                permissions = tokens.authenticate(token)
+            if isinstance(permissions, Refused) == is_valid:
+                raise Violation(f"in cell {cell.cell_id}, {what} gets {permissions}")
 
     async def log_out(self, user_id: str) -> str:
         """Returns a token that the logout revokes."""

@@ -14,6 +14,7 @@ from kvraft.machine.cells import (
     commands,
     copies,
     directory,
+    erasure_notices,
     inbox,
     indexes,
     moves,
@@ -21,7 +22,6 @@ from kvraft.machine.cells import (
     numbering,
     references,
     rejoining,
-    residue,
     restores,
     retried_sends,
     routing,
@@ -30,7 +30,7 @@ from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import calendar_time, effects, outbox, timers, traces
+from kvraft.machine.users.core import calendar_time, effects, fingerprints, outbox, timers
 from kvraft.machine.users.groups import repairs
 from kvraft.machine.users.queues import bodies
 from kvraft.node.cells import courier, host, leading, mover, parts, rejoin, remote_rows, router
@@ -238,7 +238,9 @@ MUTANTS = (
         "a stored SHARD_MOVED is final",
         _edit(router.Write._apply_at_home, " and not has_moved(each)", ""),
     ),
-    _mutant("an erasure is not announced", _edit(residue.announce, "copy_notice(space, ", "(space, ")),
+    _mutant(
+        "an erasure is not announced", _edit(erasure_notices.announce, "copy_notice(space, ", "(space, ")
+    ),
     _mutant(
         "an older map replaces a newer one",
         _edit(copies.copy_map, "version > directory", "version != directory"),
@@ -310,21 +312,22 @@ LISTS_STALL = _mutant(
 )
 """These two show only in the stories of `test_cell_outages`."""
 
-_NAMED = named_users.untraced
-TRACE_MUTANTS = {
-    "writes_to_a_peer": _mutant("commands leave no trace", _edit(_NAMED, "found |= named", "pass")),
-    "holds_a_lease": _mutant("callers leave no trace", _edit(_NAMED, "{caller}", "set()")),
+_NAMED = named_users.without_fingerprint
+FINGERPRINT_MUTANTS = {
+    "writes_to_a_peer": _mutant("commands leave no fingerprint", _edit(_NAMED, "found |= named", "pass")),
+    "holds_a_lease": _mutant("callers leave no fingerprint", _edit(_NAMED, "{caller}", "set()")),
     "opens_a_session": _mutant(
-        "effects leave no trace", _edit(named_users._parsed, "_message(command.cell, named)", "pass")
+        "effects leave no fingerprint", _edit(named_users._parsed, "_message(command.cell, named)", "pass")
     ),
     "is_a_contact": _mutant(
         "any command counts as at home",
         _edit(named_users._are_at_home, "len(named) == 1 and table[named.pop()] in shards.COMPLETE", "True"),
     ),
     "writes_to_a_neighbor_who_moves": _mutant(
-        "a move leaves the traces behind", _edit(traces.merge, "_unite(space.state, row_key, row)", "pass")
+        "a move leaves the fingerprints behind",
+        _edit(fingerprints.merge, "_unite(space.state, row_key, row)", "pass"),
     ),
-    "stays_alone": _mutant("every cell rewrites", _edit(traces.may_hold, "has(state, user)", "True")),
+    "stays_alone": _mutant("every cell rewrites", _edit(fingerprints.may_hold, "has(state, user)", "True")),
 }
 """By the story of `test_cell_erasures` that shows each."""
 

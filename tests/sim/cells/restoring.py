@@ -25,7 +25,7 @@ from kvraft.machine import shards
 from kvraft.machine.cells import copies, directory, moves, restores
 from kvraft.machine.results import Answer
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import group_rows, keys, outbox, previews
+from kvraft.machine.users.core import group_rows, keys, outbox, pending_effects
 from kvraft.machine.users.history import conversations, history_rows
 from kvraft.machine.users.queues import queues
 from kvraft.node.cells import host
@@ -255,8 +255,10 @@ class Run:
             )
             if (member and member.join_revision) != (listed and int.from_bytes(listed)):
                 raise Violation(f"R4: {user_id} lists {group_id} as {listed!r}, but is the member {member}")
-        if left := [each for cell in world.cells for each in USERS if previews.of_user(cell.state, each)]:
-            raise Violation(f"R4: {left} still have previews")
+        if left := [
+            each for cell in world.cells for each in USERS if pending_effects.of_user(cell.state, each)
+        ]:
+            raise Violation(f"R4: {left} still have pending effects")
         if findings := await rollbacks.findings(world):
             raise Violation(f"R4: {findings}")
 

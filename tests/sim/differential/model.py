@@ -418,7 +418,7 @@ class Model:
 
     def _issue(self, account: Account, *sources: object, is_awaited: bool = True) -> Outcome:
         is_own = account is self._author
-        # It may be a preview, which says nothing about the earlier effects.
+        # It may be a pending effect, which says nothing about the earlier effects.
         target = object() if is_own and sources and (self._is_held or not is_awaited) else account
         return self.effects.issue(target, *sources, is_own=is_own)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvraft.machine.cells import foreign, inbox
 from kvraft.machine.users.accounts import blocks, devices, directory
-from kvraft.machine.users.core import incarnations, previews
+from kvraft.machine.users.core import pending_effects, user_incarnations
 from kvraft.machine.users.groups import memberships, schedules
 from kvraft.machine.users.history import conversations, history, reaction_reads, retention
 from kvraft.machine.users.media import media_shares
@@ -23,10 +23,10 @@ MUTANTS = (
         _edit(sends._follows, "if not message.group_id:", "if False:"),
     ),
     _mutant("a write does not await its effects", _edit(urgent.may_await, "host.feature_level", "0")),
-    _mutant("reads omit previews", _edit(previews.including, "if not found:", "if True:")),
+    _mutant("reads omit pending effects", _edit(pending_effects.including, "if not found:", "if True:")),
     _mutant(
-        "a preview outlives its entry",
-        _edit(previews.take, "space.delete(_key(user_id, entry), row)", "pass"),
+        "a pending effect outlives its entry",
+        _edit(pending_effects.take, "space.delete(_key(user_id, entry), row)", "pass"),
     ),
     _mutant(
         "an early effect is applied again",
@@ -34,7 +34,8 @@ MUTANTS = (
     ),
     _mutant("a merged copy is dropped", _edit(inbox._advance, "if effect.has_copy else", "if False else")),
     _mutant(
-        "incarnations are not compared", _edit(incarnations.is_addressed, "if not incarnation:", "if True:")
+        "incarnations are not compared",
+        _edit(user_incarnations.is_addressed, "if not incarnation:", "if True:"),
     ),
     _mutant("a marker does not wait for its conversation", _edit(history._new_view, 'marker or b""', 'b""')),
     _mutant("retention does not count late entries", _edit(retention.trim, " + log.unnumbered\n", "\n")),

@@ -303,7 +303,9 @@ class _Generator:
             is_in_doubt = (
                 send.message in shown and shown[send.message].is_possible != shown[send.message].is_certain
             )
-            if self._is_held and send.message in shown:  # a user's own direct message may be only a preview
+            if (
+                self._is_held and send.message in shown
+            ):  # a user's own direct message may be only a pending effect
                 is_in_doubt |= (user == send.user and not is_group(to)) or not shown[send.message].has_applied
             if not is_in_doubt and (is_group(to) or not account.retention):
                 value = chance.choice(("", "a", "a", "b"))

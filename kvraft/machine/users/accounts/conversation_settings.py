@@ -15,7 +15,7 @@ from kvraft.internal.v1 import cell_pb2
 from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import contacts, fanout, settings
-from kvraft.machine.users.core import calendar_time, effects, incarnations, keys, previews
+from kvraft.machine.users.core import calendar_time, effects, keys, pending_effects, user_incarnations
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import PLAIN_WORK, command, reading
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
@@ -45,7 +45,7 @@ def concerns_peer(request: Request) -> bool:
 
 def _reads(request: Request) -> Callable[[StateReader], object] | None:
     peer_id = request.peer_id
-    return reading(keys.user_key(peer_id), incarnations.key(peer_id)) if concerns_peer(request) else None
+    return reading(keys.user_key(peer_id), user_incarnations.key(peer_id)) if concerns_peer(request) else None
 
 
 @command(
@@ -102,7 +102,7 @@ def _refusal(space: UserSpace, request: Request, row: Row, *, has_peer: bool) ->
 
 def _is_member(space: UserSpace, user_id: str, group_id: str) -> bool:
     return space.get(keys.user_group_key(user_id, group_id)) is not None or any(
-        effect.joined == group_id for _, effect in previews.of_channel(space, user_id, group_id)
+        effect.joined == group_id for _, effect in pending_effects.of_channel(space, user_id, group_id)
     )
 
 

@@ -11,7 +11,7 @@ from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import directory, gateway_leases, idle_devices, prekeys, sessions
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import incarnations, keys, traces
+from kvraft.machine.users.core import fingerprints, keys, user_incarnations
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.rows import choose_receipts, find_device, find_user, has_device, put_user
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
@@ -29,8 +29,8 @@ def register(
     found = find_user(space.state, request.user_id)
     user, previous = (row_pb2.UserRow(), None) if found is None else found
     if found is None:
-        user.create_ms = space.clock_ms if traces.is_enabled(space) else 0
-        incarnations.begin(space, request.user_id)
+        user.create_ms = space.clock_ms if fingerprints.is_enabled(space) else 0
+        user_incarnations.begin(space, request.user_id)
         revocations.record_registration(space, request.user_id)
     device = find_device(user, request.device_id)
     created = device is None

@@ -16,7 +16,7 @@ from kvraft.api.limits import DIRECTORY_EVENT_MEMBERS_MAX, DIRECTORY_EVENT_PEERS
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
 from kvraft.machine.users.accounts import blocks, fanout
-from kvraft.machine.users.core import effects, group_rows, keys, placement, previews
+from kvraft.machine.users.core import effects, group_rows, keys, pending_effects, placement
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.row_kinds import Kind
 from kvraft.machine.users.core.rows import find_user, put_user, unqueued_receipt_devices
@@ -73,13 +73,13 @@ def reports_to(state: StateReader, user_id: str, group_id: str, join_revision: i
     """Returns whether a member's cell knows of the membership, and so reports changes to the group."""
     if state.get(keys.user_group_key(user_id, group_id)) == join_revision.to_bytes(8):
         return True
-    joins = ((each.joined, each.revision) for _, each in previews.of_user(state, user_id))
+    joins = ((each.joined, each.revision) for _, each in pending_effects.of_user(state, user_id))
     return (group_id, join_revision) in joins
 
 
 def _group_ids(state: StateReader, user_id: str) -> list[str]:
-    previewed = (each.joined for _, each in previews.of_user(state, user_id) if each.joined)
-    return list(dict.fromkeys((*group_rows.of_user(state, user_id), *previewed)))
+    pending = (each.joined for _, each in pending_effects.of_user(state, user_id) if each.joined)
+    return list(dict.fromkeys((*group_rows.of_user(state, user_id), *pending)))
 
 
 def awaited(state: StateReader, user_id: str) -> list[str]:

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 from kvraft.api.reasons import Reason
 from kvraft.machine import work
 from kvraft.machine.results import Failed
-from kvraft.machine.users.core import keys, previews
+from kvraft.machine.users.core import keys, pending_effects
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import UserSpace
@@ -36,9 +36,9 @@ def update(space: UserSpace, request: settings_pb2.UpdateUserSettingsRequest) ->
     if retention.of_user(row) != retention.of_user(previous):
         bounds = keys.of_user_range(request.user_id, history_rows.THREAD + history_rows.DIRECT)
         threads = islice(space.state.scan(*bounds), work.UNPAUSED_QUEUES_MAX + 1)
-        previewed = previews.of_user(space.state, request.user_id)
-        yield work.ahead_for_queues(sum(1 for _ in threads) + len(previewed))
-        seen = yield from previews.applied(space, previewed)
+        pending = pending_effects.of_user(space.state, request.user_id)
+        yield work.ahead_for_queues(sum(1 for _ in threads) + len(pending))
+        seen = yield from pending_effects.applied(space, pending)
         for row_key, _ in queues.rows_in_steps(space.state, *bounds):
             retention.recheck(space, history_rows.place_of(row_key), seen=seen.get(row_key))
             yield 0

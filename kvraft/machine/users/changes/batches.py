@@ -16,7 +16,7 @@ from kvraft.machine.users.changes.change_rows import (
     Entry,
     Head,
 )
-from kvraft.machine.users.core import keys, placement, previews
+from kvraft.machine.users.core import keys, pending_effects, placement
 from kvraft.machine.users.history import entries, history_rows, reaction_rows
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.message_pb2 import (
@@ -160,5 +160,6 @@ class Batches:
 def _any_is_current(state: StateReader, user_ids: list[str]) -> bool:
     """Returns whether one of these users exists and has no change of history waiting."""
     return any(
-        state.get(keys.user_key(each)) is not None and not previews.of_user(state, each) for each in user_ids
+        state.get(keys.user_key(each)) is not None and not pending_effects.of_user(state, each)
+        for each in user_ids
     )

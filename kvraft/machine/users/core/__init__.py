@@ -4,12 +4,13 @@ keys, rows, group_rows   the key layout, and the rows of users and groups
 space                    what one command reads, writes and costs
 registry, row_kinds      declarations of commands, and of rows and their timers
 effects, outbox          cross-owner effects, and where those for other cells wait
-incarnations, previews   the owners of a reused ID; effects that their users already see
+user_incarnations        the owners of a reused ID
+pending_effects          effects that their users see before they are applied
 placement                which rows this cell serves
 policy                   whether the cluster keeps the lifetimes of feature level 2
 quotas                   the cluster's limits on queue shares and history
 rewrites                 deletions that require a rewrite of the files
-traces                   the users of whom this cell's files may hold bytes
+fingerprints             the users of whom this cell's files may hold bytes
 calendar_time            replicated time without the error of wrong clocks
 timers                   an index of rows by deadline
 invariants               the findings of invariant checks

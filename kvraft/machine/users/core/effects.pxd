@@ -4,7 +4,7 @@ from libc.stdint cimport int64_t
 from kvraft.machine cimport plain, shards
 from kvraft.machine.plain cimport Outgoing, Posted
 from kvraft.machine.protowire cimport Writer
-from kvraft.machine.users.core cimport incarnations, outbox
+from kvraft.machine.users.core cimport outbox, user_incarnations
 from kvraft.machine.users.core.space cimport UserSpace
 
 cdef dict _KINDS

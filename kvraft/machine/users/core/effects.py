@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 from kvraft.machine import features, plain, shards
 from kvraft.machine.plain import Outgoing, Posted
 from kvraft.machine.protowire import Writer
-from kvraft.machine.users.core import calendar_time, incarnations, outbox
+from kvraft.machine.users.core import calendar_time, outbox, user_incarnations
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.v1.message_pb2 import Message
 
@@ -50,7 +50,7 @@ class Effect:
         self.arrival_revision = self.revision
         """The revision at which its owners first saw it."""
         self.knows_owners = False
-        """Whether the command has read the owners' `incarnations.key`."""
+        """Whether the command has read the owners' `user_incarnations.key`."""
         self.erased_ids: Sequence[str] = ()
         """The owners who were erased while it waited. The handler does not get them."""
         self.has_copy = False
@@ -177,7 +177,7 @@ def _post(space: UserSpace, source: int, remote: dict[int, list[Owner]], effect:
             writer.data(4, message)
         writer.integer(5, body_id)
         if effect.knows_owners and space.level >= features.INCARNATIONS:
-            writer.integers(6, [incarnations.of(space.foreign, each) for each in owner_ids])
+            writer.integers(6, [user_incarnations.of(space.foreign, each) for each in owner_ids])
         writer.integer(7, effect.has_copy)
         writer.fields(body)
         outbox.post(space, source, destination, writer.take(), body_id)
@@ -203,7 +203,7 @@ def receive(space: UserSpace, posted: Posted, arrival_revision: int) -> Iterable
         effect.erased_ids = [
             each
             for at, each in enumerate(owner_ids)
-            if not incarnations.is_addressed(space.state, posted, at)
+            if not user_incarnations.is_addressed(space.state, posted, at)
         ]
     remaining = [each for each in owner_ids if each not in effect.erased_ids]
     return kind.handler(space, remaining, effect) or ()

@@ -123,7 +123,7 @@ class RowKind(IntEnum):
     INBOX = 6
     GROUP_HISTORY = 7
     MEDIA_LINK = 8
-    PREVIEW = 9
+    PENDING_EFFECT = 9
     GATEWAY_SESSION = 10
     CHANGES = 16
 

@@ -1,4 +1,4 @@
-"""The deletions, other than this cell's erasures, whose bytes must leave its files (`cells.residue`).
+"""The deletions, other than this cell's erasures, whose bytes must leave its files (`cells.erasure_notices`).
 
     09 09               the revision and time of the latest one
     1c 02 <revision>    the time of an earlier one, which was the last of its minute
@@ -14,7 +14,7 @@ from collections.abc import Iterator
 
 from kvraft.api.limits import DAY_MS
 from kvraft.machine import features, shards
-from kvraft.machine.users.core import traces
+from kvraft.machine.users.core import fingerprints
 from kvraft.machine.users.core.registry import command
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
@@ -43,7 +43,7 @@ def note(space: UserSpace) -> None:
 
 def note_user(space: UserSpace, user: bytes) -> None:
     """Like `note`, if the files may hold bytes of the erased user with this digest."""
-    if not traces.is_enabled(space) or traces.may_hold(space.state, user, 0):
+    if not fingerprints.is_enabled(space) or fingerprints.may_hold(space.state, user, 0):
         note(space)
 
 

@@ -77,7 +77,7 @@ class UserSpace:
         "clock_ms",
         "foreign",
         "has_foreign_rows",
-        "is_preview",
+        "is_pending",
         "lacks_foreign_rows",
         "level",
         "looked_at",
@@ -110,8 +110,8 @@ class UserSpace:
         """Where the rows of other owners are read (`cells.foreign`)."""
         self.has_foreign_rows = self.lacks_foreign_rows = False
         """Whether other cells were read for the command, and whether one was unavailable."""
-        self.is_preview = False
-        """Whether the writes go to a copy in memory (`previews`)."""
+        self.is_pending = False
+        """Whether the writes go to a copy in memory (`pending_effects`)."""
         self.needs_result = True
         """False if this node discards the result. A handler may then omit it, but must write the same rows
         and count the same work."""

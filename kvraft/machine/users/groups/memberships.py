@@ -13,7 +13,7 @@ from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, conversation_settings, directory, fanout
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import effects, group_rows, incarnations, keys
+from kvraft.machine.users.core import effects, group_rows, keys, user_incarnations
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.rows import find_user, put_user, unqueued_receipt_devices
@@ -89,7 +89,7 @@ def _delete(space: UserSpace, row_key: bytes) -> None:
 def read_invited(state: StateReader, user_ids: Iterable[str], actor_id: str) -> None:
     """Reads the foreign rows that `invite` needs."""
     for each in user_ids:
-        for row_key in (keys.user_key(each), keys.blocked_key(each, actor_id), incarnations.key(each)):
+        for row_key in (keys.user_key(each), keys.blocked_key(each, actor_id), user_incarnations.key(each)):
             state.get(row_key)
 
 

@@ -29,7 +29,7 @@ _OWN_SHARE = 4
 def enforce(space: UserSpace, place: Place, *, has_grown: bool, is_delivered: bool = False) -> None:
     """Brings the owner of a log within the quota. The caller must have written the log, and any of the
     owner's logs may be changed or deleted. `is_delivered`: a new entry already reports the log as changed."""
-    if space.is_preview:  # the effect itself may choose another victim, and this one would come back
+    if space.is_pending:  # the effect itself may choose another victim, and this one would come back
         return
     noted = [place] if is_delivered else []
     log_sweep.note_write(space)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvraft.machine import features
-from kvraft.machine.users.core import effects, keys, previews, timers
+from kvraft.machine.users.core import effects, keys, pending_effects, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import (
@@ -135,7 +135,7 @@ def show(space: UserSpace, user_id: str, group_id: str, log: Thread, is_own: boo
     view.last_number, view.last_revision = log.last_number, log.last_revision
     if space.level >= features.UNREAD_COUNTS:
         view.messages_from = log.messages_from
-    if is_own or log.last_revision <= view.read_revision:  # the user may have read its preview
+    if is_own or log.last_revision <= view.read_revision:  # the user may have read its pending effect
         view.seen_number = log.last_number
     space.put(row_key, view.encode(), previous)
 
@@ -190,9 +190,9 @@ def clear(space: UserSpace, place: Place, through: int) -> int:
 
 
 def _new_view(space: UserSpace, user_id: str, place: Place) -> Thread:
-    marker = None if space.shards is None else space.get(previews.marker_key(user_id, place.name))
+    marker = None if space.shards is None else space.get(pending_effects.marker_key(user_id, place.name))
     if marker is not None:
-        space.delete(previews.marker_key(user_id, place.name), marker)
+        space.delete(pending_effects.marker_key(user_id, place.name), marker)
     return Thread(read_revision=int.from_bytes(marker or b""))
 
 

@@ -106,7 +106,7 @@ def trim(space: UserSpace, place: Place, log: Thread, limits: Limits, entries_ma
 def recheck(space: UserSpace, place: Place, *, clear: bool = False, seen: bytes | None = None) -> None:
     """Makes the timer of a log fire at once, if the log exists. `clear` also hides all its entries.
 
-    `seen` is the log's row with its user's previews. Entries that those have displaced stay hidden."""
+    `seen` is the log's row with its user's pending effects. Entries that those have displaced stay hidden."""
     previous = space.get(place.thread())
     if previous is None:
         return

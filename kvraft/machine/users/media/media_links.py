@@ -183,7 +183,7 @@ def _on_removal(space: UserSpace, _: object, effect: Effect) -> None:
         link.queued_until_ms = space.clock_ms + DEFAULT_TTL_MS
     object_name = media_rows.object_of_link(row_key)
     if any(media_rows.pseudonym(object_name, each) in link.share.excluded for each in body.user_ids):
-        return  # a restore has brought back an entry whose preview was cleared
+        return  # a restore has brought back an entry whose pending effect was cleared
     if link.queued_until_ms <= space.clock_ms:
         _release(space, row_key, link, list(body.user_ids), 1)
     elif body.group_id:

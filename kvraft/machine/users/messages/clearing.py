@@ -1,4 +1,4 @@
-"""The command that clears a conversation for one user: their history, previews and queued copies."""
+"""The command that clears a conversation for one user: their history, pending effects and queued copies."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from kvraft.machine import work
 from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
-from kvraft.machine.users.core import effects, keys, previews
+from kvraft.machine.users.core import effects, keys, pending_effects
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import Device, devices_of
@@ -48,13 +48,13 @@ def clear(space: UserSpace, request: ClearConversationRequest) -> Steps:
     devices = devices_of(space.state, user_id)
     if not devices:
         return Failed(Reason.USER_NOT_FOUND, name=user_id)
-    previewed = previews.keys_of_channel(space, user_id, group_id or peer_id)
+    pending_keys = pending_effects.keys_of_channel(space, user_id, group_id or peer_id)
     queued_work = sum(queues.work_of(queues.find(space.state, *each)) for each in devices)
-    yield queued_work + work.ahead_for_queues(len(previewed))
+    yield queued_work + work.ahead_for_queues(len(pending_keys))
     place = history_rows.view_of(user_id, peer_id, group_id)
     last = history.clear(space, place, request.through_revision or _ALL)
-    for row_key in previewed:
-        last = max(last, _clear_preview(space, request, row_key))
+    for row_key in pending_keys:
+        last = max(last, _clear_pending(space, request, row_key))
         yield 0
     for device in devices:
         last = max(last, (yield from _clear_queue(space, request, device)))
@@ -76,9 +76,9 @@ def _covers(request: ClearConversationRequest, message: Message, revision: int) 
     return is_in_conversation and revision <= (request.through_revision or _ALL)
 
 
-def _clear_preview(space: UserSpace, request: ClearConversationRequest, row_key: bytes) -> int:
+def _clear_pending(space: UserSpace, request: ClearConversationRequest, row_key: bytes) -> int:
     """Keeps an entry that is still on its way out of the history. Returns its revision, or 0."""
-    effect = previews.find(space, row_key)
+    effect = pending_effects.find(space, row_key)
     message = Message.FromString(effect.message)
     is_entry = effect.keep_for_sender or effect.enqueue.log_number
     if not is_entry or not _covers(request, message, effect.revision):
@@ -92,7 +92,7 @@ def _clear_preview(space: UserSpace, request: ClearConversationRequest, row_key:
     else:
         devices, accepted = devices_of(space.state, request.user_id), (effect.revision, effect.clock_ms)
         outcomes.add(space, devices, message, accepted, outcomes.CLEARED)
-    previews.replace(space, row_key, effect if message.content_type == CONTENT_TYPE_EVENT else None)
+    pending_effects.replace(space, row_key, effect if message.content_type == CONTENT_TYPE_EVENT else None)
     return effect.revision
 
 

@@ -19,7 +19,7 @@ from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import effects, group_rows, incarnations, keys, placement, policy
+from kvraft.machine.users.core import effects, group_rows, keys, placement, policy, user_incarnations
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command, reading
 from kvraft.machine.users.core.rows import Device, devices_of
@@ -77,7 +77,7 @@ def _reads(request: Request) -> Callable[[StateReader], object] | None:
     if request.group_id:
         return None
     log = history_rows.direct(request.sender_id, request.user_id)
-    rows = reading(log.owner, incarnations.key(request.sender_id))
+    rows = reading(log.owner, user_incarnations.key(request.sender_id))
     return lambda state: (rows(state), request.revision and entries.find(state, log, request.revision))
 
 

@@ -18,7 +18,7 @@ from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, fanout
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import effects, group_rows, incarnations, keys, placement, previews
+from kvraft.machine.users.core import effects, group_rows, keys, pending_effects, placement, user_incarnations
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, command
 from kvraft.machine.users.core.space import UserSpace
@@ -48,7 +48,7 @@ def _reads(request: SetReactionRequest) -> Callable[[StateReader], None]:
             reaction_reads.may_block_in_groups(state, user_id)
         elif recording.wants_reactions(state):
             state.get(keys.blocked_key(peer_id, user_id))
-            incarnations.of(state, peer_id)
+            user_incarnations.of(state, peer_id)
 
     return read
 
@@ -95,8 +95,8 @@ def _set_direct(space: UserSpace, request: SetReactionRequest) -> SetReactionRes
     restore, or outlast it."""
     user_id, peer_id, revision = request.user_id, request.peer_id, request.revision
     if (entry := _message(space.state, history_rows.direct(user_id, peer_id), revision)) is None:
-        previewed = (effect for _, effect in previews.of_channel(space, user_id, peer_id))
-        if any(each.keep_for_sender and each.revision == revision for each in previewed):
+        pending = (effect for _, effect in pending_effects.of_channel(space, user_id, peer_id))
+        if any(each.keep_for_sender and each.revision == revision for each in pending):
             return Failed(Reason.OUTBOX_FULL)  # the caller retries after the backup
         if request.value:
             return _NOT_FOUND
@@ -145,10 +145,10 @@ def _message(state: StateReader, log: Place, revision: int) -> Entry | None:
 
 
 def _is_delivered(state: StateReader, request: SetReactionRequest) -> bool | None:
-    """Returns whether a group's message is in the user's view, or None if it may be among their previews."""
+    """Returns whether a group's message is in the user's view, or None if it may still be pending."""
     view = history_rows.group_view(request.user_id, request.group_id)
     is_in_view = reaction_reads.is_in_view(state, view, request.revision)
-    if is_in_view is None and previews.are_expected(state, request.user_id, request.group_id):
+    if is_in_view is None and pending_effects.are_expected(state, request.user_id, request.group_id):
         return False if blocks_author(state, request.user_id, request.group_id, request.revision) else None
     return bool(is_in_view)
 
@@ -207,7 +207,7 @@ def _groups_of(state: StateReader, user_id: str) -> list[str]:
     entries, however long ago the user has left."""
     start, end = keys.of_user_range(user_id, THREAD + GROUP)
     viewed = (keys.last_part(row_key, start) for row_key, _ in state.scan(start, end))
-    joining = (each.joined for _, each in previews.of_user(state, user_id) if each.joined)
+    joining = (each.joined for _, each in pending_effects.of_user(state, user_id) if each.joined)
     return sorted({*viewed, *group_rows.of_user(state, user_id), *joining})
 
 

@@ -24,7 +24,7 @@ cdef class _Move:
     cdef readonly MarkRead request
     cdef readonly Place place
     cdef public Conversation conversation
-    cdef readonly list previewed
+    cdef readonly list pending_entries
     cdef readonly Thread view
     cdef readonly int64_t before, unread_before
     cdef public Entry last
@@ -36,7 +36,7 @@ cdef _store(UserSpace space, _Move move)
 cdef bytes _marker_row(uint64_t revision)
 cdef Thread _waiting_view(UserSpace space, str user_id, Place place)
 cdef bint _has_received(UserSpace space, Conversation conversation, int64_t after, Entry last, str user_id) except -1
-cdef list _previewed(UserSpace space, MarkRead request)
+cdef list _pending_entries(UserSpace space, MarkRead request)
 cpdef bint _is_direct(Posted posted) except -1
 @cython.locals(marker=Marker)
 cpdef _receive(UserSpace space, owner_ids, Effect effect)

@@ -17,7 +17,7 @@ from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import effects, group_rows, keys, previews
+from kvraft.machine.users.core import effects, group_rows, keys, pending_effects
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.rows import devices_and_blocks
@@ -32,7 +32,7 @@ from kvraft.v1 import history_pb2, message_pb2
 _STEP_BLOCKS = 100
 
 
-class _Preview(NamedTuple):
+class _PendingEffect(NamedTuple):
     """An entry of a conversation that has not been applied yet."""
 
     arrival_revision: int
@@ -60,19 +60,28 @@ def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> UserDat
 class _Move:
     """A read marker that moves, with what its command has read."""
 
-    __slots__ = ("before", "conversation", "last", "place", "previewed", "request", "unread_before", "view")
+    __slots__ = (
+        "before",
+        "conversation",
+        "last",
+        "pending_entries",
+        "place",
+        "request",
+        "unread_before",
+        "view",
+    )
 
     def __init__(self, space: UserSpace, request: MarkRead) -> None:
         self.request = request
         self.place = history_rows.view_of(request.user_id, request.peer_id, request.group_id)
         self.conversation = conversation = conversations.find(space.foreign, self.place)
-        self.previewed = [] if space.shards is None else _previewed(space, request)
+        self.pending_entries = [] if space.shards is None else _pending_entries(space, request)
         self.view = (
             _waiting_view(space, request.user_id, self.place) if conversation is None else conversation.view
         )
         self.before, self.unread_before = self.view.read_revision, self.view.unread
         self.last: Entry | None = None
-        """The entry to which the marker moves, unless that is a preview."""
+        """The entry to which the marker moves, unless that is a pending effect."""
 
 
 def apply(space: UserSpace, request: MarkRead) -> UserDataResult | Failed | Steps:
@@ -81,14 +90,14 @@ def apply(space: UserSpace, request: MarkRead) -> UserDataResult | Failed | Step
     if user is None:
         return Failed(Reason.USER_NOT_FOUND, name=request.user_id)
     move = _Move(space, request)
-    if move.conversation is None and not move.previewed:
+    if move.conversation is None and not move.pending_entries:
         return Failed(Reason.CONVERSATION_NOT_FOUND)
     view, seen_before, unread_count = move.view, move.view.seen_number, 0
     if move.conversation is not None:
         move.last = move.conversation.read_through(request.through_revision)
         unread_count = move.conversation.unread_count()
-    if move.previewed:
-        unread_count = _read_previews(space, request, move.previewed, view, unread_count)
+    if move.pending_entries:
+        unread_count = _read_pending(space, request, move.pending_entries, view, unread_count)
     response = Writer()  # a MarkReadResponse
     response.integer(2, view.read_revision)
     response.integer(3, unread_count)
@@ -98,8 +107,8 @@ def apply(space: UserSpace, request: MarkRead) -> UserDataResult | Failed | Step
     # A view has no more senders than entries since the last marker, nor than a group has members.
     senders_max = min(MEMBERS_MAX, view.seen_number - seen_before) if request.group_id else 1
     blocked = devices_and_blocks(user)[1] if request.group_id and space.shards is not None else 0
-    work_ahead = work.ahead_for_queues(senders_max * DEVICES_MAX + len(move.previewed) + blocked // 4)
-    if work_ahead or move.previewed:
+    work_ahead = work.ahead_for_queues(senders_max * DEVICES_MAX + len(move.pending_entries) + blocked // 4)
+    if work_ahead or move.pending_entries:
         return _in_steps(space, move, user, work_ahead, result)
     _store(space, move)
     for _ in _share(space, move, user):
@@ -110,10 +119,10 @@ def apply(space: UserSpace, request: MarkRead) -> UserDataResult | Failed | Step
 def _in_steps(space: UserSpace, move: _Move, user: bytes, work_ahead: int, result: UserDataResult) -> Steps:
     yield work_ahead
     _store(space, move)
-    if move.previewed and not move.request.group_id:  # retention may drop older entries for them
-        found = [(each.arrival_revision, each.effect) for each in move.previewed]
+    if move.pending_entries and not move.request.group_id:  # retention may drop older entries for them
+        found = [(each.arrival_revision, each.effect) for each in move.pending_entries]
         conversation = move.conversation = conversations.find(
-            (yield from previews.applied(space, found)), move.place
+            (yield from pending_effects.applied(space, found)), move.place
         )
         move.last = (
             None if conversation is None else conversation.last_entry(move.before, move.view.read_revision)
@@ -158,7 +167,7 @@ def _send_with_blocks(space: UserSpace, user_id: str, group_id: str, effect: Eff
 def _group_marker(space: UserSpace, move: _Move) -> Marker:
     conversation = move.conversation
     if conversation is None:
-        return Marker(max(move.before, move.previewed[0].effect.revision - 1), False, (), ())
+        return Marker(max(move.before, move.pending_entries[0].effect.revision - 1), False, (), ())
     if move.before >= move.view.after_revision:
         return Marker(move.before, False, (), ())
     spans = _spans(space, conversation, max(move.before, conversation.floor_revision()))
@@ -189,7 +198,7 @@ def _store(space: UserSpace, move: _Move) -> None:
     place, view, row_key = move.place, move.view, move.place.thread()
     row = space.get(row_key)
     if row is None:
-        marker_key = previews.marker_key(move.request.user_id, place.name)
+        marker_key = pending_effects.marker_key(move.request.user_id, place.name)
         space.put(marker_key, _marker_row(view.read_revision), space.get(marker_key))
     else:
         change, view.unread = view.unread - move.unread_before, move.unread_before
@@ -204,19 +213,23 @@ def _marker_row(revision: int) -> bytes:
 
 
 def _waiting_view(space: UserSpace, user_id: str, place: Place) -> Thread:
-    """Returns the view of a conversation that has only previews."""
+    """Returns the view of a conversation that has only pending effects."""
     view = history_rows.decode_thread(space.get(place.thread()) or b"")
-    marker = space.get(previews.marker_key(user_id, place.name))
+    marker = space.get(pending_effects.marker_key(user_id, place.name))
     view.read_revision = view.read_revision or int.from_bytes(marker or b"")
     return view
 
 
-def _read_previews(
-    space: UserSpace, request: MarkRead, previewed: list[_Preview], view: Thread, unread_count: int
+def _read_pending(
+    space: UserSpace,
+    request: MarkRead,
+    pending_entries: list[_PendingEffect],
+    view: Thread,
+    unread_count: int,
 ) -> int:
-    """Moves the marker of `view` over the previews that are read. Adds the others to an unread count."""
+    """Moves the marker of `view` over the pending entries that are read. Adds the others to the count."""
     own_revision = 0
-    for _, effect, message in previewed:
+    for _, effect, message in pending_entries:
         if effect.revision <= max(request.through_revision, view.read_revision):
             view.read_revision = max(effect.revision, view.read_revision)
         elif message.HasField("event"):
@@ -251,17 +264,17 @@ def _has_received(
     )
 
 
-def _previewed(space: UserSpace, request: MarkRead) -> list[_Preview]:
-    """Returns the previewed entries of the conversation, oldest first."""
+def _pending_entries(space: UserSpace, request: MarkRead) -> list[_PendingEffect]:
+    """Returns the pending entries of the conversation, oldest first."""
     user_id, source_id = request.user_id, request.group_id or request.peer_id
-    found: list[_Preview] = []
-    if not previews.may_exist(space, user_id, source_id):
+    found: list[_PendingEffect] = []
+    if not pending_effects.may_exist(space, user_id, source_id):
         return found
-    for arrival_revision, effect in previews.of_channel(space, user_id, source_id):
+    for arrival_revision, effect in pending_effects.of_channel(space, user_id, source_id):
         message = message_pb2.Message.FromString(effect.message)
         is_entry = effect.keep_for_sender or effect.enqueue.log_number
         if is_entry and (message.user_id, message.group_id) == (request.peer_id, request.group_id):
-            found.append(_Preview(arrival_revision, effect, message))
+            found.append(_PendingEffect(arrival_revision, effect, message))
     return found
 
 

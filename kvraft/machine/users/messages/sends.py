@@ -25,10 +25,10 @@ from kvraft.machine.users.core import (
     calendar_time,
     effects,
     group_rows,
-    incarnations,
     keys,
     placement,
     policy,
+    user_incarnations,
 )
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import Steps, command
@@ -71,7 +71,7 @@ def _reads(request: message_pb2.SendMessageRequest) -> Callable[[StateReader], N
     sender_id, file = request.message.sender_id, _file_of(request)
 
     def read(state: StateReader) -> None:
-        state.get(incarnations.key(sender_id))
+        state.get(user_incarnations.key(sender_id))
         if request.device_payloads:
             state.get(keys.user_key(sender_id))
         if request.directory_version:

@@ -17,7 +17,7 @@ from functools import partial
 
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import shards
-from kvraft.machine.cells import residue
+from kvraft.machine.cells import erasure_notices
 from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import keys, quotas, rewrites
@@ -139,7 +139,7 @@ class AdminServicer(UserService):
         if not node.cells.is_sharded:
             raise invalid("remote_erase_time", "must not be set on an unsharded cluster")
         state, rewrite_id = node.state, request.erasure_id
-        is_settled = bool(rewrite_id) or residue.is_settled(state, erase_ms)
+        is_settled = bool(rewrite_id) or erasure_notices.is_settled(state, erase_ms)
         rewrite_id = rewrite_id or rewrites.latest(state)[0]
         progress = node.erasure(rewrite_id)
         response = admin_pb2.GetErasureResponse(

@@ -22,7 +22,7 @@ from kvraft.machine.machine import read_memory
 from kvraft.machine.users.accounts import blocks, contacts, prekeys, sessions
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import subscriptions
-from kvraft.machine.users.core import group_rows, keys, previews, row_kinds
+from kvraft.machine.users.core import group_rows, keys, pending_effects, row_kinds
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import conversation_rows, conversations, journal, reaction_reads
 from kvraft.machine.users.history.history_rows import Place
@@ -49,9 +49,9 @@ async def export_across_cells(
     counts = Counter[str]()
 
     def read_part(part: Part) -> Awaitable[tuple[list[Line], Part | None]]:
-        return read(lambda rows: part(previews.including(rows, user_id, clock_ms)))
+        return read(lambda rows: part(pending_effects.including(rows, user_id, clock_ms)))
 
-    for item in _items(previews.including(state, user_id, clock_ms), user_id, user, clock_ms):
+    for item in _items(pending_effects.including(state, user_id, clock_ms), user_id, user, clock_ms):
         lines, part = ([item], None) if isinstance(item, tuple) else await read_part(item)
         for line in _counted(lines, counts):
             yield line

@@ -20,8 +20,8 @@ from kvraft.machine.keys import prefix_end
 from kvraft.machine.plain import outgoing
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import group_rows, keys, outbox, placement, quotas
+from kvraft.machine.users.core.fingerprints import CLOCK_MARGIN_MS
 from kvraft.machine.users.core.rows import Device
-from kvraft.machine.users.core.traces import CLOCK_MARGIN_MS
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import conversation_rows
 from kvraft.machine.users.messages import deduplication

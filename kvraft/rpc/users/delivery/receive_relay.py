@@ -92,9 +92,9 @@ class Relay:
     def attach(self, attach: ReceiveCommand.Attach) -> None:
         """Takes a valid attach command whose ID is not in use."""
         self.follow_hub()
-        share, connection = self._node.deliveries.share, self._stream.connection
-        if not share.take(connection):
-            refusal = share.refusal(connection, "attached devices")
+        limit, connection = self._node.deliveries.limit, self._stream.connection
+        if not limit.take(connection):
+            refusal = limit.refusal(connection, "attached devices")
             self._stream.queue(Closed(attach.attachment_id, Reason.OVERLOADED, refusal))
             return
         self.attachments[attach.attachment_id] = relayed = _Relayed(attach)
@@ -200,7 +200,7 @@ class Relay:
 
     def _forget(self, relayed: _Relayed) -> None:
         del self.attachments[relayed.attach.attachment_id]
-        self._node.deliveries.share.give_back(self._stream.connection)
+        self._node.deliveries.limit.give_back(self._stream.connection)
 
     def _end(self, relayed: _Relayed) -> None:
         """Reports that an attachment was detached or interrupted."""

@@ -10,7 +10,7 @@ from typing import cast
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
-from kvraft.machine.users.core import group_rows, keys, previews
+from kvraft.machine.users.core import group_rows, keys, pending_effects
 from kvraft.rpc.admission.callers import Member
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.core.context import Context
@@ -56,7 +56,7 @@ class GroupServicer(UserService):
     ) -> group_pb2.ListUserGroupsResponse:
         check_user_id("user_id", request.user_id)
         page = Page(request, "ListUserGroups", request.user_id)
-        await self._await_few_previews(request.user_id)
+        await self._await_few_pending(request.user_id)
         state = await self._fresh(request.consistency, request.min_revision, page.revision)
         user_of(state, request.user_id)
         header = self._header()
@@ -73,7 +73,7 @@ class GroupServicer(UserService):
     def _check_member(self, group_id: str) -> None:
         """Completes the authorization of an end user, for which only the group's cell has the rows."""
         if self._node.cells.is_sharded and (call := CALL.get()).is_end_user:
-            cast(Member, call.judgement).check_member(group_id)
+            cast(Member, call.permissions).check_member(group_id)
 
 
 def _group(state: StateReader, group_id: str) -> group_pb2.Group:
@@ -86,7 +86,7 @@ def _group(state: StateReader, group_id: str) -> group_pb2.Group:
 def _of_user(
     state: StateReader, user_id: str, after: str, unavailable: Set[int]
 ) -> Iterator[group_pb2.ListUserGroupsResponse.UserGroup]:
-    state = previews.including(state, user_id)
+    state = pending_effects.including(state, user_id)
     for group_id in group_rows.of_user(state, user_id, after):
         if unavailable and shard_of(group_id) in unavailable:
             joined = int.from_bytes(state.get(keys.user_group_key(user_id, group_id)) or b"")

@@ -15,7 +15,7 @@ from kvraft.api.limits import MEMBERS_MAX, PAGE_SIZE_MAX, USER_ID_BYTES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine import features, shards
 from kvraft.machine.machine import read_memory
-from kvraft.machine.users.core import group_rows, keys, previews
+from kvraft.machine.users.core import group_rows, keys, pending_effects
 from kvraft.machine.users.history import (
     conversation_rows,
     conversations,
@@ -42,8 +42,8 @@ _LOOKUP_BYTES = 400
 """What a row that is read because of a block counts towards the size of a page, which bounds its work."""
 
 
-_Previewing = Callable[[StateReader], StateReader]
-"""Returns the state with a user's previews, for each run of one read."""
+_WithPending = Callable[[StateReader], StateReader]
+"""Returns the state with a user's pending effects, for each run of one read."""
 
 
 class _Sum(NamedTuple):
@@ -60,9 +60,9 @@ class _Sum(NamedTuple):
 class HistoryServicer(UserService):
     """Serves the history of one node."""
 
-    def _previewing(self, user_id: str) -> _Previewing:
+    def _including_pending(self, user_id: str) -> _WithPending:
         own = history_reads.OwnRows(user_id)
-        return lambda state: own.over(previews.including(state, user_id, self._node.time_ms()))
+        return lambda state: own.over(pending_effects.including(state, user_id, self._node.time_ms()))
 
     async def ListConversations(
         self, request: history_pb2.ListConversationsRequest, _context: Context
@@ -71,22 +71,22 @@ class HistoryServicer(UserService):
         page = Page(request, "ListConversations", request.user_id)
         if len(page.after) > _POSITION_BYTES_MAX:
             raise unknown_token()
-        await self._await_few_previews(request.user_id)
+        await self._await_few_pending(request.user_id)
         await self._fresh(request.consistency, request.min_revision, page.revision)
         return await self._read_available(
-            partial(self._conversations, request, page, self._previewing(request.user_id))
+            partial(self._conversations, request, page, self._including_pending(request.user_id))
         )
 
     def _conversations(
         self,
         request: history_pb2.ListConversationsRequest,
         page: Page,
-        previewed: _Previewing,
+        with_pending: _WithPending,
         state: StateReader,
         unavailable: Set[int],
     ) -> history_pb2.ListConversationsResponse:
         user_of(state, request.user_id)
-        state = history_reads.Metered(previewed(state))
+        state = history_reads.Metered(with_pending(state))
         response = history_pb2.ListConversationsResponse(header=self._header())
         size_bytes, last = 0, b""
         views = conversations.by_activity(state, request.user_id, page.after)
@@ -114,10 +114,10 @@ class HistoryServicer(UserService):
         check_fields(request)
         names = request.user_id, request.peer_id, request.group_id
         page = Page(request, "GetConversation", *names, size_default=MEMBERS_MAX)
-        await self._await_few_previews(request.user_id)
+        await self._await_few_pending(request.user_id)
         await self._fresh(request.consistency, request.min_revision, page.revision)
         response = await self._read(
-            partial(self._conversation, request, page, self._previewing(request.user_id))
+            partial(self._conversation, request, page, self._including_pending(request.user_id))
         )
         if request.group_id and response.read_markers:
             markers, response.read_markers_incomplete = await self._read_available(
@@ -131,12 +131,12 @@ class HistoryServicer(UserService):
         self,
         request: history_pb2.GetConversationRequest,
         page: Page,
-        previewed: _Previewing,
+        with_pending: _WithPending,
         state: StateReader,
     ) -> history_pb2.GetConversationResponse:
         user_id, group_id = request.user_id, request.group_id
         user_of(state, user_id)
-        state = previewed(state)
+        state = with_pending(state)
         conversation = conversations.find(state, history_rows.view_of(user_id, request.peer_id, group_id))
         if conversation is None:
             raise RequestError.of(Reason.CONVERSATION_NOT_FOUND)
@@ -159,16 +159,16 @@ class HistoryServicer(UserService):
         self, request: history_pb2.GetUnreadTotalRequest, _context: Context
     ) -> history_pb2.GetUnreadTotalResponse:
         check_fields(request)
-        await self._await_few_previews(request.user_id)
+        await self._await_few_pending(request.user_id)
         await self._fresh(request.consistency, request.min_revision)
         total = await self._read_available(
-            partial(_add_unread, request.user_id, self._previewing(request.user_id), None)
+            partial(_add_unread, request.user_id, self._including_pending(request.user_id), None)
         )
         while total.next_name:
             await asyncio.sleep(0)
             await self._node.cells.read_turns.take()
             total = await self._read_available(
-                partial(_add_unread, request.user_id, self._previewing(request.user_id), total)
+                partial(_add_unread, request.user_id, self._including_pending(request.user_id), total)
             )
         return history_pb2.GetUnreadTotalResponse(
             header=self._header(), unread_count=total.unread_count, approximate=total.is_approximate
@@ -202,7 +202,7 @@ class HistoryServicer(UserService):
         check_fields(request)
         user_id, size = request.user_id, check_page_size(request.page_size, PAGE_SIZE_DEFAULT)
         cursor = sync_cursor.decode(user_id, request.cursor)
-        await self._await_few_previews(user_id)
+        await self._await_few_pending(user_id)
         start = sync_cursor.Position(*read_memory(await self._fresh(common_pb2.CONSISTENCY_LINEARIZABLE, 0)))
         query = synchronization.Query(user_id, cursor, size, start, self._node.time_ms(), request.snapshot)
         query.wants_reactions = request.reactions and self._node.feature_level >= features.REACTIONS
@@ -219,13 +219,13 @@ class HistoryServicer(UserService):
         page = Page(request, "ListHistory", *names, str(is_forward))
         if len(page.after) not in (0, _REVISION_BYTES):
             raise unknown_token()
-        await self._await_few_previews(request.user_id)
+        await self._await_few_pending(request.user_id)
         await self._fresh(request.consistency, request.min_revision, page.revision)
         newest, is_complete = None, True
         if request.peer_id and (is_forward or not (page.after or request.from_revision)):
             newest, is_complete = await self._settle(request)
-        previewed = self._previewing(request.user_id)
-        response = await self._read(partial(self._history, request, page, newest, previewed))
+        with_pending = self._including_pending(request.user_id)
+        response = await self._read(partial(self._history, request, page, newest, with_pending))
         response.incomplete = not is_complete
         return response
 
@@ -236,7 +236,7 @@ class HistoryServicer(UserService):
         cells, user_id, peer_id = self._node.cells, request.user_id, request.peer_id
         if cells.serves(peer_id) or request.consistency == common_pb2.CONSISTENCY_STALE:
             return None, True
-        state = self._previewing(user_id)(self._node.state)
+        state = self._including_pending(user_id)(self._node.state)
         conversation = conversations.find(state, history_rows.direct(user_id, peer_id))
         last = None if conversation is None else next(conversation.entries(reverse=True), None)
         is_failing = not cells.breaker.optional_wait_s(cells.owner_of(peer_id))
@@ -253,12 +253,12 @@ class HistoryServicer(UserService):
         request: history_pb2.ListHistoryRequest,
         page: Page,
         newest: int | None,
-        previewed: _Previewing,
+        with_pending: _WithPending,
         state: StateReader,
     ) -> history_pb2.ListHistoryResponse:
         start = int.from_bytes(page.after) or request.from_revision
         user_of(state, request.user_id)
-        state = previewed(state)
+        state = with_pending(state)
         header = self._header()
         place = history_rows.view_of(request.user_id, request.peer_id, request.group_id)
         reactions = reaction_reads.Viewer(state, place)
@@ -295,20 +295,22 @@ class HistoryServicer(UserService):
         check_fields(request)
         names = request.user_id, request.peer_id, request.group_id
         page = Page(request, "ListReactions", *names, str(request.revision))
-        await self._await_few_previews(request.user_id)
+        await self._await_few_pending(request.user_id)
         await self._fresh(request.consistency, request.min_revision, page.revision)
-        return await self._read(partial(self._reactions, request, page, self._previewing(request.user_id)))
+        return await self._read(
+            partial(self._reactions, request, page, self._including_pending(request.user_id))
+        )
 
     def _reactions(
         self,
         request: history_pb2.ListReactionsRequest,
         page: Page,
-        previewed: _Previewing,
+        with_pending: _WithPending,
         state: StateReader,
     ) -> history_pb2.ListReactionsResponse:
         user_id, group_id, revision = request.user_id, request.group_id, request.revision
         user_of(state, user_id)
-        state = previewed(state)
+        state = with_pending(state)
         place = history_rows.view_of(user_id, request.peer_id, group_id)
         reactions, conversation = reaction_reads.Viewer(state, place), conversations.find(state, place)
         if not reactions.is_participant:
@@ -341,11 +343,11 @@ def _find(
 
 
 def _add_unread(
-    user_id: str, previewed: _Previewing, before: _Sum | None, state: StateReader, unavailable: Set[int]
+    user_id: str, with_pending: _WithPending, before: _Sum | None, state: StateReader, unavailable: Set[int]
 ) -> _Sum:
     """Returns an unread total after its next step."""
     user_of(state, user_id)
-    state = history_reads.Metered(previewed(state))
+    state = history_reads.Metered(with_pending(state))
     if before is None:
         stored, uncounted = unread.find(state, keys.user_key(user_id))
         before = _Sum(stored, False, uncounted, history_rows.GROUP)

@@ -20,7 +20,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import CURSOR_AGE_MS_MAX, SYNCHRONIZED_ENTRIES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
-from kvraft.machine.users.core import group_rows, keys, placement, previews
+from kvraft.machine.users.core import group_rows, keys, pending_effects, placement
 from kvraft.machine.users.history import (
     conversation_rows,
     conversations,
@@ -65,11 +65,11 @@ class Query:
     wants_snapshot: bool = False
     wants_reactions: bool = False
     stored_rows: history_reads.OwnRows = field(init=False)
-    previewed_rows: history_reads.OwnRows = field(init=False)
+    pending_rows: history_reads.OwnRows = field(init=False)
 
     def __post_init__(self) -> None:
         self.stored_rows = history_reads.OwnRows(self.user_id)
-        self.previewed_rows = history_reads.OwnRows(self.user_id)
+        self.pending_rows = history_reads.OwnRows(self.user_id)
 
 
 class _Page:
@@ -123,15 +123,15 @@ def read_page(query: Query, stored: StateReader, unavailable: Set[int]) -> Synch
         if not query.wants_snapshot:
             return SynchronizeResponse(cursor=sync_cursor.encode(user_id, Cursor(now)), reload=True)
         cursor = Cursor(now, stage=Stage.SNAPSHOT)
-    previewed = query.previewed_rows.over(previews.including(stored, user_id, query.time_ms))
-    page = _Page(query, cursor, previewed, unavailable)
+    with_pending = query.pending_rows.over(pending_effects.including(stored, user_id, query.time_ms))
+    page = _Page(query, cursor, with_pending, unavailable)
     response, is_overtaken = page.response, False
     if cursor.stage == Stage.SNAPSHOT:
         _add_snapshot(page, user_id)
         response.reload, response.snapshot = must_reload, True
     else:
-        # A preview has the revision of its arrival, so its record can replace or hide a later one.
-        states = (stored,) if previewed is stored else (query.stored_rows.over(stored), previewed)
+        # A pending effect has the revision of its arrival, so its record can replace or hide a later one.
+        states = (stored,) if with_pending is stored else (query.stored_rows.over(stored), with_pending)
         records = _records(states, user_id, cursor)
         if cursor.until is None:
             _add_changes(page, query, sync_reactions.without_own_records(records))

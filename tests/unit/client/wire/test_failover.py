@@ -473,7 +473,7 @@ def test_a_bug_on_the_way_reaches_the_callers(server: FakeServer, monkeypatch: p
     async def run() -> None:
         async with Client(server.endpoint, timeout_s=30) as client:
             with monkeypatch.context() as patch:
-                patch.setattr("kvraft.client.wire.leader.Leader.heard", "not a method")
+                patch.setattr("kvraft.client.wire.leader.LeaderTracker.heard", "not a method")
                 await client.kv.put(b"k", b"v")
                 with pytest.raises(InternalError, match="not callable"):
                     await client.kv.put(b"k", b"v")

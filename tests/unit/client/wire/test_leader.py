@@ -9,7 +9,7 @@ import pytest
 from kvraft.api.addresses import MemberAddresses
 from kvraft.client import Unauthenticated, Unavailable
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.leader import ELECTION_S, Leader
+from kvraft.client.wire.leader import ELECTION_S, LeaderTracker
 from kvraft.v1 import cluster_pb2
 from tests.fakes.one_node import one_node
 from tests.unit.client.secured import enable_auth, user_token
@@ -20,7 +20,7 @@ PATIENCE_S = 10.0
 
 async def found(endpoints: str, token: str | None = None) -> str:
     failover = Failover(endpoints, timeout_s=PATIENCE_S, token=token)
-    leader = Leader(failover)
+    leader = LeaderTracker(failover)
     try:
         return (await leader.find()).address
     finally:
@@ -70,7 +70,7 @@ def test_a_leader_of_a_later_term_supersedes_the_one_that_was_found() -> None:
     async def run() -> None:
         async with asyncio.timeout(PATIENCE_S), one_node() as silent, one_node() as other:
             failover = Failover(f"{silent.endpoints},{other.endpoints}", timeout_s=PATIENCE_S)
-            leader = Leader(failover)
+            leader = LeaderTracker(failover)
             silent.node.lead()
             other.node.leader_id = 0
             assert await leader.find() is failover.endpoints[0]

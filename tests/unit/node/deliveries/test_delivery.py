@@ -9,7 +9,7 @@ from kvraft.api.errors import RequestError
 from kvraft.machine.users.core.space import Touched
 from kvraft.node.deliveries import delivery_stream
 from kvraft.node.deliveries.events import CommandRefused
-from kvraft.node.sharing import Share
+from kvraft.node.sharing import ConnectionLimit
 from kvraft.v1 import message_pb2, session_pb2
 from tests.unit.node.deliveries.delivery_world import (
     BOB,
@@ -94,8 +94,8 @@ def test_a_number_is_used_once_at_a_time(world: World) -> None:
 
 def test_too_many_attachments_are_refused(world: World) -> None:
     bob = world.receiver()
-    world.hub.share = Share(2)
-    world.hub.share.add("")
+    world.hub.limit = ConnectionLimit(2)
+    world.hub.limit.add("")
     bob.attach(LAPTOP, epoch=world.open_session(LAPTOP), number=2)
     assert bob.ends() == ["OVERLOADED"]
 

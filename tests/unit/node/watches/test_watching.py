@@ -350,9 +350,9 @@ def test_a_closed_stream_leaves_nothing_behind() -> None:
     stream = world.open_stream()
     for number in range(3):
         stream.create(WatchOrder(watch_id=number, bounds=EVERY_KEY, start_revision=number))
-    assert world.hub.share.taken == 3
+    assert world.hub.limit.taken == 3
     stream.close()
-    assert world.hub.share.taken == 0
+    assert world.hub.limit.taken == 0
     assert not world.hub.lags
     ready = world.ready
     world.write({b"a": b"2"})

@@ -16,7 +16,7 @@ from grpc_status import rpc_status
 
 from kvraft.api import errors
 from kvraft.api.reasons import UNREAD
-from kvraft.node.sharing import Share
+from kvraft.node.sharing import ConnectionLimit
 from kvraft.v1 import kv_pb2, pipeline_pb2
 from tests.fakes.client_port import client_port
 from tests.fakes.servers import needs_nghttp2, new_server
@@ -150,7 +150,7 @@ async def until(condition: Callable[[], bool]) -> None:
 def test_answers_that_are_not_taken_are_bounded_and_others_are_served(service: Service) -> None:
     (key,) = put_rows(service.node, 1, value=b"v" * 100_000)
     get = kv_pb2.GetRequest(key=key)
-    held = service.gate.calls.answer_bytes = Share(1_000_000)
+    held = service.gate.calls.answer_bytes = ConnectionLimit(1_000_000)
 
     async def story(connection: Connection) -> None:
         for _ in range(50):
@@ -169,7 +169,7 @@ def test_a_connection_without_room_for_an_answer_has_no_more_made(service: Servi
     """Until one that waits is taken, or given up."""
     (key,) = put_rows(service.node, 1, value=b"v" * 100_000)
     get = kv_pb2.GetRequest(key=key).SerializeToString()
-    service.gate.calls.answer_bytes = Share(350_000)
+    service.gate.calls.answer_bytes = ConnectionLimit(350_000)
 
     async def story(connection: Connection) -> None:
         connection.open("/kvraft.v1.KvService/Get", get, end=True)
@@ -188,7 +188,7 @@ def test_a_connection_without_room_for_an_answer_has_no_more_made(service: Servi
 
 def test_a_write_whose_answer_is_not_kept_says_that_its_outcome_is_not_told(service: Service) -> None:
     put_rows(service.node, 1, value=b"v" * 100_000, prefix=b"k")
-    service.gate.calls.answer_bytes = Share(100_000)
+    service.gate.calls.answer_bytes = ConnectionLimit(100_000)
     put = kv_pb2.PutRequest(key=b"k000000", value=b"new", return_previous=True)
     with pytest.raises(Failed) as failed:
         service.call(service.kv.Put, put)
@@ -231,7 +231,7 @@ def test_a_connection_that_takes_nothing_is_ended(service: Service, monkeypatch:
 
 
 def test_a_call_beyond_its_connections_share_is_refused_before_its_request(service: Service) -> None:
-    service.gate.calls.under_way = Share(6)
+    service.gate.calls.under_way = ConnectionLimit(6)
 
     async def story(connection: Connection) -> None:
         for _ in range(4):
@@ -279,7 +279,7 @@ REFUSED = {
 @pytest.mark.parametrize(("called", "body"), REFUSED.values(), ids=REFUSED)
 def test_a_refused_call_is_let_go_of_without_a_collection(service: Service, called: str, body: bytes) -> None:
     kept = kept_frames(service, lambda: service.runner.run(outcome(service.channel, called, body)))
-    assert set(kept) <= {"letting_go"}  # that of the door itself, which holds nothing any more
+    assert set(kept) <= {"serve_with_status"}  # the gate's own, which holds nothing any more
 
 
 def contexts() -> int:

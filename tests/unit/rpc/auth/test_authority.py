@@ -12,7 +12,7 @@ from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.core import keys
-from kvraft.rpc.admission.callers import Judgement
+from kvraft.rpc.admission.callers import Permissions
 from kvraft.rpc.admission.calls import Call, Calls
 from kvraft.rpc.auth import token_clock
 from kvraft.rpc.auth.authority import Authority, Refused
@@ -57,18 +57,18 @@ def node() -> FakeNode:
     return node
 
 
-async def judge(authority: Authority, caller: Any) -> Judgement | None:
+async def authenticate(authority: Authority, caller: Any) -> Permissions | None:
     call = Call(Calls(), caller.peer())
     call.context = caller
-    await authority.judge(call, GET)
-    return call.judgement
+    await authority.authenticate(call, GET)
+    return call.permissions
 
 
-def judged(node: FakeNode, caller: Caller) -> str | Reason:
+def authenticated(node: FakeNode, caller: Caller) -> str | Reason:
     """The principal, or why there is none."""
-    judgement = asyncio.run(judge(Authority(node), caller))
-    assert isinstance(judgement, (Rights, Refused))
-    return judgement.reason if isinstance(judgement, Refused) else judgement.principal
+    permissions = asyncio.run(authenticate(Authority(node), caller))
+    assert isinstance(permissions, (Rights, Refused))
+    return permissions.reason if isinstance(permissions, Refused) else permissions.principal
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def judged(node: FakeNode, caller: Caller) -> str | Reason:
 )
 def test_a_token_goes_before_a_certificate(node: FakeNode, shown: dict[str, Any], principal: str) -> None:
     node.wall_ms = 999
-    assert judged(node, Caller(**shown)) == principal
+    assert authenticated(node, Caller(**shown)) == principal
 
 
 def test_a_change_counts_for_the_next_call_after_it_was_applied(node: FakeNode) -> None:
@@ -100,8 +100,8 @@ def test_a_change_counts_for_the_next_call_after_it_was_applied(node: FakeNode) 
         for is_enabled in (True, False, True):
             row = row_pb2.AuthRow(enabled=is_enabled, revision=2)
             node.state.put(keys.AUTH, row.SerializeToString(), None)
-            judgement = await judge(authority, Caller(certificate="bob"))
-            told.append(None if judgement is None else judgement.caller.name)
+            permissions = await authenticate(authority, Caller(certificate="bob"))
+            told.append(None if permissions is None else permissions.caller.name)
         return told
 
     assert asyncio.run(story()) == ["bob", None, "bob"]
@@ -115,7 +115,7 @@ def test_a_token_ends_and_so_do_the_streams_of_who_has_shown_it(node: FakeNode) 
             call = calls.enter(caller)  # type: ignore[arg-type]
             calls.streams.add(call)
             call.is_stream = True
-            await authority.judge(call, GET)
+            await authority.authenticate(call, GET)
             try:
                 await asyncio.Event().wait()
             except asyncio.CancelledError:
@@ -155,7 +155,7 @@ def test_a_stream_goes_on_with_what_its_caller_has_shown_since_over_its_connecti
             call = calls.enter(caller)  # type: ignore[arg-type]
             calls.streams.add(call)
             call.is_stream = True
-            await authority.judge(call, GET)
+            await authority.authenticate(call, GET)
             try:
                 await asyncio.Event().wait()
             except asyncio.CancelledError:
@@ -166,7 +166,7 @@ def test_a_stream_goes_on_with_what_its_caller_has_shown_since_over_its_connecti
             for caller in (Caller(header="t0ken"), Caller(header="t0ken", peer=other))
         ]
         await asyncio.sleep(0)
-        await judge(authority, Caller(header="next"))
+        await authenticate(authority, Caller(header="next"))
         node.wall_ms = 1_000
         authority.look(calls.streams)
         await asyncio.wait(tasks[1:])
@@ -190,9 +190,9 @@ def test_a_token_expires_by_replicated_time_or_a_plausible_wall_clock(
     node.wall_ms = 500
     open_call = Call(Calls(), caller.peer())
     open_call.context = caller
-    asyncio.run(Authority(node).judge(open_call, GET))
+    asyncio.run(Authority(node).authenticate(open_call, GET))
 
     node.wall_ms = replicated_ms
     monkeypatch.setattr(token_clock, "wall_clock_ms", lambda: wall_ms)
-    assert judged(node, caller) == (Reason.CREDENTIALS_INVALID if expires else "ann")
+    assert authenticated(node, caller) == (Reason.CREDENTIALS_INVALID if expires else "ann")
     assert open_call.is_lapsed() == expires

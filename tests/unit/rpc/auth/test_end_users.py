@@ -40,7 +40,7 @@ from kvraft.v1 import (
     prekey_pb2,
     session_pb2,
 )
-from tests.unit.rpc.auth.test_authority import Caller, judge
+from tests.unit.rpc.auth.test_authority import Caller, authenticate
 from tests.unit.rpc.fake_node import FakeNode
 
 ISSUER, AUDIENCE = "https://login.example.com", "chat"
@@ -89,14 +89,14 @@ def node() -> FakeNode:
     return node
 
 
-def judged(node: FakeNode, token: str, at: Authority | None = None) -> EndUser | Refused:
-    judgement = asyncio.run(judge(at or Authority(node), Caller(header=f"Bearer {token}")))
-    assert isinstance(judgement, (EndUser, Refused))
-    return judgement
+def authenticated(node: FakeNode, token: str, at: Authority | None = None) -> EndUser | Refused:
+    permissions = asyncio.run(authenticate(at or Authority(node), Caller(header=f"Bearer {token}")))
+    assert isinstance(permissions, (EndUser, Refused))
+    return permissions
 
 
 def test_a_good_token_is_its_user(node: FakeNode) -> None:
-    user = judged(node, signed(dev="phone"))
+    user = authenticated(node, signed(dev="phone"))
     assert isinstance(user, EndUser)
     assert (user.user_id, user.device_id, user.caller.name) == ("ann", "phone", "user:ann")
 
@@ -134,7 +134,7 @@ def test_a_good_token_is_its_user(node: FakeNode) -> None:
     ],
 )
 def test_no_other_token_is_anybody(node: FakeNode, token: str) -> None:
-    refused = judged(node, token)
+    refused = authenticated(node, token)
     assert isinstance(refused, Refused)
     assert refused.reason is Reason.CREDENTIALS_INVALID
     assert refused.cause
@@ -155,26 +155,26 @@ def test_whatever_stands_in_a_token_is_no_accident(changed: dict[str, Any]) -> N
     node.state.put(keys.AUTH, row_pb2.AuthRow(enabled=True).SerializeToString(), None)
     body = json.dumps({**claims(), **changed}).encode()
     token = jwt.api_jws.encode(body, SECRET, algorithm="ES256", headers={"kid": "1"})
-    judged(node, token)
+    authenticated(node, token)
 
 
 def test_who_is_logged_out_needs_another_token(node: FakeNode) -> None:
     authority_, token = Authority(node), signed(dev="phone")
-    assert isinstance(judged(node, token, authority_), EndUser)
+    assert isinstance(authenticated(node, token, authority_), EndUser)
     row = node.state.get(keys.user_key("ann"))
     revoked = row_pb2.UserRow(revoke_time_ms=NOW_S * 1_000).SerializeToString()
     node.state.put(keys.user_key("ann"), revoked, row)
-    refused = judged(node, token, authority_)
+    refused = authenticated(node, token, authority_)
     assert isinstance(refused, Refused)
     assert refused.reason is Reason.SESSION_REVOKED
-    assert isinstance(judged(node, signed(iat=NOW_S + 1), authority_), EndUser)
+    assert isinstance(authenticated(node, signed(iat=NOW_S + 1), authority_), EndUser)
 
 
 def test_a_restore_invalidates_earlier_tokens(node: FakeNode) -> None:
     begin_anew(node.state, 1_000, NOW_S * 1_000 - 500)
     for user_id in ("ann", "unregistered"):
-        assert judged(node, signed(sub=user_id, iat=NOW_S - 1)).reason is Reason.CREDENTIALS_INVALID
-        assert isinstance(judged(node, signed(sub=user_id)), EndUser)
+        assert authenticated(node, signed(sub=user_id, iat=NOW_S - 1)).reason is Reason.CREDENTIALS_INVALID
+        assert isinstance(authenticated(node, signed(sub=user_id)), EndUser)
 
 
 def test_only_the_failing_token_is_throttled(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -183,12 +183,12 @@ def test_only_the_failing_token_is_throttled(node: FakeNode, monkeypatch: pytest
     authority_ = Authority(node)
     bad = signed(iat=NOW_S - 9, exp=NOW_S - 1)
     for _ in range(authority.FAILURES_MAX):
-        assert judged(node, bad, authority_).reason is Reason.CREDENTIALS_INVALID
-    assert judged(node, bad, authority_).reason is Reason.RATE_LIMITED
-    assert judged(node, signed(OTHER), authority_).reason is Reason.CREDENTIALS_INVALID
-    assert isinstance(judged(node, signed(), authority_), EndUser)
+        assert authenticated(node, bad, authority_).reason is Reason.CREDENTIALS_INVALID
+    assert authenticated(node, bad, authority_).reason is Reason.RATE_LIMITED
+    assert authenticated(node, signed(OTHER), authority_).reason is Reason.CREDENTIALS_INVALID
+    assert isinstance(authenticated(node, signed(), authority_), EndUser)
     now_s = 101.0
-    assert judged(node, bad, authority_).reason is Reason.CREDENTIALS_INVALID
+    assert authenticated(node, bad, authority_).reason is Reason.CREDENTIALS_INVALID
 
 
 @pytest.mark.parametrize(
@@ -202,7 +202,7 @@ def test_only_the_failing_token_is_throttled(node: FakeNode, monkeypatch: pytest
     ],
 )
 def test_tokens_of_common_providers_are_accepted(node: FakeNode, changed: dict[str, Any]) -> None:
-    assert isinstance(judged(node, signed(**changed)), EndUser)
+    assert isinstance(authenticated(node, signed(**changed)), EndUser)
 
 
 def test_each_issuer_has_its_own_keys_and_audience_claim(node: FakeNode) -> None:
@@ -210,10 +210,10 @@ def test_each_issuer_has_its_own_keys_and_audience_claim(node: FakeNode) -> None
     issuer = auth_pb2.Issuer(name="a", audience="app", audience_claim="client_id", jwks=json.dumps(key_set))
     node.state.put(keys.issuer_key("a"), issuer.SerializeToString(), None)
     for token in (signed(), signed(OTHER, iss="a", aud=None, client_id="app")):
-        assert isinstance(judged(node, token), EndUser)
-    assert "client_id" in judged(node, signed(OTHER, iss="a", aud="app")).cause
-    assert "signature" in judged(node, signed(iss="a", client_id="app")).cause
-    assert "kid" in judged(node, signed(iss="a", client_id="app", headers={"kid": "2"})).cause
+        assert isinstance(authenticated(node, token), EndUser)
+    assert "client_id" in authenticated(node, signed(OTHER, iss="a", aud="app")).cause
+    assert "signature" in authenticated(node, signed(iss="a", client_id="app")).cause
+    assert "kid" in authenticated(node, signed(iss="a", client_id="app", headers={"kid": "2"})).cause
 
 
 def may(node: FakeNode, request: Message, *, device: str = "") -> bool:
@@ -378,6 +378,6 @@ def test_a_cached_token_expires_by_a_plausible_wall_clock(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch, ahead_s: int, expires: bool
 ) -> None:
     at, token = Authority(node), signed(exp=NOW_S + 2)
-    assert isinstance(judged(node, token, at), EndUser)
+    assert isinstance(authenticated(node, token, at), EndUser)
     monkeypatch.setattr(token_clock, "wall_clock_ms", lambda: (NOW_S + ahead_s) * 1_000)
-    assert isinstance(judged(node, token, at), Refused) == expires
+    assert isinstance(authenticated(node, token, at), Refused) == expires

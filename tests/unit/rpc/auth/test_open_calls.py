@@ -88,7 +88,7 @@ def test_open_calls_end_without_another_delivery(event: str, is_idle: bool) -> N
             batch = await port.open(token, carried("MessageService/PullMessages", PULL))
             pipeline = await port.open(token, pipelined(register_device=PHONE))
             assert (await pipeline.read()).results
-            await until(lambda: port.node.queue_waiters.share.taken == 2)
+            await until(lambda: port.node.queue_waiters.limit.taken == 2)
             if command:
                 port.node.do(**command)
             else:
@@ -271,7 +271,7 @@ def test_idle_calls_cost_no_state_reads(monkeypatch: pytest.MonkeyPatch) -> None
     async def story() -> None:
         async with secured_port() as port:
             pulls = [await port.open(signed(jti=str(number)), PULL) for number in range(20)]
-            await until(lambda: port.node.queue_waiters.share.taken == len(pulls))
+            await until(lambda: port.node.queue_waiters.limit.taken == len(pulls))
             port.node.do(revoke_sessions={"user_id": "bob"})
             port.node.do(update_principal={"principal": {"name": "other"}})
             reads, get = [], port.node.state.get

@@ -15,7 +15,7 @@ from grpc_status import rpc_status
 from kvraft.api import errors
 from kvraft.internal.v1 import command_pb2
 from kvraft.node.proposals import HEAVY_WORK_MIN
-from kvraft.node.sharing import Share
+from kvraft.node.sharing import ConnectionLimit
 from kvraft.v1 import kv_pb2, kv_pb2_grpc, message_pb2, message_pb2_grpc
 from tests.fakes.servers import needs_nghttp2
 from tests.unit.rpc.secured_port import secured_port, until
@@ -262,7 +262,7 @@ def test_no_list_is_heavy_enough_to_wait_behind_other_connections(run):
 
 def test_a_connection_has_only_its_share_of_the_pending_bytes(run):
     async def story(batch):
-        batch.node.submissions.pending_bytes = Share(10_000)
+        batch.node.submissions.pending_bytes = ConnectionLimit(10_000)
         greedy = [put(batch.kv[0], b"%d" % number) for number in range(6)]
         await until(lambda: batch.calls.meters.calls["Put"].ended["OVERLOADED"] == 2)
         *outcomes, other = await batch.outcomes([*greedy, put(batch.kv[1], b"other")], waiting=5)

@@ -11,7 +11,7 @@ import grpc.aio
 import pytest
 
 from kvraft.internal.v1 import command_pb2
-from kvraft.node.sharing import Share
+from kvraft.node.sharing import ConnectionLimit
 from kvraft.v1 import common_pb2, kv_pb2
 from tests.unit.rpc.conftest import Failed, Service
 from tests.unit.rpc.fake_node import FakeNode, put_rows
@@ -324,7 +324,7 @@ def test_a_stream_sees_no_later_write(service: Service) -> None:
 
 
 def test_a_node_reads_a_limited_number_of_moments(service: Service) -> None:
-    service.node.views.share = Share(2)
+    service.node.views.limit = ConnectionLimit(2)
     keys = put_rows(service.node, 60, value=b"v" * (1 << 20))
 
     async def read_two() -> list[kv_pb2.StreamRangeResponse]:

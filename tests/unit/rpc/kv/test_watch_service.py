@@ -342,7 +342,7 @@ def test_a_stream_that_is_not_read_at_all_is_cut_off(service: Service) -> None:
         with pytest.raises(RequestError) as cut_off:
             await server.serve(_requests({"watch_id": 1}), reader)
         assert cut_off.value.reason is Reason.SLOW_READER
-        assert node.watches.share.taken == 0
+        assert node.watches.limit.taken == 0
 
     service.runner.run(story())
 

@@ -11,7 +11,7 @@ import pytest
 from kvraft.internal.v1 import command_pb2, row_pb2
 from kvraft.machine.users.core import keys
 from kvraft.node.erasures import ErasureProgress
-from kvraft.node.sharing import Share
+from kvraft.node.sharing import ConnectionLimit
 from kvraft.rpc.core import page_tokens
 from kvraft.rpc.users.admin import admin_service
 from kvraft.v1 import admin_pb2
@@ -166,7 +166,7 @@ def test_every_row_of_the_user_is_in_an_export(alice: Service) -> None:
 
 
 def test_an_export_that_is_refused_is_not_audited(alice: Service) -> None:
-    alice.node.views.share = Share(0)
+    alice.node.views.limit = ConnectionLimit(0)
     before = len(alice.node.log)
     with pytest.raises(Failed) as refused:
         alice.call(alice.admin.ExportUser, admin_pb2.ExportUserRequest(user_id="alice"))

@@ -13,7 +13,7 @@ import pytest
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.machine import features
-from kvraft.node.sharing import Share
+from kvraft.node.sharing import ConnectionLimit
 from kvraft.node.watches import presence as subscriptions
 from kvraft.rpc.admission.calls import CALL, Call, Calls
 from kvraft.rpc.core.header import ResponseHeaders
@@ -155,7 +155,7 @@ def test_subscriptions_are_limited(service: Service, monkeypatch: pytest.MonkeyP
     if limit == "viewer":
         monkeypatch.setattr(subscriptions, "VIEWER_USERS_MAX", 3)
     else:
-        service.node.watches.presence.share = Share(6)
+        service.node.watches.presence.limit = ConnectionLimit(6)
 
     async def story(it: Viewer, _: int) -> None:
         with pytest.raises(grpc.aio.AioRpcError):

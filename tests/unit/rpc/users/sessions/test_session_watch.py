@@ -16,7 +16,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.node.settings import NodeSettings
-from kvraft.node.sharing import Share
+from kvraft.node.sharing import ConnectionLimit
 from kvraft.rpc.admission.calls import Calls
 from kvraft.rpc.core import watch_responses
 from kvraft.rpc.core.header import ResponseHeaders
@@ -237,7 +237,7 @@ def test_a_node_that_stops_sends_its_callers_to_another(service: Service) -> Non
 
 
 def test_a_node_watches_a_limited_number_of_users(service: Service) -> None:
-    service.node.watches.share = Share(6)
+    service.node.watches.limit = ConnectionLimit(6)
 
     async def story(it: Story) -> None:
         with pytest.raises(grpc.aio.AioRpcError, match="allows 6 watches"):
@@ -245,11 +245,11 @@ def test_a_node_watches_a_limited_number_of_users(service: Service) -> None:
         code, info = await it.fails()
         assert (code, info.reason) == (grpc.StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED")
         await it.watch(user_ids=["a", "b", "c"])
-        assert service.node.watches.share.taken == 3
+        assert service.node.watches.limit.taken == 3
 
     told(service, story)
     service.runner.run(asyncio.sleep(0.01))
-    assert service.node.watches.share.taken == 0
+    assert service.node.watches.limit.taken == 0
 
 
 def test_a_disk_that_fails_under_the_history_stops_the_node(service: Service) -> None:
@@ -299,7 +299,7 @@ def test_a_caller_that_does_not_read_is_told_so(service: Service) -> None:
         with pytest.raises(RequestError) as failed:
             await serving
         assert failed.value.reason is Reason.SLOW_CONSUMER
-        assert service.node.watches.share.taken == 0
+        assert service.node.watches.limit.taken == 0
 
     told(service, story)
 

@@ -1,11 +1,11 @@
 """The users of whom this cell's files may hold bytes outside the rows of their own shard.
 
-    1c 00               the replicated time up to which commands were not traced
-    1c 01 <bucket 2>    the sorted fingerprints in a bucket, 2 bytes each, or `_FULL`
+    1c 00               the replicated time up to which no fingerprints were recorded
+    1c 01 <bucket 2>    the last 2 bytes of the fingerprints in a bucket, sorted, or `_FULL`
 
-A user's *trace* is 30 bits of the digest of their ID. Traces are never deleted, because a row that names a
-user can be deleted into a free page at any time. The set has false positives, which cost a rewrite, and no
-false negatives. It takes at most 32 MiB.
+A user's *fingerprint* is 30 bits of the digest of their ID. Fingerprints are never deleted, because a row
+that names a user can be deleted into a free page at any time. The set has false positives, which cost a
+rewrite, and no false negatives. It takes at most 32 MiB.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from kvraft.machine import features
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader, StateTransaction
 
-_UNTRACED, _BUCKETS = b"\x1c\x00", b"\x1c\x01"
-ROWS = (_UNTRACED, b"\x1c\x02")
+_UNRECORDED, _BUCKETS = b"\x1c\x00", b"\x1c\x01"
+ROWS = (_UNRECORDED, b"\x1c\x02")
 BUCKET_BYTES_MAX = 2_000
 """A larger bucket is replaced with `_FULL`, which contains everybody."""
 _FULL = b"\xff"
@@ -28,7 +28,7 @@ CLOCK_MARGIN_MS = 60_000
 
 
 def is_enabled(space: UserSpace) -> bool:
-    """Returns whether this cell traces its commands."""
+    """Returns whether this cell records fingerprints."""
     return space.shards is not None and space.level >= features.TARGETED_REWRITES
 
 
@@ -37,7 +37,7 @@ def _key(user: bytes) -> bytes:
 
 
 def has(state: StateReader, user: bytes) -> bool:
-    """Returns whether there is a trace of the user with this digest."""
+    """Returns whether there is a fingerprint of the user with this digest."""
     row = state.get(_key(user))
     if row is None:
         return False
@@ -48,7 +48,7 @@ def has(state: StateReader, user: bytes) -> bool:
 
 
 def add(space: UserSpace, user: bytes) -> None:
-    """Adds a trace. That is no change of user data, and takes no revision."""
+    """Adds a fingerprint. That is no change of user data, and takes no revision."""
     begin(space, space.clock_ms + CLOCK_MARGIN_MS)
     previous, added = space.get(_key(user)), user[2:4]
     row = previous or b""
@@ -58,40 +58,40 @@ def add(space: UserSpace, user: bytes) -> None:
         space.state.put(_key(user), _FULL if len(row) > BUCKET_BYTES_MAX else row, previous)
 
 
-def begin(space: UserSpace, untraced_ms: int) -> None:
-    """Records up to when commands were not traced, unless that is known."""
-    if space.get(_UNTRACED) is None:
-        space.state.put(_UNTRACED, untraced_ms.to_bytes(8), None)
+def begin(space: UserSpace, unrecorded_ms: int) -> None:
+    """Records up to when no fingerprints were recorded, unless that is known."""
+    if space.get(_UNRECORDED) is None:
+        space.state.put(_UNRECORDED, unrecorded_ms.to_bytes(8), None)
 
 
-def lose(space: UserSpace, untraced_ms: int) -> None:
+def lose(space: UserSpace, unrecorded_ms: int) -> None:
     """Records that the files may hold bytes of any user who was created up to a time."""
     begin(space, space.clock_ms + CLOCK_MARGIN_MS)
-    previous = space.get(_UNTRACED)
-    if untraced_ms > int.from_bytes(previous or b""):
-        space.state.put(_UNTRACED, untraced_ms.to_bytes(8), previous)
+    previous = space.get(_UNRECORDED)
+    if unrecorded_ms > int.from_bytes(previous or b""):
+        space.state.put(_UNRECORDED, unrecorded_ms.to_bytes(8), previous)
 
 
 def may_hold(state: StateReader, user: bytes, create_ms: int) -> bool:
     """Returns whether the files may hold bytes of a user. `create_ms` is 0 if it is not known."""
-    row = state.get(_UNTRACED)
+    row = state.get(_UNRECORDED)
     if row is None:
         return True
-    untraced_ms = int.from_bytes(row)
-    return (untraced_ms > 0 and create_ms <= untraced_ms) or has(state, user)
+    unrecorded_ms = int.from_bytes(row)
+    return (unrecorded_ms > 0 and create_ms <= unrecorded_ms) or has(state, user)
 
 
 def rows(state: StateReader, clock_ms: int) -> Iterator[tuple[bytes, bytes]]:
     """Yields the rows that the destination of a move must `merge`."""
-    if state.get(_UNTRACED) is None:
-        yield _UNTRACED, (clock_ms + CLOCK_MARGIN_MS).to_bytes(8)
+    if state.get(_UNRECORDED) is None:
+        yield _UNRECORDED, (clock_ms + CLOCK_MARGIN_MS).to_bytes(8)
     yield from state.scan(*ROWS)
 
 
 def merge(space: UserSpace, row_key: bytes, row: bytes) -> None:
     """Merges a row of another cell."""
     space.looked_at += 1 + len(row) // 64
-    if row_key == _UNTRACED:
+    if row_key == _UNRECORDED:
         lose(space, int.from_bytes(row))
     elif row_key.startswith(_BUCKETS):
         _unite(space.state, row_key, row)

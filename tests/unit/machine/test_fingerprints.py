@@ -1,4 +1,4 @@
-"""The set of traces, and the users that a command names."""
+"""The set of fingerprints, and the users that a command names."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import plain, shards
 from kvraft.machine.cells import named_users
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import keys, traces
+from kvraft.machine.users.core import fingerprints, keys
 from kvraft.v1.message_pb2 import Message
 from tests.unit.machine.plain_state import PlainState
 
@@ -49,17 +49,19 @@ def test_both_decoders_name_the_same_users(
         scanned = plain.scan(data)
         parsed = None if scanned.is_whole else plain.parse(data, scanned)
         assert (None not in scanned.commands) == is_enabled
-        found = named_users.untraced(PlainState(), table, scanned, parsed)
+        found = named_users.without_fingerprint(PlainState(), table, scanned, parsed)
         assert found == set(map(revocations.digest, expected.split()))
 
 
 def test_a_bucket_holds_exactly_its_users_until_it_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(traces, "BUCKET_BYTES_MAX", 16)
+    monkeypatch.setattr(fingerprints, "BUCKET_BYTES_MAX", 16)
     state = PlainState()
     space = SimpleNamespace(state=state, get=state.get, clock_ms=0)
     users = [bytes([0, 0, high, low]) for high in (0, 1, 255) for low in (0, 1, 2, 255)]
     random.Random(1).shuffle(users)
     for count, user in enumerate(users, 1):
-        traces.add(space, user)
-        traces.add(space, users[0])
-        assert [each for each in users if traces.has(state, each)] == (users[:count] if count <= 8 else users)
+        fingerprints.add(space, user)
+        fingerprints.add(space, users[0])
+        assert [each for each in users if fingerprints.has(state, each)] == (
+            users[:count] if count <= 8 else users
+        )

@@ -1,9 +1,9 @@
 """Decides whether this cell must rewrite its files for a user whom another cell has erased.
 
-Effects, attached rows and session changes of other cells' users pass through a cell's log, and leave a trace
-(`users.core.traces`). An erasure is reported to cell 0, which sends all cells an `ErasureNotice` with the
-digests of the latest erased users. A cell rewrites its files if it has a trace of one of them, or has missed
-erasures that the notice no longer lists.
+Effects, attached rows and session changes of other cells' users pass through a cell's log, and leave a
+fingerprint (`users.core.fingerprints`). An erasure is reported to cell 0, which sends all cells an
+`ErasureNotice` with the digests of the latest erased users. A cell rewrites its files if it has a fingerprint
+of one of them, or has missed erasures that the notice no longer lists.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from itertools import islice
 
 from kvraft.internal.v1.cell_pb2 import ErasedUser, ErasureNotice
 from kvraft.machine import shards
-from kvraft.machine.users.core import effects, outbox, rewrites, traces
+from kvraft.machine.users.core import effects, fingerprints, outbox, rewrites
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
@@ -66,10 +66,10 @@ def copy_notice(space: UserSpace, newer: ErasureNotice) -> None:
 
 
 def _may_hold(space: UserSpace, erased: Iterable[ErasedUser]) -> bool:
-    if not traces.is_enabled(space):
+    if not fingerprints.is_enabled(space):
         return True
-    traces.begin(space, space.clock_ms + traces.CLOCK_MARGIN_MS)
-    return any(traces.may_hold(space.state, each.digest, each.create_ms) for each in erased)
+    fingerprints.begin(space, space.clock_ms + fingerprints.CLOCK_MARGIN_MS)
+    return any(fingerprints.may_hold(space.state, each.digest, each.create_ms) for each in erased)
 
 
 @lru_cache(maxsize=4)  # every outbox entry is compared with it
@@ -86,10 +86,10 @@ def note_if_overtaken(space: UserSpace, posted_ms: int) -> None:
             rewrites.note(space)
 
 
-def trace(space: UserSpace, users: set[bytes]) -> None:
-    """Adds the traces of a command. It requires a rewrite if the notice of an erasure has overtaken it."""
+def add_fingerprints(space: UserSpace, users: set[bytes]) -> None:
+    """Adds the fingerprints of a command. It requires a rewrite if an erasure's notice has overtaken it."""
     for user in sorted(users):
-        traces.add(space, user)
+        fingerprints.add(space, user)
     space.looked_at += len(users)
     recent = notice(space.state).recent
     if any(each.digest in users and space.clock_ms < each.erase_ms + LATE_MS for each in recent):

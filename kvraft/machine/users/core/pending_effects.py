@@ -1,11 +1,12 @@
-"""Previews: effects that a user's reads include before they are applied (`cells.inbox`).
+"""Pending effects: those that a user's reads include before they are applied (`cells.inbox`).
 
 A backup pauses all channels, but users must still read their own writes. Reads therefore apply the user's
-previews to a copy in memory. A restore deletes them, so they are not part of a backup's consistent state.
+pending effects to a copy in memory. A restore deletes them, so they are not part of a backup's consistent
+state.
 
     04 <first slot of the shard> 09 <user> 00 <from 2> <seq>      the revision of arrival, and the `Effect`
     04 <first slot of the shard> 09 <user> 00 ff <name>           the read marker of a conversation that has
-                                                                  only previews
+                                                                  only pending effects
 """
 
 from __future__ import annotations
@@ -28,15 +29,15 @@ from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.storage.interfaces import StateReader
 
 APPLIED_AT_ONCE_MAX = 1_000
-"""Previews of up to 4 KiB that a read applies in some 40 ms."""
+"""Pending effects of up to 4 KiB that a read applies in some 40 ms."""
 _VISIBLE = ("keep_for_sender", "change", "joined", "left")
 _MARKERS = b"\xff"
 _DECODING_WORK = 4
-"""Of a preview and its message."""
+"""Of a pending effect and its message."""
 
 
 def _shard_prefix(shard: int) -> bytes:
-    return shards.OWNERS + shards.first_slot(shard) + bytes((keys.RowKind.PREVIEW,))
+    return shards.OWNERS + shards.first_slot(shard) + bytes((keys.RowKind.PENDING_EFFECT,))
 
 
 def _prefix(user_id: str) -> bytes:
@@ -58,7 +59,7 @@ def is_visible(effect: Posted) -> bool:
 
 
 def add(space: UserSpace, entry: Delivery, effect: Effect) -> None:
-    """Stores a preview of an entry for each owner of `effect`."""
+    """Stores a pending effect of an entry for each owner of `effect`."""
     own = Effect()
     own.CopyFrom(effect)
     for at, user_id in enumerate(effect.owner_ids):
@@ -68,7 +69,7 @@ def add(space: UserSpace, entry: Delivery, effect: Effect) -> None:
 
 
 def take(space: UserSpace, entry: Delivery) -> Iterator[tuple[int, Effect]]:
-    """Deletes the previews of an entry, and yields them with their revisions of arrival."""
+    """Deletes the pending effects of an entry, and yields them with their revisions of arrival."""
     for user_id in entry.effect.owner_ids:
         if (row := space.get(_key(user_id, entry))) is not None:
             space.delete(_key(user_id, entry), row)
@@ -91,14 +92,14 @@ def _decode(row: bytes) -> tuple[int, Effect]:
 
 
 def remove_all(space: UserSpace, owner: effects.Owner) -> None:
-    """Deletes the previews and markers of a user or a shard."""
+    """Deletes the pending effects and markers of a user or a shard."""
     prefix = _shard_prefix(owner) if isinstance(owner, int) else _prefix(owner)
     for row in list(space.state.scan(prefix, prefix_end(prefix))) if space.shards else ():
         space.delete(*row)
 
 
 def of_user(state: StateReader, user_id: str) -> list[tuple[int, Effect]]:
-    """Returns a user's previews and their revisions of arrival, in that order."""
+    """Returns a user's pending effects and their revisions of arrival, in that order."""
     if state.get(shards.TABLE) is None:
         return []
     rows = sorted(row for _, row in state.scan(_prefix(user_id), _prefix(user_id) + _MARKERS))
@@ -106,7 +107,7 @@ def of_user(state: StateReader, user_id: str) -> list[tuple[int, Effect]]:
 
 
 def may_exist(space: UserSpace, user_id: str, source_id: str) -> bool:
-    """Returns whether a user may have previews from the shard of an owner."""
+    """Returns whether a user may have pending effects from the shard of an owner."""
     return space.shards is not None and outbox.has_received(
         space.state, shards.of_owner(source_id), shards.of_owner(user_id)
     )
@@ -128,21 +129,21 @@ def of_channel(space: UserSpace, user_id: str, source_id: str) -> Iterator[tuple
 
 
 def keys_of_channel(space: UserSpace, user_id: str, source_id: str) -> list[bytes]:
-    """Returns the keys of the previews that `of_channel` yields."""
+    """Returns the keys of the pending effects that `of_channel` yields."""
     prefix = _prefix(user_id) + shard_of(source_id).to_bytes(2)
     return [row_key for row_key, _ in space.state.scan(prefix, prefix_end(prefix))] if space.shards else []
 
 
 def find(space: UserSpace, row_key: bytes) -> Effect:
-    """Returns the effect of a preview that exists, and counts the work."""
+    """Returns a pending effect that exists, and counts the work."""
     row = space.get(row_key)
-    assert row is not None, f"preview {row_key.hex()} is missing"
+    assert row is not None, f"pending effect {row_key.hex()} is missing"
     space.looked_at += _DECODING_WORK + work.of_row(row)
     return _decode(row)[1]
 
 
 def replace(space: UserSpace, row_key: bytes, effect: Effect | None) -> None:
-    """Changes what a preview's entry will do for its user. With None, it will do nothing."""
+    """Changes what a pending effect's entry will do for its user. With None, it will do nothing."""
     row = space.get(row_key) or b""
     if effect is None:
         space.delete(row_key, row)
@@ -151,7 +152,7 @@ def replace(space: UserSpace, row_key: bytes, effect: Effect | None) -> None:
 
 
 def are_many(state: StateReader, user_id: str) -> bool:
-    """Returns whether applying a user's previews would stall the node."""
+    """Returns whether applying a user's pending effects would stall the node."""
     if state.get(shards.TABLE) is None:
         return False
     rows = state.scan(_prefix(user_id), _prefix(user_id) + _MARKERS)
@@ -159,8 +160,8 @@ def are_many(state: StateReader, user_id: str) -> bool:
 
 
 def including(state: StateReader, user_id: str, clock_ms: int = 0) -> StateReader:
-    """Returns the state as it will be once a user's previews are applied. Messages that have disappeared by
-    `clock_ms` are omitted."""
+    """Returns the state as it will be once a user's pending effects are applied. Messages that have
+    disappeared by `clock_ms` are omitted."""
     found = of_user(state, user_id)
     if not found:
         return state
@@ -171,7 +172,7 @@ def including(state: StateReader, user_id: str, clock_ms: int = 0) -> StateReade
 
 
 def applied(space: UserSpace, found: Iterable[tuple[int, Effect]]) -> Generator[int, None, StateReader]:
-    """Like `including`, for a command: applies these previews at its level, in steps, and counts the work."""
+    """Like `including`, for a command: applies these effects at its level, in steps, and counts the work."""
     copy = _Overlay(space.state)
     for revision, effect in found:
         space.looked_at += _apply(copy, revision, effect, space.level, space.clock_ms)
@@ -182,7 +183,7 @@ def applied(space: UserSpace, found: Iterable[tuple[int, Effect]]) -> Generator[
 def _apply(copy: _Overlay, revision: int, effect: Effect, level: int, clock_ms: int) -> int:
     """Returns the work."""
     space = UserSpace(KvSpace(copy, revision), max(clock_ms, effect.clock_ms), Touched(), level)
-    space.shards, space.is_preview = copy.get(shards.TABLE), True
+    space.shards, space.is_pending = copy.get(shards.TABLE), True
     for _ in effects.receive(space, posted(effect), revision):
         pass
     return _DECODING_WORK + space.work
