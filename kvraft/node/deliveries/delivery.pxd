@@ -9,7 +9,7 @@ from kvraft.node.deliveries.events cimport AckConfirmed, Delivered
 cdef bytes _ephemeral_delivery(bytes message, accept_ms)
 
 cdef class DeliveryHub:
-    cdef public object share
+    cdef public object limit
     cdef readonly dict _by_device, _delivered, _streams, reaction_devices
     cdef readonly list _delays
     cdef Gathering _gathering
