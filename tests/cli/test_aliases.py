@@ -7,10 +7,10 @@ import shlex
 import click
 import pytest
 
+from generators.command_tree import commands, groups
 from kvctl.aliases import ALIASES, HINTS, OPTION_HINTS
 from kvctl.root import kvctl
 from kvraft.version import __version__
-from tests.cli.command_tree import commands, groups
 from tests.cli.conftest import Run
 from tests.cli.served import Served
 from tests.fakes.kv_server import FakeNode

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from generators.command_tree import commands, named
 from kvraft.machine import features
-from tests.cli.command_tree import commands, named
 from tests.cli.served import run_at, serving
 from tests.fakes.cell_service import fake_cells
 

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from generators import chat_api
+from generators.chat_api import PACKAGE
 from kvraft.testing import LocalCluster
 from kvraft.version import __version__
 from tests.clients.chat import encrypted
-from tests.docs import chat_api
 from tests.docs.blocks import ROOT, blocks_of
-from tests.docs.chat_api import PACKAGE
 
 pytestmark = [
     pytest.mark.slow,

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from generators import errors_page
 from kvraft.api.reasons import Reason, stored_reason
-from tests.docs import errors_page
 from tests.docs.blocks import PAGES, ROOT
 
 NUMBERS = {

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from generators import metrics_page, monitoring_page
 from kvraft.api.reasons import Reason
 from kvraft.gateway.metrics import METRICS as OF_GATEWAYS
 from kvraft.metrics.table import Kind
 from kvraft.server.ops.metrics import METRICS as OF_NODES
-from tests.docs import metrics_page, monitoring_page
 from tests.docs.blocks import ROOT
 
 METRICS = [*OF_NODES, *OF_GATEWAYS]

@@ -8,13 +8,13 @@ import re
 from collections.abc import Iterator
 from typing import Any, get_args, get_type_hints
 
+from generators import ROOT
+from generators.command_tree import commands, named
 from kvctl.commands.top import _Doing
 from kvctl.objects import to_object
 from kvctl.restore_points import RestorePoint
 from kvraft import client
 from kvraft.backup.parts import Backup
-from tests.cli.command_tree import commands, named
-from tests.docs.blocks import ROOT
 
 PATH = ROOT / "docs" / "reference" / "kvctl-json.md"
 

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 import yaml
 
+from generators import ROOT
+from generators.openapi_document import comments
 from kvraft.node.alarms import ADVISORY
 from kvraft.v1.cluster_pb2 import AlarmKind
-from tests.docs.blocks import ROOT
-from tests.docs.openapi_document import comments
 
 PATH = ROOT / "docs" / "operating" / "monitoring.md"
 """Released alert rules link to this page's headings."""

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import click
 
+from generators import ROOT
 from kvraft.commands.main import main
 from kvraft.config.flags import TOPICS, default_of
 from kvraft.config.settings import RELOADABLE, flag
 from kvraft.config.values import KEYS
-from tests.docs.blocks import ROOT
 
 PATH = ROOT / "docs" / "reference" / "configuration.md"
 

@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from tests.docs.blocks import ROOT
+from generators import ROOT
 
 PACKAGE = ROOT / "clients" / "chat"
 PAGE = ROOT / "docs" / "reference" / "chat-api.md"

@@ -1,4 +1,4 @@
-"""python -m tests.docs.openapi_document    writes kvraft/gateway/openapi.json"""
+"""python -m generators.openapi_document    writes kvraft/gateway/openapi.json"""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from typing import Any
 from google.protobuf import descriptor_pb2
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
+from generators import ROOT
 from kvraft.gateway.openapi import DOCUMENT
 from kvraft.gateway.routes import Route, routes
 from kvraft.version import __version__
-from tests.docs.blocks import ROOT
 
 Json = dict[str, Any]
 _VARIABLE = re.compile(r"\{([a-z_.]+)(?:=\*\*)?\}")

@@ -11,11 +11,11 @@ from typing import Any
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor, MethodDescriptor
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto
 
+from generators import ROOT
+from generators.openapi_document import Json, comments
 from kvraft.api.operations import contract, of_rpc
 from kvraft.gateway.openapi import DOCUMENT
 from kvraft.v1 import operation_pb2
-from tests.docs.blocks import ROOT
-from tests.docs.openapi_document import Json, comments
 
 GRPC_PATH = ROOT / "docs" / "reference" / "grpc-api.md"
 HTTP_PATH = ROOT / "docs" / "reference" / "http-api.md"

@@ -5,9 +5,8 @@ from __future__ import annotations
 import inspect
 import re
 
+from generators import ROOT, node_limits
 from kvraft.api import limits
-from tests.docs import node_limits
-from tests.docs.blocks import ROOT
 
 PATH = ROOT / "docs" / "reference" / "limits.md"
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Iterator
-from pathlib import Path
 
 import click
 
+from generators import ROOT
 from kvctl.root import TOPICS, kvctl
 
-PATH = Path(__file__).parents[2] / "docs" / "reference" / "kvctl-commands.md"
+PATH = ROOT / "docs" / "reference" / "kvctl-commands.md"
 
 _HEAD = """\
 # kvctl commands

@@ -14,9 +14,9 @@ from pathlib import Path
 
 from google.protobuf.descriptor import MethodDescriptor
 
+from generators import ROOT
 from kvraft.api.operations import contract, of_rpc
 from kvraft.api.reasons import Reason
-from tests.docs.blocks import ROOT
 
 PROTOS = ROOT / "protos"
 

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import grpc
 
+from generators import ROOT
 from kvraft.api.reasons import Reason
 from kvraft.client.wire.status import error_of_batch
 from kvraft.v1 import pipeline_pb2
-from tests.docs.blocks import ROOT
 
 PATH = ROOT / "docs" / "reference" / "errors.md"
 

@@ -6,10 +6,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from generators import ROOT
 from kvraft.gateway.metrics import METRICS as OF_GATEWAYS
 from kvraft.metrics.table import Metric
 from kvraft.server.ops.metrics import METRICS
-from tests.docs.blocks import ROOT
 
 PATH = ROOT / "docs" / "reference" / "metrics.md"
 

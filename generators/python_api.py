@@ -1,4 +1,4 @@
-"""Generates docs/reference/python-api.md and kvraft/client/__init__.pyi: `python -m tests.docs.python_api`.
+"""Generates docs/reference/python-api.md and kvraft/client/__init__.pyi: `python -m generators.python_api`.
 
 Griffe reads signatures and docstrings from the source, so the output does not depend on the Python version.
 """
@@ -6,14 +6,13 @@ Griffe reads signatures and docstrings from the source, so the output does not d
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import griffe
 
+from generators import ROOT
 from kvraft.client import _MODULES
 
-ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs" / "reference" / "python-api.md"
 STUB = ROOT / "kvraft" / "client" / "__init__.pyi"
 
