@@ -7,19 +7,21 @@ import asyncio
 import pytest
 
 from kvraft.api.shards import shard_of
-from kvraft.internal.v1.cell_pb2 import RestoreReport
+from kvraft.internal.v1.cell_pb2 import CellCommand, RestoreReport
 from kvraft.machine.cells import copies, directory, restores, retried_sends
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import group_rows, keys, pending_effects
 from kvraft.machine.users.history import conversation_rows
 from kvraft.machine.users.push import token_claims
 from kvraft.machine.users.queues import push_feed, queues
-from kvraft.node.cells import references
+from kvraft.node.cells import host, references
 from kvraft.v1 import group_pb2, history_pb2, push_pb2
+from kvraft.v1.cell_pb2 import CELL_STATE_DRAINING, CELL_STATE_REMOVED
 from tests.sim.cells import at_rest, restoring, rollbacks
 from tests.sim.cells.chatting import ANN, BOB, CY, FORWARD, Chat
 from tests.sim.cells.cluster import Cell, Rows
 from tests.sim.cells.mutants import RESTORE_MUTANTS, Mutant
+from tests.sim.cells.nemesis import Operator
 from tests.sim.cells.simulation import run
 from tests.sim.cells.site import Site, on_three_cells
 from tests.sim.history import Violation
@@ -403,6 +405,28 @@ async def test_two_cells_are_restored_together(chat: Story) -> None:
     await chat.drain()
     assert await chat.team_history(BOB) == ["kept", "after"]
     assert chat.received(CY) == ["kept", "lost", "after"]
+
+
+@story
+async def test_a_cell_that_replaces_a_restored_one_repairs_after_a_later_restore(chat: Story) -> None:
+    await chat.create_team()
+    for cell_id in (1, 2):
+        await chat.roll_back(cell_id, await chat.back_up(cell_id))
+    for user in (CY, Site.user(2, 1)):
+        await chat.site.move(user, 0)
+    for state in (CELL_STATE_DRAINING, CELL_STATE_REMOVED):
+        change = CellCommand(change_map={"set_state": {"cell_id": 2, "state": state}})
+        await host.apply(chat.site.node(0).cells, 0, change)
+    await asyncio.sleep(2)
+    rollbacks.destroy(chat.world, 2)
+    chat.world.cells.append(Cell(chat.world, 3))
+    await Operator(chat.world).add_cells(first=3)
+    await chat.site.move("later", 3)
+    backup = await chat.back_up(1)
+    await chat.site.apply(0, create_group={"group": {"group_id": "later"}, "owner_id": BOB})
+    await chat.drain()
+    await chat.roll_back(1, backup)
+    assert chat.groups(BOB) == ["later", "team"]
 
 
 @pytest.mark.nightly

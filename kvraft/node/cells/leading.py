@@ -81,6 +81,8 @@ def _tasks(cells: Cells) -> dict[str, Callable[[str], Coroutine[Any, Any, None]]
     }
     if cells.cell_id == 0:
         tasks["sending earlier keys"] = partial(_repeat, cells, replicator.EarlierKeys(cells).send, None)
+    if rejoin.unknown_restores(cells):
+        tasks["recording earlier restores"] = partial(_repeat, cells, partial(rejoin.catch_up, cells), None)
     for cell in directory.live_cells(cells.shard_map()):
         cell_id = cell.cell_id
         tasks[f"delivering to cell {cell_id}"] = partial(

@@ -37,7 +37,7 @@ from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.host import RoutingHost, apply, read_auth, read_map
 from kvraft.node.cells.replicator import REVOCATIONS_MAX
 from kvraft.node.cells.retry import Retries
-from kvraft.v1.cell_pb2 import MOVE_PHASE_FROZEN, MOVE_PHASE_VERIFIED, Cell, ShardMap
+from kvraft.v1.cell_pb2 import CELL_STATE_REMOVED, MOVE_PHASE_FROZEN, MOVE_PHASE_VERIFIED, Cell, ShardMap
 
 USERS_AT_ONCE = 1_000
 _RANGES_AT_ONCE, _CHANNEL_ROWS_AT_ONCE = 128, 64
@@ -71,6 +71,20 @@ class Announcement:
             await apply(host, self._cell_id, CellCommand(restored=await _own_cell(host)))
             self._is_sent = True
         return False
+
+
+def unknown_restores(host: RoutingHost) -> list[Cell]:
+    """Returns the cells that were restored and then removed before they could announce it to this one. The
+    shards that move here count those restores in their `restores.generation`."""
+    removed = (cell for cell in host.shard_map().cells if cell.state == CELL_STATE_REMOVED)
+    return [cell for cell in removed if cell.incarnation > restores.incarnation_of(host.state, cell.cell_id)]
+
+
+async def catch_up(host: RoutingHost) -> bool:
+    """Records the `unknown_restores`. Always returns False. Raises RequestError."""
+    for cell in unknown_restores(host):
+        await apply(host, host.cell_id, CellCommand(restored=cell))
+    return False
 
 
 def _refused(cause: str) -> RequestError:

@@ -109,8 +109,8 @@ class Operator:
         self._paused_until_s = 0.0
         """A hold is refused while shards move, so no move begins before it."""
 
-    async def add_cells(self) -> None:
-        for cell in self._world.cells[1:]:
+    async def add_cells(self, first: int = 1) -> None:
+        for cell in self._world.cells[first:]:
             request = cell_pb2.AddCellRequest(cell_id=cell.cell_id, peer_addresses=["cell:1"])
             while not await self._call("AddCell", request, self._chance.choice(self._world.cells[0].nodes)):
                 self._world.note("AddCell failed")
