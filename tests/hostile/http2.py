@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
-END_STREAM = END_HEADERS = 1
+END_STREAM, END_HEADERS = 1, 4
 ACK = 1
 _INITIAL_WINDOW_SIZE = 4
 _CANCEL = 8
@@ -93,7 +93,10 @@ class Connection:
         self._last_stream_id += 2
         stream_id = self._last_stream_id
         raw = frame(
-            HEADERS, 4 | (END_STREAM if end and body is None else 0), stream_id, headers(path, *headers_more)
+            HEADERS,
+            END_HEADERS | (END_STREAM if end and body is None else 0),
+            stream_id,
+            headers(path, *headers_more),
         )
         if body is not None:
             raw += self.data(stream_id, message(body), end=end)

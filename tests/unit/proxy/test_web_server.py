@@ -26,6 +26,7 @@ from kvraft.proxy import web_connections, web_server, websocket
 from kvraft.proxy.web import WebSettings
 from kvraft.tls.authority import Authorities
 from kvraft.tls.files import WatchedFiles
+from tests.hostile import http2
 
 CONT, TEXT, BINARY, CLOSE, PING, PONG = 0, 1, 2, 8, 9, 10
 HANDSHAKE = (
@@ -220,6 +221,40 @@ def test_http2_does_not_offer_websockets(run: Run) -> None:
             )
             max_concurrent_streams, enable_connect_protocol = settings[3], settings.get(8, 0)
             assert (max_concurrent_streams, enable_connect_protocol) == (1_024, 0)
+
+    run(story)
+
+
+def test_a_proxy_that_forces_http2_still_gets_a_websocket(run: Run) -> None:
+    """RFC 8441."""
+
+    async def story(echo: Echo) -> None:
+        fields = {
+            ":method": "CONNECT",
+            ":protocol": "websocket",
+            ":scheme": "https" if echo.tls else "http",
+            ":path": "/",
+            ":authority": "a",
+            "sec-websocket-version": "13",
+        }
+        block = b"".join(
+            b"\0%c%s%c%s" % (len(name), name.encode(), len(value), value.encode())
+            for name, value in fields.items()
+        )
+        async with echo.connection() as client:
+
+            async def read(kind: int) -> bytes:
+                while True:
+                    head = await client.reader.readexactly(9)
+                    payload = await client.reader.readexactly(int.from_bytes(head[:3]))
+                    if head[3] == kind:
+                        return payload
+
+            client.write(http2.PREFACE + http2.frame(http2.SETTINGS, 0, 0))
+            client.write(http2.frame(http2.HEADERS, http2.END_HEADERS, 1, block))
+            assert (await read(http2.HEADERS))[:1] == b"\x88"  # :status 200
+            client.write(http2.frame(http2.DATA, 0, 1, frame(TEXT, b"hi")))
+            assert await read(http2.DATA) == b"\x81\x02hi"
 
     run(story)
 
