@@ -29,8 +29,6 @@ _UNCHARGED = frozenset(
     {"UploadMedia", "OpenSession", "RegisterDevice", "SetPushToken", "BlockUser", "DeleteMessage"}
 )
 """Have limits of their own. A user who is over the quota can still receive, block and delete."""
-_PROTECTIVE = (ClearConversationRequest, UpdateConversationSettingsRequest)
-"""They protect a user, but can store rows. They count, and may exceed the quota by `_OVERDRAFT`."""
 _OVERDRAFT = 0.25
 _DAY_S = 86_400
 _USERS_MIN = 1_000
@@ -44,8 +42,14 @@ def is_charged(operation: Operation, request: Message) -> bool:
         bool(operation.owners)
         and operation.name not in _UNCHARGED
         and not (type(request) is SendMessageRequest and request.ephemeral)
-        and not (type(request) is SetReactionRequest and not request.value)
     )
+
+
+def _is_protective(request: Message) -> bool:
+    """Such a request counts, because it can store rows, but may exceed the quota by `_OVERDRAFT`."""
+    if isinstance(request, SetReactionRequest):
+        return not request.value
+    return isinstance(request, ClearConversationRequest | UpdateConversationSettingsRequest)
 
 
 def _new_members(request: Message) -> int:
@@ -93,7 +97,7 @@ class WriteQuota:
         full_s = max(now_s, self._full_s.get(user, now_s))
         admitted = _ADMITTED.get()
         if full_s - now_s >= _DAY_S and user not in (admitted or ()):
-            limit_s = _DAY_S * (1 + _OVERDRAFT * isinstance(request, _PROTECTIVE))
+            limit_s = _DAY_S * (1 + _OVERDRAFT * _is_protective(request))
             if (wait_s := full_s - now_s - limit_s) >= 0:
                 raise RequestError(
                     Reason.RATE_LIMITED,

@@ -328,8 +328,8 @@ func (AuditEntry_Action) EnumDescriptor() ([]byte, []int) {
 // The daily quota counts failed and duplicate requests too, and 512 bytes more for each group member
 // added. A message counts once, however many members receive it. Connections, acknowledgements,
 // blocks, deletions of messages, push tokens, ephemeral messages and the requests of services are
-// exempt. Clearing and conversation settings may exceed the quota by a quarter. Each node counts in
-// memory, and resets the count when it restarts or the quota changes.
+// exempt. Clearing, conversation settings and the removal of reactions may exceed the quota by a
+// quarter. Each node counts in memory, and resets the count when it restarts or the quota changes.
 type Quotas struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The part of a queue that one sender or group can use, as a percentage of the space that all others

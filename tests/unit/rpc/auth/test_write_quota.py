@@ -15,7 +15,7 @@ from kvraft.rpc.auth.write_quota import WriteQuota
 from kvraft.v1.admin_pb2 import Quotas
 from kvraft.v1.group_pb2 import CreateGroupRequest
 from kvraft.v1.history_pb2 import ClearConversationRequest, UpdateConversationSettingsRequest
-from kvraft.v1.message_pb2 import SendMessageRequest
+from kvraft.v1.message_pb2 import SendMessageRequest, SetReactionRequest
 
 MIB, DAY_S = 1 << 20, 86_400
 
@@ -113,6 +113,21 @@ def test_a_user_over_the_quota_can_mute_and_clear_but_not_without_end() -> None:
     protect()
     with pytest.raises(RequestError, match="daily write quota"):
         protect()
+
+
+def test_a_user_over_the_quota_can_remove_reactions_but_not_without_end() -> None:
+    """A removal sends an effect to the peer's cell, even if there was no reaction."""
+    (operation,) = (each for each in operations().values() if each.name == "SetReaction")
+    removal, site = SetReactionRequest(peer_id="bob"), Site(MIB)
+    site.accepted(b"ann")
+    with pytest.raises(RequestError, match="daily write quota"):
+        site.quota.charge(b"ann", SetReactionRequest(peer_id="bob", value=b"+1"))
+    assert write_quota.is_charged(operation, removal)
+    for _ in range(400):
+        site.quota.charge(b"ann", removal)
+    with pytest.raises(RequestError, match="daily write quota"):  # noqa: PT012 - any of them may be the last
+        for _ in range(200):
+            site.quota.charge(b"ann", removal)
 
 
 @pytest.mark.parametrize(
