@@ -4,7 +4,7 @@
     09 01                       the status of each shard, one byte each
     09 02 <move>                this cell's part of a move (`moves`)
     09 03                       the shard map, or a copy of it (`directory`)
-    09 04 <to 2> <from 2>       the outbox channels that hold entries (`users.outbox`)
+    09 04 <to 2> <from 2>       the outbox channels that hold entries (`users.core.outbox`)
     09 05                       the pause for a backup
     09 06 <from 2>              the inbox of HOME
     09 07 <shard 2>             the last move of a shard that this cell took part in

@@ -52,7 +52,7 @@ def test_every_edit_of_a_function_still_fits() -> None:
     for mutant in (
         *cell_mutants.MUTANTS,
         *cell_mutants.RESTORE_MUTANTS,
-        *cell_mutants.TRACE_MUTANTS.values(),
+        *cell_mutants.FINGERPRINT_MUTANTS.values(),
         *differential_mutants.MUTANTS,
         *(each for _, each in synchronization_mutants.MUTANTS),
     ):

@@ -6,7 +6,7 @@ Ownership is checked when a command is applied, so a node with a stale shard map
     shard_answers   deduplication records that move with their shard
     earlier_keys    tells which idempotency keys may predate sharding
     foreign         rows of other shards that travel with a command
-    inbox           applies the effects of `users.outbox`: exactly once, and in order
+    inbox           applies the effects of `users.core.outbox`: exactly once, and in order
     commands        dispatch of the commands that nodes propose
     directory       the shard map in cell 0, which decides each move
     moves           a cell's steps of a move

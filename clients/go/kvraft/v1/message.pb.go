@@ -9027,7 +9027,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"size_bytes\x18\x02 \x01(\x04R\tsizeBytes\x12\x1b\n" +
 	"\tmime_type\x18\x03 \x01(\tR\bmimeType\x12\x16\n" +
 	"\x06sha256\x18\x04 \x01(\fR\x06sha256\x12!\n" +
-	"\tfile_name\x18\x05 \x01(\tB\x04л\x18\x04R\bfileName\"\xb8\x06\n" +
+	"\tfile_name\x18\x05 \x01(\tB\x04л\x18\x04R\bfileName\"\xbe\x06\n" +
 	"\aMessage\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\tR\tmessageId\x12\x1b\n" +
@@ -9048,8 +9048,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x0edisappear_time\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\rdisappearTime\x122\n" +
 	"\areceipt\x18\x0f \x01(\v2\x12.kvraft.v1.ReceiptB\x04ػ\x18\x03R\areceipt\x120\n" +
 	"\x11reply_to_revision\x18\x10 \x01(\x04B\x04л\x18\x04R\x0freplyToRevision\x12\x1c\n" +
-	"\x06silent\x18\x11 \x01(\bB\x04л\x18\x04R\x06silent\x12$\n" +
-	"\x0escope_group_id\x18\x12 \x01(\tR\fscopeGroupId\x12\x1c\n" +
+	"\x06silent\x18\x11 \x01(\bB\x04л\x18\x04R\x06silent\x12*\n" +
+	"\x0escope_group_id\x18\x12 \x01(\tB\x04л\x18\x04R\fscopeGroupId\x12\x1c\n" +
 	"\x06system\x18\x13 \x01(\bB\x04л\x18\x04R\x06systemB\r\n" +
 	"\vdestination\"\xc1\f\n" +
 	"\fMessageEvent\x128\n" +
@@ -9547,14 +9547,14 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"references\x18\x06 \x01(\rR\n" +
 	"references\x12\x1b\n" +
-	"\tfile_name\x18\a \x01(\tR\bfileName\"\x9c\x01\n" +
+	"\tfile_name\x18\a \x01(\tR\bfileName\"\xa2\x01\n" +
 	"\x12DeleteMediaRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1d\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12#\n" +
 	"\n" +
-	"whole_file\x18\x04 \x01(\bR\twholeFile\"b\n" +
+	"whole_file\x18\x04 \x01(\bB\x04л\x18\x04R\twholeFile\"b\n" +
 	"\x13DeleteMediaResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xe0\x02\n" +
