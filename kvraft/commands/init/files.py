@@ -53,6 +53,7 @@ def write(deployment: Deployment, secrets: Secrets) -> None:
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     (directory / "admin").mkdir(mode=0o700)  # fails if another run has begun here
     try:
+        _write(directory / ".gitignore", "*\n")
         authorities = Authorities.create(directory, deployment.cluster_name)
         _write(directory / BACKUP_KEY, secrets.backup_key)
         copies = {

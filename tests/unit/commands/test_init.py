@@ -97,6 +97,14 @@ def test_files_are_private_and_machines_get_no_foreign_secret(tmp_path: Path) ->
     assert b"KVRAFT_CLIENT_ADDRESS=0.0.0.0:7001" in written[tmp_path / "node1" / "node.env"]
 
 
+@pytest.mark.needs("git")
+def test_git_does_not_add_a_deployment(tmp_path: Path) -> None:
+    assert init(tmp_path / "chat", "localhost").exit_code == 0
+    (tmp_path / "server.py").touch()
+    subprocess.run(["git", "init", "-q"], cwd=tmp_path, check=True)
+    assert subprocess.check_output(["git", "add", "--dry-run", "."], cwd=tmp_path) == b"add 'server.py'\n"
+
+
 def test_an_existing_issuer_is_registered(tmp_path: Path) -> None:
     jwks = tmp_path / "jwks.json"
     jwks.write_text(issuer.jwks_of(issuer.new_key(), "k7"))
