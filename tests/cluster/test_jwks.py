@@ -14,7 +14,9 @@ from urllib.parse import quote
 import pytest
 
 from kvraft.client import Grant, user_id_of
+from kvraft.testing import LocalCluster
 from kvraft.v1 import session_pb2
+from tests.cli.served import run_at
 from tests.cluster.cells import Cells
 from tests.cluster.devices import Device
 from tests.cluster.fronts import bearer, secured_front
@@ -99,6 +101,17 @@ def test_a_slow_rotation_to_1000_keys_and_an_outage(tmp_path: Path, cell_count: 
 
     with providing() as provider:
         asyncio.run(story())
+
+
+def test_kvctl_says_why_no_keys_were_downloaded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvctl.commands.issuer.DOWNLOAD_WAIT_S", 0)
+    with providing() as provider, LocalCluster(nodes=1) as cluster:
+        provider.status = 404
+        command = ("issuer", "set", ISSUER, "--audience=web", f"--jwks-url={provider.url}")
+        assert run_at(cluster.endpoints, *command).exit_code == 1
+        until(lambda: "status 404" in run_at(cluster.endpoints, "alarm", "list").stdout, "the download fails")
+        failed = run_at(cluster.endpoints, *command)
+    assert (failed.exit_code, f"{ISSUER}: HTTP status 404" in failed.stderr) == (1, True), failed.stderr
 
 
 def test_a_new_cell_receives_more_than_4_mib_of_auth_rows(tmp_path: Path) -> None:

@@ -177,10 +177,9 @@ def _wait_for_keys(client: SyncClient, name: str) -> None:
     deadline_s = time.monotonic() + DOWNLOAD_WAIT_S
     while not any(each.name == name and _key_ids(each) for each in client.auth.get().issuers):
         if time.monotonic() > deadline_s:
-            raise click.ClickException(
-                "the issuer was saved, but no keys have been downloaded; the leader keeps trying, and "
-                "'kvctl alarm list' shows the cause"
-            )
+            causes = (each.message for each in client.cluster.alarms() if f" {name}: " in each.message)
+            cause = next(causes, "'kvctl alarm list' shows the cause")
+            raise click.ClickException(f"the issuer was saved without keys; the leader keeps trying; {cause}")
         time.sleep(0.2)
 
 
