@@ -1,8 +1,8 @@
 """The manual's generated clients fail over on one channel between the nodes of `kvraft init`, under mTLS.
 
 Each program is the manual's code and a loop. For each line of input, the loop writes that line to a key and
-reads it back, with retries, and prints the ID of the member that answered and the value. The Python program
-uses stubs from the manual's command, and ends with the manual's calls while a node is down.
+reads it back, with retries, and prints the ID of the member that answered and the value. Python and Go use
+stubs from the manual's commands. The Python program ends with the manual's calls while a node is down.
 """
 
 from __future__ import annotations
@@ -77,24 +77,15 @@ GO = """
 package main
 
 import (
-    "bufio"; "context"; "crypto/tls"; "crypto/x509"; "fmt"; "log"; "os"; "strings"; "time"
+    "bufio"; "context"; "fmt"; "log"; "os"; "time"
 
-    "google.golang.org/grpc"
-    "google.golang.org/grpc/credentials"
-    "google.golang.org/grpc/keepalive"
-    "google.golang.org/grpc/metadata"
-    "google.golang.org/grpc/resolver"
-    "google.golang.org/grpc/resolver/manual"
-    kvraftv1 "kvraft.dev/go/kvraft/v1"
+    kvraftv1 "example.com/app/kvraft/v1"
 )
 
-func must[T any](value T, err error) T {
-    if err != nil { panic(err) }
-    return value
-}
-
 func main() {
-    MANUAL
+    example()
+    channel, ctx := connect()
+    kv := kvraftv1.NewKvServiceClient(channel)
     attempt := func(value []byte) (*kvraftv1.GetResponse, error) {
         ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
         defer cancel()
@@ -134,9 +125,9 @@ def block(language: str, marker: str) -> str:
 def build(language: str, code: str, directory: Path) -> list[str | Path]:
     """Returns the command that runs the manual's code in the directory."""
     (directory / "protos").symlink_to(ROOT / "protos")
+    path = {"PATH": f"{directory / 'bin'}:{Path(sys.executable).parent}:{os.environ['PATH']}"}
     if language == "python":
-        path = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-        subprocess.run(["bash", "-ec", block("sh", "protoc")], cwd=directory, env=path, check=True)
+        subprocess.run(["bash", "-ec", block("sh", "--python_out")], cwd=directory, env=path, check=True)
         (directory / "kvraft" / "__init__.py").touch()  # hides the installed package
         return [sys.executable, "-c", PYTHON.replace("MANUAL", code) + block("python", "SendMessage")]
     if language == "js":
@@ -144,9 +135,13 @@ def build(language: str, code: str, directory: Path) -> list[str | Path]:
         subprocess.run(["npm", "ci", "--no-audit", "--ignore-scripts"], cwd=directory, check=True)
         (directory / "main.js").write_text(JS.replace("MANUAL", code))
         return ["node", "main.js"]
-    (directory / "main.go").write_text(GO.replace("MANUAL", code))
-    command = ["go", "build", "-o", directory / "main", directory / "main.go"]
-    subprocess.run(command, cwd=ROOT / "examples" / "go", check=True)
+    for name in ("go.mod", "go.sum"):  # for their versions of gRPC and the plugins
+        shutil.copy(ROOT / "clients" / "go" / name, directory)
+    (directory / "manual.go").write_text(code.replace("func main()", "func example()"))
+    (directory / "main.go").write_text(GO)
+    prepare = "go mod edit -module example.com/app\ngo build -o bin/ tool\n"
+    script = f"{prepare}{block('sh', '--go_out')}go build -o main ."
+    subprocess.run(["bash", "-ec", script], cwd=directory, env=os.environ | path, check=True)
     return [directory / "main"]
 
 

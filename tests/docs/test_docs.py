@@ -155,7 +155,7 @@ HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_links_lead_somewhere(page: Path) -> None:
     broken = []
-    for path, anchor in LINK.findall(page.read_text()):
+    for path, anchor in LINK.findall(re.sub(r"(?ms)^```.*?^```", "", page.read_text())):
         target = (page.parent / path).resolve() if path else page
         if not target.exists() or (anchor and anchor not in anchors_of(target)):
             broken.append(f"{path}#{anchor}")
