@@ -20,9 +20,12 @@ _LIMITED = {
 
 def request_error(failed: Failed) -> RequestError:
     """Returns what the caller of a refused command is told."""
-    what = dict(failed.metadata).get("cause") or failed.reason.what.format(subject=failed.subject)
+    metadata = dict(failed.metadata)
+    what = metadata.get("cause") or failed.reason.what.format(subject=failed.subject)
+    if failed.reason is Reason.NO_LEADER and "cell_id" in metadata:
+        what = f"cell {metadata['cell_id']} is unavailable"
     if failed.name:
         what = f"{failed.name!r}: {what}"
     if failed.reason is Reason.RANGE_TOO_LARGE:
         what += f" (the limit is {failed.subject:,} {_LIMITED.get(failed.subject, 'keys')})"
-    return RequestError.of(failed.reason, what, metadata=dict(failed.metadata))
+    return RequestError.of(failed.reason, what, metadata=metadata)

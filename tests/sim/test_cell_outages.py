@@ -14,6 +14,7 @@ from kvraft.machine.users.core.rows import find_user
 from kvraft.node.cells import router
 from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.node.cells.retry import PATIENCE_S
+from kvraft.node.refusals import request_error
 from kvraft.rpc.users.delivery import message_service
 from tests.sim.cells import mutants
 from tests.sim.cells.sessions import GATEWAY_TTL_MS
@@ -66,6 +67,7 @@ def test_a_call_fails_only_if_it_needs_the_unavailable_cell_itself(what: str, re
         first, failed = (await site.write(1, batch(send(user_id, "3"), command))).result.answers
         assert succeeded(first)
         assert (failed.result.reason, failed.result.metadata) == (Reason.NO_LEADER, (("cell_id", str(down)),))
+        assert str(request_error(failed.result)).startswith(f"cell {down} is unavailable;")
         assert site.now_s() - started_s < PROMPT_S
 
     on_three_cells(story)
