@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+from kvraft.machine import features
+from kvraft.machine.users.queues import queues
 from tests.cli.served import PATIENCE_S, Served
 
 NOW_MS = 1_700_000_000_000
@@ -37,6 +39,16 @@ def test_send_and_receive_like_a_chat(served: Served) -> None:
     served.run("msg", "send", "alice", "bob", "--type", "image", "--media", "s3://1", "")
     assert texts(served, "msg", "receive", "bob", "phone") == ["alice: hello", "alice: <image s3://1>"]
     assert served.run("msg", "receive", "bob", "phone").stdout == ""
+
+
+def test_a_send_that_only_the_history_keeps_reports_no_device(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    served.node.node.told.feature_level = features.LATEST
+    monkeypatch.setattr(queues, "MESSAGES_MAX", 1)
+    served.run("msg", "send", "alice", "bob", "first")
+    sent = served.run("msg", "send", "alice", "bob", "second", "--id", "m2", "--keep-history")
+    assert sent.stdout == "m2  queued for 0 devices\n"
 
 
 def test_what_controls_a_terminal_is_escaped(served: Served) -> None:

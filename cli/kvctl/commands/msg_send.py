@@ -272,12 +272,11 @@ def _payloads(settings: Settings, text: str | None, device_payloads: DevicePaylo
 
 def _show_sent(settings: Settings, sent: SendResult) -> None:
     again = " (sent before)" if sent.duplicate else ""
-    count = sent.queued_devices or 0
-    devices = f" for {count} device{'s' if count > 1 else ''}" if count else ""
+    count, results = sent.queued_devices or 0, sent.device_results or ()
+    full = [f"{each.user_id}/{each.device_id}" for each in results if each.queue_full]
+    devices = f" for {count} device{'' if count == 1 else 's'}" if count or full else ""
     if pending := sent.pending_members:
         devices += f", pending for {pending} member{'s' if pending > 1 else ''} in other cells"
-    results = sent.device_results or ()
-    full = [f"{each.user_id}/{each.device_id}" for each in results if each.queue_full]
     show(
         settings,
         {
