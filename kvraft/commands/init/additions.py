@@ -61,8 +61,9 @@ class Existing:
         self._metrics_port = lowest if metrics_port is None else metrics_port
 
     def add_cell(self, hosts: Sequence[Address], cell: int | None) -> list[Node]:
-        """Writes the founders of a cell, by default the next one."""
-        cell = self.nodes[-1].cell + 1 if cell is None else cell
+        """Writes the founders of a cell. By default its ID follows all others, such as that of cell1.old."""
+        names = filter(None, (re.match(r"cell(\d+)", each.name) for each in self._directory.iterdir()))
+        cell = max([self.nodes[-1].cell, *(int(each[1]) for each in names)]) + 1 if cell is None else cell
         if self._of_cell(cell) or not 0 < cell <= CELL_ID_MAX:
             raise ValueError(f"cell {cell} already exists or is out of range; choose another with --cell")
         nodes = [

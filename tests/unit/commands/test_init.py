@@ -265,6 +265,14 @@ def test_saved_copies_of_a_directory_are_not_members(tmp_path: Path) -> None:
     assert "kvctl cell add 2 c:7002" in init(directory, "--add=cell", "c").output
 
 
+def test_the_id_of_a_cell_that_was_set_aside_is_not_reused(tmp_path: Path) -> None:
+    directory = tmp_path / "chat"
+    init(directory, "a")
+    init(directory, "--add=cell", "b")
+    (directory / "cell1").rename(directory / "cell1.old")
+    assert "kvctl cell add 2 b:7002" in init(directory, "--add=cell", "b").output
+
+
 def test_only_the_nodes_need_the_backup_directory(tmp_path: Path) -> None:
     (tmp_path / "mnt").touch()
     flags = "--no-systemd", f"--backup-directory={tmp_path}/mnt/backups"
