@@ -138,7 +138,8 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> Non
 @click.option(
     "--accept-resurrection",
     is_flag=True,
-    help="Allow a restore without complete --erasures. Users erased after the backup are restored.",
+    help="Allow a restore without complete --erasures. Erased users return unless a list or the archive "
+    "names them.",
 )
 @click.option(
     "--rejoin",

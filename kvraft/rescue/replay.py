@@ -91,7 +91,9 @@ def _no_base(archived: Collection[File], until_ms: int | None) -> BackupError:
     if not periods:
         return BackupError("it has no base for this cell")
     if until_ms is not None:
-        return BackupError(f"the earliest reachable time is {format_time(min(periods)[0])}")
+        cell_id = next(iter(archived)).cell_id
+        advice = f". If cell {cell_id} was added after the chosen time, restore without it" if cell_id else ""
+        return BackupError(f"the earliest reachable time is {format_time(min(periods)[0])}{advice}")
     return _unreachable("its newest files have no base", periods[-1][1])
 
 
