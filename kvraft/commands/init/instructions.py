@@ -41,7 +41,7 @@ class Instructions:
             *_metrics(nodes),
             *_node_warnings(nodes),
             *_prerequisites(nodes[0]),
-            "Until `kvctl cell add`, its nodes refuse clients and report that auth is disabled.",
+            "Until `kvctl cell add`, its nodes refuse clients.",
         ]
         commands = f"cell add {cell} {peers} --timeout 60", "shard plan -f plan.json", "shard apply plan.json"
         return _text(summary, [*self._start(nodes), *self._kvctl(*commands)])

@@ -108,9 +108,14 @@ class Cells:
         return self._node.replica.machine.shards is not None
 
     @property
+    def is_new(self) -> bool:
+        """Whether this cell waits for `kvctl cell add`."""
+        return bool(self.cell_id) and not self.is_sharded
+
+    @property
     def refusal(self) -> RequestError | None:
         """The error for every call for data while this cell is not a working part of its cluster."""
-        if (refusal := self.identity.refusal) is not None or not self.cell_id or self.is_sharded:
+        if (refusal := self.identity.refusal) is not None or not self.is_new:
             return refusal
         return RequestError.of(
             Reason.NO_LEADER, f"cell {self.cell_id} has not been added with `kvctl cell add`"

@@ -95,6 +95,8 @@ class AuthAlarms:
     def _disabled(self) -> str | None:
         if self._is_starting or rbac.is_enabled(self._node.state):
             return None
+        if self._authority.is_required and self._node.cells.is_new:
+            return "auth is disabled, so this cell refuses clients until `kvctl cell add` adds it"
         if self._authority.is_required:
             return "auth is disabled, so nodes with `require_auth` refuse clients; run `kvctl auth enable`"
         if self._has_issuers:

@@ -40,6 +40,14 @@ def test_a_new_node_raises_no_alarm_unless_its_first_auth_rows_are_overdue() -> 
     assert [each.kind for each in alarms.find()] == [cluster_pb2.ALARM_KIND_AUTH_DISABLED]
 
 
+def test_a_new_cell_names_the_command_that_gives_it_auth() -> None:
+    node = LaggingNode()
+    node.cells.cell_id = 1
+    (alarm,) = AuthAlarms(node, Authority(node, is_required=True)).find()
+    assert "`kvctl cell add`" in alarm.message
+    assert "auth enable" not in alarm.message
+
+
 @pytest.mark.parametrize(
     ("lifetime_days", "age_days", "warns"),
     [(90, 75, False), (90, 77, True), (90, 91, False), (10, 7, False), (10, 9, True)],
