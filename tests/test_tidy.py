@@ -69,6 +69,12 @@ def _named(docstring: str) -> set[str]:
     return named
 
 
+def test_features_do_not_read_the_shard_table() -> None:
+    """They ask `core.placement` instead."""
+    features = [name for name in modules() if re.match(r"kvraft\.machine\.users\.(?!core\b)", name)]
+    assert [name for name in features if "space.shards" in modules()[name].read_text()] == []
+
+
 def test_no_file_is_extremely_long() -> None:
     lines = {name: len(file.read_text().splitlines()) for name, file in modules().items()}
     assert {name: count for name, count in lines.items() if count > LINES_MAX} == {}

@@ -46,7 +46,7 @@ MUTANTS = (
     _mutant(
         "a share waits for its channel",
         _edit(sends._awaits, "[request.message.sender_id, *owner_ids]", "[request.message.sender_id]"),
-        _edit(media_shares._remove_share, "space.shards is None or", "True or"),
+        _edit(media_shares._remove_share, "not placement.is_sharded(space) or", "True or"),
     ),
     _mutant(
         "a deleted group keeps its history",

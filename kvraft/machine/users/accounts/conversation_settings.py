@@ -15,7 +15,14 @@ from kvraft.internal.v1 import cell_pb2
 from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import contacts, fanout, settings
-from kvraft.machine.users.core import calendar_time, effects, keys, pending_effects, user_incarnations
+from kvraft.machine.users.core import (
+    calendar_time,
+    effects,
+    keys,
+    pending_effects,
+    placement,
+    user_incarnations,
+)
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import PLAIN_WORK, command, reading
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
@@ -68,7 +75,8 @@ def update(space: UserSpace, request: Request) -> message_pb2.UpdateConversation
     if "disappear_after" in paths:
         row.incoming_ms = after_ms
         row.version = 2 * max(space.revision, row.version // 2 + 1) + (user_id < peer_id)
-        row.keep_until_ms = space.clock_ms + VERSION_KEPT_MS if has_peer and space.shards else 0
+        may_cross = has_peer and placement.is_sharded(space)
+        row.keep_until_ms = space.clock_ms + VERSION_KEPT_MS if may_cross else 0
     if (refusal := _refusal(space, request, row, has_peer=has_peer)) is not None:
         return refusal
     _save(space, user_id, name, row)

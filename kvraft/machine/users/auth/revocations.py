@@ -286,7 +286,7 @@ def _merged(
 
 
 def _store(space: UserSpace, user: bytes, new: row_pb2.RevocationRow) -> bytes:
-    space.touched.cells, space.touched.revocations = space.shards is not None, True
+    space.touched.cells = space.touched.revocations = True
     return _write(space, user, new)
 
 

@@ -34,7 +34,7 @@ def lease(space: UserSpace, request: message_pb2.LeaseChangesCommand) -> Steps:
     ready, lease_ms = sorted(index, key=itemgetter(1)), request.lease_ms or LEASE_MS_DEFAULT
     yield work.ahead_for_queues(min(events_left, len(ready)))  # a partition costs about as much
     space.looked_at += len(ready)
-    batches = Batches(space.state, space.clock_ms, subscription.include_payloads, space.shards is not None)
+    batches = Batches(space.state, space.clock_ms, subscription.include_payloads, placement.is_sharded(space))
     for row_key, _ in ready:
         if events_left <= 0 or bytes_left <= 0 or space.work > work.COMMAND_WORK_MAX:
             break

@@ -3,6 +3,7 @@ cimport cython
 from kvraft.machine.plain cimport Outgoing
 from kvraft.machine.users.changes.change_rows cimport Entry, head_key
 from kvraft.machine.users.changes.partitions cimport Partition
+from kvraft.machine.users.core cimport placement
 from kvraft.machine.users.core.space cimport UserSpace
 
 cpdef str anchor(str sender_id, str user_id)

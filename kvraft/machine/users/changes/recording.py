@@ -187,7 +187,7 @@ def _record(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
     group_id: str,
 ) -> None:
     owner_id = group_id or anchor(sender_id, user_id)
-    if space.shards is None or owner_id in (group_id, user_id):
+    if not placement.is_sharded(space) or owner_id in (group_id, user_id):
         _append(space, subscribed, owner_id, entry)
     else:
         _route(space, subscribed, entry, user_id, owner_id)

@@ -31,20 +31,16 @@ from kvraft.v1.cell_pb2 import ShardMap
 INCARNATION = b"\x1d\x00"
 """The prefix of the incarnations of cells (`cells.restores`)."""
 
-__all__ = [
-    "SEQUENCE_FLOOR",
-    "first_slot",
-    "is_moving",
-    "is_served",
-    "of_row",
-    "served",
-    "serves",
-    "shard_of",
-    "slots_of",
-]
+__all__ = ["SEQUENCE_FLOOR", "first_slot", "is_moving", "of_row", "served", "shard_of"]
+"""Re-exported for features."""
 
 ALL_SHARDS = range(SHARDS)
 _OWNER_KINDS = (keys.RowKind.USER, keys.RowKind.GROUP, keys.RowKind.GROUP_HISTORY)
+
+
+def is_sharded(space: UserSpace) -> bool:
+    """Returns whether another owner's rows can be in another cell, so that effects can be delayed."""
+    return space.shards is not None
 
 
 def serves(space: UserSpace, owner_id: str) -> bool:

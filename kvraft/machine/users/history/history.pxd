@@ -2,6 +2,7 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from kvraft.machine.plain cimport Order
+from kvraft.machine.users.core cimport placement
 from kvraft.machine.users.core.effects cimport Effect
 from kvraft.machine.users.core.space cimport UserSpace
 from kvraft.machine.users.history cimport entries, journal, packing, retention, sizes, unread

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvraft.machine import features
-from kvraft.machine.users.core import effects, keys, pending_effects, timers
+from kvraft.machine.users.core import effects, keys, pending_effects, placement, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import (
@@ -190,9 +190,11 @@ def clear(space: UserSpace, place: Place, through: int) -> int:
 
 
 def _new_view(space: UserSpace, user_id: str, place: Place) -> Thread:
-    marker = None if space.shards is None else space.get(pending_effects.marker_key(user_id, place.name))
-    if marker is not None:
-        space.delete(pending_effects.marker_key(user_id, place.name), marker)
+    if not placement.is_sharded(space):
+        return Thread()
+    row_key = pending_effects.marker_key(user_id, place.name)
+    if (marker := space.get(row_key)) is not None:
+        space.delete(row_key, marker)
     return Thread(read_revision=int.from_bytes(marker or b""))
 
 

@@ -19,7 +19,7 @@ from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.accounts.fanout import Recipient
-from kvraft.machine.users.core import effects, group_rows, keys, policy
+from kvraft.machine.users.core import effects, group_rows, keys, placement, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import UserSpace
@@ -290,7 +290,7 @@ def _remove_share(space: UserSpace, _: object, effect: Effect) -> None:
     stored = MediaShareRow.FromString(share)
     if stored.revision != effect.body.row.revision:
         return  # of another message with the same ID
-    if row.references == 1 and (space.shards is None or space.level < features.CROSS_CELL_MEDIA):
+    if row.references == 1 and (not placement.is_sharded(space) or space.level < features.CROSS_CELL_MEDIA):
         media.remove(space, file, row)
         return
     _release_link(space, file, row, digest, stored)

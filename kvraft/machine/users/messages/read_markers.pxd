@@ -8,7 +8,7 @@ from kvraft.machine.protowire cimport Writer
 from kvraft.machine.results cimport UserDataResult
 from kvraft.machine.users.accounts cimport blocks
 from kvraft.machine.users.auth cimport revocations
-from kvraft.machine.users.core cimport effects, keys
+from kvraft.machine.users.core cimport effects, keys, placement
 from kvraft.machine.users.history cimport journal
 from kvraft.machine.users.core.effects cimport Effect, Route
 from kvraft.machine.users.core.rows cimport devices_and_blocks

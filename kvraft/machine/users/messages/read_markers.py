@@ -17,7 +17,7 @@ from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import effects, group_rows, keys, pending_effects
+from kvraft.machine.users.core import effects, group_rows, keys, pending_effects, placement
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.rows import devices_and_blocks
@@ -75,7 +75,7 @@ class _Move:
         self.request = request
         self.place = history_rows.view_of(request.user_id, request.peer_id, request.group_id)
         self.conversation = conversation = conversations.find(space.foreign, self.place)
-        self.pending_entries = [] if space.shards is None else _pending_entries(space, request)
+        self.pending_entries = _pending_entries(space, request) if placement.is_sharded(space) else []
         self.view = (
             _waiting_view(space, request.user_id, self.place) if conversation is None else conversation.view
         )
@@ -106,7 +106,7 @@ def apply(space: UserSpace, request: MarkRead) -> UserDataResult | Failed | Step
         return result
     # A view has no more senders than entries since the last marker, nor than a group has members.
     senders_max = min(MEMBERS_MAX, view.seen_number - seen_before) if request.group_id else 1
-    blocked = devices_and_blocks(user)[1] if request.group_id and space.shards is not None else 0
+    blocked = devices_and_blocks(user)[1] if request.group_id and placement.is_sharded(space) else 0
     work_ahead = work.ahead_for_queues(senders_max * DEVICES_MAX + len(move.pending_entries) + blocked // 4)
     if work_ahead or move.pending_entries:
         return _in_steps(space, move, user, work_ahead, result)
@@ -146,7 +146,7 @@ def _share(space: UserSpace, move: _Move, user: bytes) -> Iterable[int]:
         marker.notifies = _has_received(space, move.conversation, move.before, move.last, user_id)
     effect = Effect(space, "marker", marker, event)
     effect.is_optional = True
-    if group_id and space.shards is not None and blocked:
+    if group_id and blocked and placement.is_sharded(space):
         return _send_with_blocks(space, user_id, group_id, effect)
     return Route(space, user_id, [group_id or event.user_id]).send(effect)
 

@@ -3,7 +3,7 @@ cimport cython
 from kvraft.machine.plain cimport Order, Outgoing, outgoing
 from kvraft.machine.send_result cimport SendResult, accepted
 from kvraft.machine.users.changes cimport recording
-from kvraft.machine.users.core cimport effects
+from kvraft.machine.users.core cimport effects, placement
 from kvraft.machine.users.core.effects cimport Effect, Route
 from kvraft.machine.users.core.space cimport UserSpace
 from kvraft.machine.users.history cimport history, retention

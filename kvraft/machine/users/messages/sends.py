@@ -176,7 +176,7 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
         to = fanout.recipients(space.state, message, (user_id,))  # without the sending device
     if payloads:
         message.copy_to_sender = True
-    if space.shards is not None and (refused := _prepare_for_sender(space, message)) is not None:
+    if placement.is_sharded(space) and (refused := _prepare_for_sender(space, message)) is not None:
         return refused
     if isinstance(to, Failed):
         return to
@@ -307,7 +307,7 @@ def _prepare_for_sender(space: UserSpace, message: Outgoing) -> Failed | None:
 
 def _knows_sender(space: UserSpace, message: Outgoing) -> bool:
     """A node reads nothing for a sender in its own cell, who may have moved away since."""
-    return space.shards is None or space.has_foreign_rows or placement.serves(space, message.sender_id)
+    return space.has_foreign_rows or placement.serves(space, message.sender_id)
 
 
 def _copy_to_sender(

@@ -1,7 +1,7 @@
 from libc.stdint cimport uint64_t
 
 from kvraft.api cimport binary
-from kvraft.machine.users.core cimport keys
+from kvraft.machine.users.core cimport keys, placement
 from kvraft.machine.users.core.space cimport UserSpace
 
 cpdef add(UserSpace space, str owner, bytes message, references)

@@ -14,7 +14,7 @@ from hashlib import sha256
 
 from kvraft.api import binary
 from kvraft.machine import features
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, placement
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
@@ -26,7 +26,7 @@ _ENTRY_TAGS = (b"e", b"l", b"v")
 
 def add(space: UserSpace, owner: str, message: bytes, references: int) -> int:
     """Stores a body with this many references, or adds them to an equal body of the cell. Returns its ID."""
-    if owner or space.shards is None or space.level < features.MOVED_BODIES:
+    if owner or not placement.is_sharded(space) or space.level < features.MOVED_BODIES:
         body_id = _next_id(space, owner)
     else:
         body_id, exists = _probe(space.state, digest(message))

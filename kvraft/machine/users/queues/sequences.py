@@ -45,7 +45,7 @@ def cell_floor(state: StateReader) -> int:
 def retire(space: UserSpace, queue_key: bytes, row: QueueRow) -> None:
     """Records the last sequence number of a queue that is being deleted."""
     if space.level >= features.MONOTONIC_SEQUENCES:
-        row_key = keys.last_sequence_key(queue_key) if space.shards is None else _shard_key(queue_key)
+        row_key = _shard_key(queue_key) if placement.is_sharded(space) else keys.last_sequence_key(queue_key)
         space.put(row_key, _SEQ.pack(row.next_seq - 1), space.get(row_key))
 
 
