@@ -52,23 +52,18 @@ async def export_across_cells(
         return read(lambda rows: part(pending_effects.including(rows, user_id, clock_ms)))
 
     for item in _items(pending_effects.including(state, user_id, clock_ms), user_id, user, clock_ms):
-        lines, part = ([item], None) if isinstance(item, tuple) else await read_part(item)
-        for line in _counted(lines, counts):
-            yield line
-        while part is not None:
-            lines, part = await read_part(part)
-            for line in _counted(lines, counts):
-                yield line
+        rest: Line | Part | None = item
+        while rest is not None:
+            lines, rest = ([rest], None) if isinstance(rest, tuple) else await read_part(rest)
+            for kind, fields in lines:
+                counts[kind] += 1
+                yield _line(kind, fields)
     yield _line("end", {"counts": dict(counts)})
 
 
-def _counted(lines: list[Line], counts: Counter[str]) -> Iterator[bytes]:
-    for kind, fields in lines:
-        counts[kind] += 1
-        yield _line(kind, fields)
-
-
 def _items(state: StateReader, user_id: str, user: row_pb2.UserRow, clock_ms: int) -> Iterator[Line | Part]:
+    """The kinds named here have a released order, which is not that of their tags, or span several cells.
+    Any other kind has `Kind.export`."""
     yield "user", _user(state, user_id, user)
     for device in user.devices:
         yield "device", _fields(device)
@@ -97,7 +92,9 @@ def _items(state: StateReader, user_id: str, user: row_pb2.UserRow, clock_ms: in
     yield from _changed_conversations(state, user_id)
     if user.HasField("settings"):
         yield "settings", _fields(user.settings)
-    yield from _history(state, user_id)
+    for _, place in conversations.by_activity(state, user_id):
+        yield partial(_conversation, place)
+        yield partial(_reactions, place, 0)
     for declared in row_kinds.of_users():
         for kind, fields in declared.export(state, user_id) if declared.export else ():
             yield kind, _fields(fields) if isinstance(fields, Message) else fields
@@ -138,12 +135,6 @@ def _group(user_id: str, group_id: str, state: StateReader) -> tuple[list[Line],
     group, member = group_rows.find(state, group_id), group_rows.member(state, group_id, user_id)
     fields = {"group_id": group_id, "title": "" if group is None else group.title}
     return [("group", fields if member is None else fields | _fields(member))], None
-
-
-def _history(state: StateReader, user_id: str) -> Iterator[Part]:
-    for _, place in conversations.by_activity(state, user_id):
-        yield partial(_conversation, place)
-        yield partial(_reactions, place, 0)
 
 
 def _conversation(place: Place, state: StateReader) -> tuple[list[Line], Part | None]:
@@ -218,9 +209,9 @@ def _queue(state: StateReader, user_id: str, device_id: str) -> Iterator[Line]:
     counters = {
         name: count for name, count in asdict(QueueRow.decode(row)).items() if count and name != "push"
     }
-    # As in the JSON of protobuf, numbers of 64 bits are texts.
-    told = {name: count if name == "attempts" else str(count) for name, count in counters.items()}
-    yield "queue", {"device_id": device_id, **told}
+    # As in protobuf's JSON mapping, 64-bit numbers are strings.
+    fields = {name: count if name == "attempts" else str(count) for name, count in counters.items()}
+    yield "queue", {"device_id": device_id, **fields}
     for row_key, each in state.scan(*keys.entry_range(queue, 0)):
         yield "message", {"seq": str(keys.seq_of_row(row_key)), **_entry(state, device_id, each)}
     for row_key, each in state.scan(*keys.scheduled_range(queue)):
