@@ -6,7 +6,7 @@ from collections import Counter
 
 from kvraft.machine.users.core.invariants import MISPLACED_INDEX, Report
 from kvraft.machine.users.history import conversation_rows
-from kvraft.machine.users.history.conversation_rows import Pool
+from kvraft.machine.users.history.conversation_rows import Origin
 
 
 class ConversationCheck:
@@ -24,12 +24,12 @@ class ConversationCheck:
             self._stored = dict(enumerate(conversation_rows.counts(self._report.state, self._user_id)))
             return
         row = conversation_rows.decode(encoded)
-        self._counted[row.pool] += 1
-        if row.pool is Pool.NONE and not row.due_ms:
+        self._counted[row.origin] += 1
+        if row.origin is Origin.NONE and not row.due_ms:
             detail = f"the settings of conversation {name[1:].decode()!r} have no timer"
             self._report.found(MISPLACED_INDEX, self._subject, detail)
 
     def finish(self) -> None:
-        for pool in (Pool.OWN, Pool.KNOWN, Pool.STRANGER):
-            what = f"{pool.name.lower()} conversation settings"
-            self._report.compare(self._subject, what, self._stored.get(pool, 0), self._counted[pool])
+        for origin, name in ((Origin.OWN, "own"), (Origin.CONTACT, "known"), (Origin.STRANGER, "stranger")):
+            what = f"{name} conversation settings"
+            self._report.compare(self._subject, what, self._stored.get(origin, 0), self._counted[origin])

@@ -28,7 +28,7 @@ from kvraft.machine.users.core.registry import PLAIN_WORK, command, reading
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversation_rows, history_rows
-from kvraft.machine.users.history.conversation_rows import Pool, Row
+from kvraft.machine.users.history.conversation_rows import Origin, Row
 from kvraft.machine.users.queues import collapse_keys, queues
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
@@ -100,11 +100,11 @@ def _refusal(space: UserSpace, request: Request, row: Row, *, has_peer: bool) ->
         return Failed(Reason.OUTBOX_FULL)
     if concerns_peer(request) and row.incoming_ms and not has_peer:
         return Failed(Reason.USER_NOT_FOUND, name=peer_id)
-    if row.pool is Pool.OWN or not _is_own(space, user_id, peer_id, row):
+    if row.origin is Origin.OWN or not _is_own(space, user_id, peer_id, row):
         return None
     if group_id and not _is_member(space, user_id, group_id):
         return Failed(Reason.NOT_MEMBER, name=user_id)
-    is_full = conversation_rows.counts(space.state, user_id)[Pool.OWN] >= CONVERSATION_SETTINGS_MAX
+    is_full = conversation_rows.counts(space.state, user_id)[Origin.OWN] >= CONVERSATION_SETTINGS_MAX
     return Failed(Reason.TOO_MANY_SETTINGS) if is_full else None
 
 
@@ -120,16 +120,16 @@ def _is_own(space: UserSpace, user_id: str, peer_id: str, row: Row) -> bool:
     return is_author or conversation_rows.mutes(space.state, row.settings, space.clock_ms)
 
 
-def _pool_of(space: UserSpace, user_id: str, peer_id: str, row: Row) -> Pool:
+def _origin_of(space: UserSpace, user_id: str, peer_id: str, row: Row) -> Origin:
     if _is_own(space, user_id, peer_id, row):
-        return Pool.OWN
+        return Origin.OWN
     if not row.incoming_ms and not row.settings.HasField("disappear_after"):
-        return Pool.NONE
-    if row.pool in (Pool.KNOWN, Pool.STRANGER):
-        return row.pool
+        return Origin.NONE
+    if row.origin in (Origin.CONTACT, Origin.STRANGER):
+        return row.origin
     view = history_rows.decode_thread(space.get(history_rows.direct(user_id, peer_id).thread()) or b"")
-    is_known = view.seen_number or space.get(keys.contact_key(user_id, peer_id)) is not None
-    return Pool.KNOWN if is_known else Pool.STRANGER
+    is_contact = view.seen_number or space.get(keys.contact_key(user_id, peer_id)) is not None
+    return Origin.CONTACT if is_contact else Origin.STRANGER
 
 
 def _save(space: UserSpace, user_id: str, name: bytes, row: Row) -> None:
@@ -138,10 +138,11 @@ def _save(space: UserSpace, user_id: str, name: bytes, row: Row) -> None:
     if row.due_ms <= space.clock_ms:
         row.settings.ClearField("mute_until")
         row.due_ms = 0
-    row.pool = _pool_of(space, user_id, conversation_rows.ids_of(name)[0], row)
-    if row.pool is Pool.NONE and row.keep_until_ms > space.clock_ms:
+    row.origin = _origin_of(space, user_id, conversation_rows.ids_of(name)[0], row)
+    if row.origin is Origin.NONE and row.keep_until_ms > space.clock_ms:
         row.due_ms = row.keep_until_ms
-    conversation_rows.store(space, user_id, name, None if row.pool is Pool.NONE and not row.due_ms else row)
+    is_empty = row.origin is Origin.NONE and not row.due_ms
+    conversation_rows.store(space, user_id, name, None if is_empty else row)
 
 
 def _expire(space: UserSpace, row_key: bytes) -> None:
@@ -189,10 +190,10 @@ def _follow(space: UserSpace, user_id: str, row: Row, change: Change) -> None:
     """Applies a change of the peer, unless the user blocks them or has no room."""
     peer_id, own_ms = change.user_id, row.settings.disappear_after.ToMilliseconds()
     row.incoming_ms, row.version = change.after_ms, change.version
-    pool = _pool_of(space, user_id, peer_id, row)
-    rows_max = STRANGER_SETTINGS_MAX if pool is Pool.STRANGER else CONVERSATION_SETTINGS_MAX
-    is_new = row.pool is Pool.NONE and pool is not Pool.NONE
-    if is_new and conversation_rows.counts(space.state, user_id)[pool] >= rows_max:
+    origin = _origin_of(space, user_id, peer_id, row)
+    rows_max = STRANGER_SETTINGS_MAX if origin is Origin.STRANGER else CONVERSATION_SETTINGS_MAX
+    is_new = row.origin is Origin.NONE and origin is not Origin.NONE
+    if is_new and conversation_rows.counts(space.state, user_id)[origin] >= rows_max:
         return
     is_blocked = space.get(keys.blocked_key(user_id, peer_id)) is not None
     changed = ConversationSettings()

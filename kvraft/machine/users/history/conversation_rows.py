@@ -1,6 +1,6 @@
 """The rows of conversation settings. A disk format: every node must write the same bytes.
 
-    04 <S> 01 <user> 00 o               the number of the user's rows in each `Pool`
+    04 <S> 01 <user> 00 o               the number of the user's rows of each `Origin`
     04 <S> 01 <user> 00 o <name>        a `Row`; the name is u <peer> or g <group>
 
 A row in which nothing is in effect is deleted, at once or by its timer.
@@ -26,12 +26,12 @@ _HEADER = struct.Struct("<4QB")
 _COUNTS = struct.Struct("<3I")
 
 
-class Pool(IntEnum):
-    """The limit that a row counts against. The values are stored."""
+class Origin(IntEnum):
+    """Who made the settings of a row. Each origin has its own limit. The values are stored."""
 
     OWN = 0
     """The user has set something."""
-    KNOWN = 1
+    CONTACT = 1
     """Only the peer has, who is a contact or whose messages the user has read."""
     STRANGER = 2
     NONE = 3
@@ -51,20 +51,20 @@ class Row:
     """Until then, a concurrent change with a lower version may still arrive."""
     due_ms: int = 0
     """The deadline of its timer, or 0."""
-    pool: Pool = Pool.NONE
+    origin: Origin = Origin.NONE
     settings: ConversationSettings = field(default_factory=ConversationSettings)
 
     def encode(self) -> bytes:
         """Returns the row."""
-        header = _HEADER.pack(self.incoming_ms, self.version, self.keep_until_ms, self.due_ms, self.pool)
+        header = _HEADER.pack(self.incoming_ms, self.version, self.keep_until_ms, self.due_ms, self.origin)
         return header + self.settings.SerializeToString(deterministic=True)
 
 
 def decode(row: bytes) -> Row:
     """Decodes a row. Raises struct.error, ValueError or DecodeError."""
-    incoming_ms, version, keep_until_ms, due_ms, pool = _HEADER.unpack_from(row)
+    incoming_ms, version, keep_until_ms, due_ms, origin = _HEADER.unpack_from(row)
     settings = ConversationSettings.FromString(row[_HEADER.size :])
-    return Row(incoming_ms, version, keep_until_ms, due_ms, Pool(pool), settings)
+    return Row(incoming_ms, version, keep_until_ms, due_ms, Origin(origin), settings)
 
 
 def name_of(peer_id: str, group_id: str) -> bytes:
@@ -125,7 +125,7 @@ def scan(state: StateReader, user_id: str, after: bytes = b"") -> Iterator[tuple
 
 
 def counts(state: StateReader, user_id: str) -> list[int]:
-    """Returns the number of a user's rows by pool, except `Pool.NONE`. Raises struct.error."""
+    """Returns the number of a user's rows by origin, except `Origin.NONE`. Raises struct.error."""
     return list(_COUNTS.unpack(state.get(key(user_id, b"")) or bytes(_COUNTS.size)))
 
 
@@ -141,10 +141,10 @@ def store(space: UserSpace, user_id: str, name: bytes, row: Row | None) -> None:
     _replace(space, row_key, None if row is None else row.encode())
     if before.settings != after.settings:
         journal.add(space, keys.user_key(user_id), name, journal.SUMMARY)
-    if before.pool != after.pool:
+    if before.origin != after.origin:
         totals = [
-            count + (pool == after.pool) - (pool == before.pool)
-            for pool, count in enumerate(counts(space.state, user_id))
+            count + (origin == after.origin) - (origin == before.origin)
+            for origin, count in enumerate(counts(space.state, user_id))
         ]
         _replace(space, key(user_id, b""), _COUNTS.pack(*totals) if any(totals) else None)
 

@@ -1,7 +1,7 @@
 """Keeps history within its quotas by removing the oldest entries.
 
-A group loses its own oldest entries. A user loses those of one conversation in the pool that is full
-(`sizes`), so strangers never displace a known conversation.
+A group loses its own oldest entries. A user loses those of one conversation of the kind that exceeds its
+limit (`sizes`), so strangers never displace a contact conversation.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from kvraft.machine.users.history.history_rows import (
 
 WORK_MAX = 6_000
 """Of one call: more than the largest message needs to displace the smallest ones. A timer continues."""
-_OWN_SHARE = 4
-"""A conversation that has this fraction of the quota grows only at its own expense."""
+_OWN_DIVISOR = 4
+"""A conversation that has more than a quarter of the quota grows only at its own expense."""
 
 
 def enforce(space: UserSpace, place: Place, *, has_grown: bool, is_delivered: bool = False) -> None:
@@ -39,10 +39,10 @@ def enforce(space: UserSpace, place: Place, *, has_grown: bool, is_delivered: bo
         if space.work >= work_max:
             threads.wake(space, victim, log, previous)
             return
-        if log.sized_from != COUNTED:  # it may turn out to be known
+        if log.sized_from != COUNTED:  # it may turn out to be a contact conversation
             sizes.count_older(space, victim, log)
-        elif victim.name and not log.is_known and sizes.is_with_contact(space.state, victim):
-            sizes.make_known(space, victim, log)
+        elif victim.name and not log.is_contact and sizes.is_with_contact(space.state, victim):
+            sizes.mark_as_contact(space, victim, log)
         else:
             if victim not in noted:
                 noted.append(victim)
@@ -55,15 +55,15 @@ def enforce(space: UserSpace, place: Place, *, has_grown: bool, is_delivered: bo
 
 
 def _victim(space: UserSpace, place: Place, quota: int, *, has_grown: bool) -> Place | None:
-    is_known = sizes.full_pool(space.state, place.owner, quota) if place.name else False
-    if is_known is None:
+    is_contact = sizes.kind_to_evict(space.state, place.owner, quota) if place.name else False
+    if is_contact is None:
         return None
     own = decode_thread(space.get(place.thread()) or b"")
     if not place.name:
         return place if own.blocks() * BLOCK_BYTES > quota else None
-    if has_grown and own.is_known == is_known and own.size_bytes > quota // _OWN_SHARE:
+    if has_grown and own.is_contact == is_contact and own.size_bytes > quota // _OWN_DIVISOR:
         return place
-    (size, first), *others = islice(sizes.largest(space.state, place.owner, is_known=is_known), 2)
+    (size, first), *others = islice(sizes.largest(space.state, place.owner, is_contact=is_contact), 2)
     is_new = has_grown and first == place and own.last_number == 1
     # Among equals, a new conversation replaces the previous newcomer, and the older ones stay.
     return others[0][1] if is_new and others and others[0][0] == size else first

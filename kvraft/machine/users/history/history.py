@@ -62,9 +62,9 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
         journal.add_entry(space, place.owner, place.name, effect.revision)
     _move_to_front(space, place, thread, effect.revision, effect.arrival_revision)
     last_number, blocks = thread.last_number, thread.blocks()
-    if is_own and not thread.is_known and space.level >= features.FAIR_SHARES:
-        sizes.make_known(space, place, thread)
-        blocks = 0  # all of them are new to its pool
+    if is_own and not thread.is_contact and space.level >= features.FAIR_SHARES:
+        sizes.mark_as_contact(space, place, thread)
+        blocks = 0  # all of them are new to the contact conversations
     number = _append(space, place, thread, retention.of_user(user), MESSAGE, effect)
     if is_own:
         is_shifted = thread.seen_number >= number and thread.last_number > last_number

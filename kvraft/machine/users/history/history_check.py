@@ -53,7 +53,7 @@ class HistoryCheck:
         self._unread = 0
         """The stored counts of the threads so far."""
         self._blocks = [0, 0]
-        """The same for their sizes, by pool."""
+        """The same for the sizes of stranger and contact conversations."""
         self._counts = Counter[bytes]()
         """Of the current thread, by tag: rows that its entries need, less those seen."""
         self._size_bytes = self._vanished = self._last_revision = 0
@@ -82,9 +82,9 @@ class HistoryCheck:
             if not log.size_bytes or sizes.rank_key(place, log, log.blocks()) != self._owner + rest:
                 self._found(MISPLACED_INDEX, place, "is indexed under a size that it does not have")
         elif rest == history_rows.USAGE:
-            pools = sizes.usage(self._report.state, self._owner)
-            for pool, stored, actual in zip(("strangers'", "known"), pools, self._blocks, strict=True):
-                self._report.compare(self.subject, f"the size of {pool} conversations", stored, actual)
+            totals = sizes.usage(self._report.state, self._owner)
+            for kind, stored, actual in zip(("strangers'", "known"), totals, self._blocks, strict=True):
+                self._report.compare(self.subject, f"the size of {kind} conversations", stored, actual)
         elif tag == history_rows.UNREAD or row_kinds.of_row(self._owner + rest) is None:
             self._report.found(UNREADABLE_ROW, self.subject, f"row {rest.hex()} has an unknown kind")
 
@@ -124,7 +124,7 @@ class HistoryCheck:
                 actual = unread.count(state, place, thread.unread_after(), thread.last_number)
             if thread.unread != actual:
                 self._found(COUNTER_LAW, place, f"stores {thread.unread} unread messages instead of {actual}")
-            self._blocks[thread.is_known] += thread.blocks()
+            self._blocks[thread.is_contact] += thread.blocks()
             indexes = sizes.rank_key(place, thread, thread.blocks()), self._owner + history_rows.USAGE
             if thread.size_bytes and None in map(state.get, indexes):
                 self._found(MISPLACED_INDEX, place, "is not charged to its user")

@@ -14,7 +14,7 @@ cdef class Thread:
     cdef public int64_t last_number, last_revision, due_ms, trimmed_revision, seen_number, read_revision
     cdef public int64_t floor_number, cleared_revision, after_number, after_revision, active_revision, unnumbered
     cdef public int64_t unread, messages_from, size_bytes, sized_from
-    cdef public bint is_known
+    cdef public bint is_contact
     cdef public int64_t rank_revision, packed_revision
     cdef public uint64_t packing_ms
     cdef public int64_t vanished

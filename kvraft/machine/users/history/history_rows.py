@@ -19,7 +19,7 @@ one `Thread` row is both its log and its view. A group has one log, and each mem
                                     x <number>      an entry that never counts as unread
     04 <S> 01 <user> 00 u                       the sum of their stored unread counts (`unread`)
     04 <S> 01 <user> 00 ub                      the size of their direct conversations (`sizes`)
-    04 <S> 01 <user> 00 ur <pool 1> <size> <revision> <name>    those conversations by size
+    04 <S> 01 <user> 00 ur <is_contact 1> <size> <revision> <name>    those conversations by size
     04 <S> 07 <group> 00 t, h 00                the same for the log of a group, with an empty name
 """
 
@@ -91,8 +91,8 @@ class Thread:
     """Log: its size for the quota (`sizes`)."""
     sized_from: int = 0
     """Log: `size_bytes` covers the entries from this revision on; 0 if it covers none."""
-    is_known: bool = False
-    """Direct conversation: whether its peer is not a stranger."""
+    is_contact: bool = False
+    """Direct conversation: whether its peer is a contact, or the user has written in it."""
     rank_revision: int = 0
     """Direct conversation: when it took its position in the index by size."""
     packed_revision: int = 0

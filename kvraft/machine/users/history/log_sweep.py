@@ -91,7 +91,7 @@ def needs_work(state: StateReader, place: Place, log: Thread) -> bool:
     if not quota or log.sized_from != COUNTED:
         return quota > 0
     return (
-        sizes.full_pool(state, place.owner, quota) is not None
+        sizes.kind_to_evict(state, place.owner, quota) is not None
         if place.name
         else log.blocks() * BLOCK_BYTES > quota
     )

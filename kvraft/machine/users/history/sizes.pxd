@@ -7,10 +7,10 @@ from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread
 cdef int _RANK_BITS
 
 cpdef list usage(state, bytes owner)
-cdef list _pools(bytes row)
+cdef list _decode_usage(bytes row)
 cpdef quota_of(state, Place place)
-cpdef full_pool(state, bytes owner, quota)
+cpdef kind_to_evict(state, bytes owner, quota)
 cpdef add(UserSpace space, Place place, Thread log, int64_t change)
-cdef _charge(UserSpace space, Place place, Thread log, int64_t before, bint is_known)
+cdef _charge(UserSpace space, Place place, Thread log, int64_t before, bint is_contact)
 cdef int64_t _rank(int64_t blocks) except? -1
 cpdef bytes rank_key(Place place, Thread log, int64_t blocks)

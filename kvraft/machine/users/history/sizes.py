@@ -1,8 +1,8 @@
 """The size of history, as `Quotas` count it.
 
 A log is charged in whole blocks, so that most appends change only its `Thread`. A user's direct conversations
-form two pools: *known* ones, with a contact or with a message of the user, and those of strangers. Each pool
-has a sum, and an index by approximate size.
+are of two kinds: *contact* conversations, with a contact or with a message of the user, and *stranger*
+conversations. Each kind has a total, and an index by approximate size.
 
 A log from below feature level 3 has no size. Once a quota applies, its timer counts it from the newest entry
 to the oldest.
@@ -32,8 +32,8 @@ from kvraft.v1.message_pb2 import Message
 
 THREAD_BYTES, ENTRY_BYTES = 400, 100
 """The approximate cost of a log and of an entry besides its message: keys, headers and indexes."""
-STRANGERS_SHARE = 16
-"""Known conversations leave this fraction of a quota to those of strangers."""
+STRANGERS_DIVISOR = 16
+"""Contact conversations leave 1/16 of a quota to stranger conversations."""
 _COUNTING_WORK = 500
 _RANK_BITS = 3
 _RANK = struct.Struct(">?QQ")
@@ -45,11 +45,11 @@ def history_bytes(state: StateReader, user_id: str) -> int:
 
 
 def usage(state: StateReader, owner: bytes) -> list[int]:
-    """Returns the blocks of a user's two pools, indexed by `Thread.is_known`."""
-    return _pools(state.get(binary.joined(owner, USAGE)))
+    """Returns the blocks of a user's stranger and contact conversations, in that order."""
+    return _decode_usage(state.get(binary.joined(owner, USAGE)))
 
 
-def _pools(row: bytes | None) -> list[int]:
+def _decode_usage(row: bytes | None) -> list[int]:
     return [0, 0] if row is None else [binary.number_at(row, 0), binary.number_at(row, 8)]
 
 
@@ -59,12 +59,12 @@ def quota_of(state: StateReader, place: Place) -> int:
     return limits.user_history_bytes if place.name else limits.group_history_bytes
 
 
-def full_pool(state: StateReader, owner: bytes, quota: int) -> bool | None:
-    """Returns the pool that must shrink for a user to be within a quota, if any."""
-    strangers, known = usage(state, owner)
-    if known * BLOCK_BYTES > quota - quota // STRANGERS_SHARE:
+def kind_to_evict(state: StateReader, owner: bytes, quota: int) -> bool | None:
+    """Returns `Thread.is_contact` of the conversations that exceed a user's quota, or None if none do."""
+    strangers, contacts = usage(state, owner)
+    if contacts * BLOCK_BYTES > quota - quota // STRANGERS_DIVISOR:
         return True
-    return False if (strangers + known) * BLOCK_BYTES > quota else None
+    return False if (strangers + contacts) * BLOCK_BYTES > quota else None
 
 
 def of_entry(state: StateReader, place: Place, entry: Entry) -> int:
@@ -82,11 +82,11 @@ def add(space: UserSpace, place: Place, log: Thread, change: int) -> None:
         _charge(space, place, log, before, False)
 
 
-def make_known(space: UserSpace, place: Place, log: Thread) -> None:
-    """Moves a stranger's conversation to the known ones. The caller writes `log`."""
+def mark_as_contact(space: UserSpace, place: Place, log: Thread) -> None:
+    """Makes a stranger conversation a contact conversation. The caller writes `log`."""
     if log.size_bytes:
         _charge(space, place, log, log.blocks(), True)
-    log.is_known = True
+    log.is_contact = True
 
 
 def is_with_contact(state: StateReader, place: Place) -> bool:
@@ -94,21 +94,21 @@ def is_with_contact(state: StateReader, place: Place) -> bool:
     return state.get(keys.contact_key(keys.owner_of_row(place.owner), place.name[1:].decode())) is not None
 
 
-def _charge(space: UserSpace, place: Place, log: Thread, before: int, is_known: bool) -> None:
+def _charge(space: UserSpace, place: Place, log: Thread, before: int, is_contact: bool) -> None:
     row_key = binary.joined(place.owner, USAGE)
     previous = space.get(row_key)
-    blocks, pools = log.blocks(), _pools(previous)
-    pools[log.is_known] -= before
-    if is_known or _rank(blocks) != _rank(before):
+    blocks, totals = log.blocks(), _decode_usage(previous)
+    totals[log.is_contact] -= before
+    if is_contact or _rank(blocks) != _rank(before):
         if before:
             space.delete(rank_key(place, log, before), keys.NO_ROW)
-        log.is_known = log.is_known or is_known or is_with_contact(space.state, place)
+        log.is_contact = log.is_contact or is_contact or is_with_contact(space.state, place)
         log.rank_revision = space.revision
         if blocks:
             space.put(rank_key(place, log, blocks), keys.NO_ROW, None)
-    pools[log.is_known] += blocks
-    if pools[0] or pools[1]:
-        space.put(row_key, binary.numbered(binary.numbered(b"", b"", pools[0]), b"", pools[1]), previous)
+    totals[log.is_contact] += blocks
+    if totals[0] or totals[1]:
+        space.put(row_key, binary.numbered(binary.numbered(b"", b"", totals[0]), b"", totals[1]), previous)
     elif previous is not None:
         space.delete(row_key, previous)
 
@@ -124,7 +124,7 @@ def _rank(blocks: int) -> int:
 def rank_key(place: Place, log: Thread, blocks: int) -> bytes:
     """Returns the key of a direct conversation in its user's index by size."""
     by_size = binary.numbered(
-        binary.joined(place.owner, RANKS), b"\1" if log.is_known else b"\0", _rank(blocks)
+        binary.joined(place.owner, RANKS), b"\1" if log.is_contact else b"\0", _rank(blocks)
     )
     return binary.numbered(by_size, b"", log.rank_revision, 8, place.name)
 
@@ -135,9 +135,9 @@ def ranked(owner: bytes, row_key: bytes) -> tuple[int, Place]:
     return _RANK.unpack_from(row_key, start)[1], Place(owner, row_key[start + _RANK.size :])
 
 
-def largest(state: StateReader, owner: bytes, *, is_known: bool) -> Iterator[tuple[int, Place]]:
-    """Yields a pool by descending size. Among equals, the last to reach that size comes first."""
-    prefix = owner + RANKS + bytes((is_known,))
+def largest(state: StateReader, owner: bytes, *, is_contact: bool) -> Iterator[tuple[int, Place]]:
+    """Yields one kind by descending size. Among equals, the last to reach that size comes first."""
+    prefix = owner + RANKS + bytes((is_contact,))
     for row_key, _ in state.scan(prefix, prefix_end(prefix), reverse=True):
         yield ranked(owner, row_key)
 
@@ -155,6 +155,6 @@ def count_older(space: UserSpace, place: Place, log: Thread) -> None:
     space.looked_at += 2 * cost
     user_id = keys.owner_of_row(place.owner)
     senders = (Message.FromString(each.message).sender_id for each in taken)
-    if place.name and not log.is_known and user_id in senders:
-        make_known(space, place, log)
+    if place.name and not log.is_contact and user_id in senders:
+        mark_as_contact(space, place, log)
     add(space, place, log, size_bytes + sum(of_entry(space.state, place, each) for each in taken))
