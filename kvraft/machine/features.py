@@ -21,7 +21,7 @@ BLOCKED_INVITATIONS = 2
 MESSENGER_OPTIONS = 2
 """Sends, groups and roles accept the fields for history, sender copies, events and the push feed."""
 MEDIA = 2
-"""A message with a `kvraft://media/` URI needs access to that file, and shares it with the recipients."""
+"""A message with a `kvraft://media/` URI needs access to that file, and grants it to the recipients."""
 PUSH_FEED_RETRIES = 3
 """A cell stores the result of a push lease or acknowledgement that has a `shard_key`."""
 DIRECT_REVOCATION = 3
@@ -41,7 +41,7 @@ UNNUMBERED_ENTRIES = 3
 DROP_COUNTS = 3
 """A queue counts the messages that skip it, and a group send reports its members in other cells."""
 CROSS_CELL_MEDIA = 3
-"""A share excludes blockers in other cells, and a file briefly outlives its last share."""
+"""A file grant excludes blockers in other cells, and a file briefly outlives its last grant."""
 GATEWAY_LEASES = 3
 """Each cell holds leases for gateways, and the sessions of any lease end in small steps."""
 UNREAD_COUNTS = 3

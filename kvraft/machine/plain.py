@@ -56,7 +56,7 @@ class Outgoing:
     disappear_ms: int = 0
     """`Message.disappear_time`, or 0."""
     attachment: object = None
-    """The file that `media` names, once it has been found (`media_shares.prepare`)."""
+    """The file that `media` names, once it has been found (`media_grants.prepare`)."""
     read_revision: int = 0
     """`through_revision` of a `read` event, or 0."""
     has_receipt: bool = False

@@ -15,7 +15,7 @@ from kvraft.machine.machine import Machine
 from kvraft.machine.new_beginning import begin_anew
 from kvraft.machine.users.core import outbox, pending_effects
 from kvraft.machine.users.history import conversations, history_rows
-from kvraft.machine.users.media import media_rows, media_shares
+from kvraft.machine.users.media import media_grants, media_rows
 from kvraft.machine.users.queues import queues
 from kvraft.node.cells import foreign_rows
 from kvraft.node.cells.parts import ListOptions, Order
@@ -139,13 +139,13 @@ async def test_a_file_survives_a_forward_that_races_the_deletion_of_its_last_mes
     # The forward is applied with the rows that its node read before the deletion.
     late = Command(user_data={"send_message": forward}, foreign_rows=rows, foreign_revision=1 << 20)
     assert succeeded(chat.site.world.cells[2].commit(batch(late).SerializeToString()).result.answers[0])
-    await asyncio.sleep(2 * media_shares.WITHDRAWN_MS / 1_000)
+    await asyncio.sleep(2 * media_grants.WITHDRAWN_MS / 1_000)
     assert await chat.can_read(ANN, CY)
     await chat.settle()
 
     await chat.delete(BOB, CY, "forward")
     assert media_rows.usage(state, media_rows.usage_key(ANN)).files == 0
-    await asyncio.sleep(2 * media_shares.WITHDRAWN_MS / 1_000)
+    await asyncio.sleep(2 * media_grants.WITHDRAWN_MS / 1_000)
     assert len(list(media_rows.garbage(state))) == 1
     await chat.settle()
 

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from kvraft.api import media_uris
-from kvraft.machine.users.media import media_holds, media_rows, media_shares
+from kvraft.machine.users.media import media_grants, media_holds, media_rows
 from kvraft.v1 import group_pb2, media_pb2, message_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 from tests.sim.cells.site import on_three_cells
@@ -28,7 +28,7 @@ async def _receive(chat: Chat, user_id: str) -> None:
 
 
 async def _is_gone(chat: Chat) -> bool:
-    await asyncio.sleep(media_shares.WITHDRAWN_MS / 1_000 + 2)
+    await asyncio.sleep(media_grants.WITHDRAWN_MS / 1_000 + 2)
     await chat.settle()
     states = [chat.site.node(cell).state for cell in range(3)]
     has_garbage = any(any(media_rows.garbage(state)) for state in states)

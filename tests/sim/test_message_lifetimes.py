@@ -14,7 +14,7 @@ from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import contents
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import reaction_reads, reaction_writes, revisions, versions
-from kvraft.machine.users.media import media_shares
+from kvraft.machine.users.media import media_grants
 from kvraft.machine.users.messages import deduplication, reactions
 from kvraft.machine.users.queues import dead_letters, queued_copies
 from kvraft.v1 import group_pb2, message_pb2
@@ -29,7 +29,7 @@ MUTANTS = {
     "dead letters do not expire": (dead_letters, "expire", lambda *_: 0),
     "edits ignore blocks": (blocks, "rejects", lambda *_: False),
     "former members see later edits": (versions, "as_seen", lambda _state, _view, entry: entry),
-    "a deletion leaves the file": (media_shares, "withdraw", lambda *_: None),
+    "a deletion leaves the file": (media_grants, "withdraw", lambda *_: None),
     "a reused ID inherits messages": (revocations, "is_erased_since", lambda *_: False),
     "a placeholder keeps its reference": (
         revisions,

@@ -29,7 +29,7 @@ from kvraft.machine.users.queues import push_feed
 from kvraft.storage.interfaces import StateReader
 
 MEMBERSHIPS, VIEWS, MARKERS, TIMELINES = "memberships", "history views", "read markers", "timelines"
-TOKENS, PENDING_EFFECTS, SHARES, SETTINGS = (
+TOKENS, PENDING_EFFECTS, GRANTS, SETTINGS = (
     "push tokens",
     "previews",
     "media shares",
@@ -63,8 +63,8 @@ def of_shard(state: StateReader, shard: int, level: int, *, is_repair: bool) -> 
         if kind in (keys.RowKind.USER, keys.RowKind.GROUP_HISTORY):
             yield from reaction_references.of_owner(state, prefix)
         if kind is keys.RowKind.MEDIA_LINK:
-            shares = (media_repairs.of_link(*row) for row in _rows(state, prefix))
-            yield from (None if each is None else Reference(share=each) for each in shares)
+            grants = (media_repairs.of_link(*row) for row in _rows(state, prefix))
+            yield from (None if each is None else Reference(share=each) for each in grants)
         elif kind is keys.RowKind.GROUP:
             group_id = keys.owner_of_row(prefix)
             for user_id in group_rows.member_ids(state, group_id):
@@ -144,7 +144,7 @@ def compare(state: StateReader, reference: Reference, shard: int) -> Difference 
         case "setting":
             return _compare_setting(state, reference)
         case "share":
-            return _compare_share(state, reference.share, shard)
+            return _compare_grant(state, reference.share, shard)
         case "token":
             return _compare_token(state, reference)
         case _:
@@ -237,17 +237,17 @@ def _compare_setting(state: StateReader, reference: Reference) -> Difference | N
     return Difference(SETTINGS, Finding(COUNTER_LAW, f"user {peer_id}", detail), reference)
 
 
-def _compare_share(state: StateReader, share: media_repairs.Share, shard: int) -> Difference | None:
-    link, copy = media_repairs.find(state, share)
-    reporter = shards.of_row(share.file) if link is None else media_rows.shard_of_message(share.message)
-    if shard != reporter or media_repairs.agree(share, link, copy):
+def _compare_grant(state: StateReader, grant: media_repairs.Grant, shard: int) -> Difference | None:
+    link, copy = media_repairs.find(state, grant)
+    reporter = shards.of_row(grant.file) if link is None else media_rows.shard_of_message(grant.message)
+    if shard != reporter or media_repairs.agree(grant, link, copy):
         return None
-    repair = Reference(share=share)
+    repair = Reference(share=grant)
     if copy is not None:
         repair.share.row.CopyFrom(copy)
-    user_id, media_id = media_rows.ids_of(share.file)
-    detail = f"the share of file {media_id!r} does not match the link of message {share.message.hex()}"
-    return Difference(SHARES, Finding(DANGLING_REFERENCE, f"user {user_id}", detail), repair)
+    user_id, media_id = media_rows.ids_of(grant.file)
+    detail = f"the share of file {media_id!r} does not match the link of message {grant.message.hex()}"
+    return Difference(GRANTS, Finding(DANGLING_REFERENCE, f"user {user_id}", detail), repair)
 
 
 def _lost_marker(state: StateReader, view: Place, log: Place) -> int:

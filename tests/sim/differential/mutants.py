@@ -7,7 +7,7 @@ from kvraft.machine.users.accounts import blocks, devices, directory
 from kvraft.machine.users.core import pending_effects, user_incarnations
 from kvraft.machine.users.groups import memberships, schedules
 from kvraft.machine.users.history import conversations, history, reaction_reads, retention
-from kvraft.machine.users.media import media_shares
+from kvraft.machine.users.media import media_grants
 from kvraft.machine.users.messages import edits, reactions, scheduled, sends
 from kvraft.node.cells import urgent
 from tests.sim.cells.mutants import _edit, _mutant
@@ -41,12 +41,12 @@ MUTANTS = (
     _mutant("retention does not count late entries", _edit(retention.trim, " + log.unnumbered\n", "\n")),
     _mutant(
         "blocks in other cells are not read",
-        _edit(media_shares._share, "if has_read_blocks(space):", "if False:"),
+        _edit(media_grants._grant, "if has_read_blocks(space):", "if False:"),
     ),
     _mutant(
-        "a share waits for its channel",
+        "a file grant waits for its channel",
         _edit(sends._awaits, "[request.message.sender_id, *owner_ids]", "[request.message.sender_id]"),
-        _edit(media_shares._remove_share, "not placement.is_sharded(space) or", "True or"),
+        _edit(media_grants._remove_grant, "not placement.is_sharded(space) or", "True or"),
     ),
     _mutant(
         "a deleted group keeps its history",

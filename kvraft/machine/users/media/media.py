@@ -154,7 +154,7 @@ def _deletion_awaits(state: StateReader, request: media_pb2.DeleteMediaRequest) 
 
 @command("delete_media", work=_REMOVE_WORK_MAX, reads=_deletion_reads, awaits=_deletion_awaits)
 def delete(space: UserSpace, request: media_pb2.DeleteMediaRequest) -> media_pb2.DeleteMediaResponse | Failed:
-    """Deletes a file or an unfinished upload. The URI of a forward ends only that message's share, unless the
+    """Deletes a file or an unfinished upload. The URI of a forward ends only that message's grant, unless the
     request asks for the whole file or, under the legacy policy, comes from a service."""
     file = media_rows.file_key(request.user_id, request.media_id)
     row = media_rows.find(space.state, file)

@@ -99,10 +99,10 @@ class MediaCheck:
         for usage in (self._total,) if row.withdrawn_create_ms else (self._user, self._total):
             usage.files += 1
             usage.size_bytes += row.size_bytes
-        shares = sum(1 for _ in self._report.state.scan(*media_rows.shares_range(file)))
-        if shares != row.references:
+        grants = sum(1 for _ in self._report.state.scan(*media_rows.grants_range(file)))
+        if grants != row.references:
             found(
-                REFERENCE_COUNT, subject, f"has {shares} shares, but its reference count is {row.references}"
+                REFERENCE_COUNT, subject, f"has {grants} shares, but its reference count is {row.references}"
             )
         if not row.due_ms and not row.references:
             found(DANGLING_REFERENCE, subject, "no message references it, but it never expires")

@@ -1,14 +1,14 @@
-"""The lifetime of shares. Each is decided by its message's link, in the shard of the destination.
+"""The lifetime of grants. Each is decided by its message's link, in the shard of the destination.
 
-A share ends when its message is deleted, disappears or loses its group. Without history, it also ends with
+A grant ends when its message is deleted, disappears or loses its group. Without history, it also ends with
 the message's own TTL, but not with an acknowledgement: the device may download the file later. With history,
 it ends with its last *holder*. Each log is one, and hands over to the users who may have a queued copy:
 
     media_removal (log to link) -> media_probe (link to users) -> media_release (`media_holds` to link)
 
-Under the legacy policy, only deletion and disappearance end a share.
+Under the legacy policy, only deletion and disappearance end a grant.
 
-Only the link sends the share and its withdrawal to the file, so they arrive in order.
+Only the link sends the grant and its withdrawal to the file, so they arrive in order.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 _MEMBERS_AT_ONCE, _LINKS_AT_ONCE = 50, 100
-_Share, _Copies = cell_pb2.Effect.MediaShare, cell_pb2.Effect.MediaCopies
+_Grant, _Copies = cell_pb2.Effect.MediaShare, cell_pb2.Effect.MediaCopies
 
 
 def links_of(state: StateReader, message: bytes) -> Iterator[tuple[bytes, MediaLinkRow]]:
@@ -59,14 +59,14 @@ def of_forward(
 
 
 def add(space: UserSpace, row_key: bytes, link: MediaLinkRow) -> None:
-    """Stores a new link and sends its share to the file."""
+    """Stores a new link and sends its grant to the file."""
     _delete(space, row_key)
     link.is_changed = True
     _advance(space, row_key, link)
 
 
 def resend(space: UserSpace, row_key: bytes, link: MediaLinkRow) -> None:
-    """Has the timer of a stored link send its share to the file again."""
+    """Has the timer of a stored link send its grant to the file again."""
     link.is_changed = True
     _put(space, row_key, link, space.clock_ms)
 
@@ -94,17 +94,17 @@ def _unlink(space: UserSpace, _: object, effect: Effect) -> None:
 
 
 def withdraw(space: UserSpace, row_key: bytes, link: MediaLinkRow, revision: int) -> None:
-    """Ends the share of the message with this revision. The file decides when the link is deleted."""
+    """Ends the grant of the message with this revision. The file decides when the link is deleted."""
     if link.share.revision == revision:
         link.is_withdrawn = True
         _put(space, row_key, link, 0)
-    body = _Share(file=link.file, message=media_rows.message_of_link(row_key))
+    body = _Grant(file=link.file, message=media_rows.message_of_link(row_key))
     body.row.CopyFrom(MediaShareRow(revision=revision))
     _send(space, row_key, [keys.owner_of_row(link.file)], Effect(space, "media_withdrawal", body))
 
 
 def forget(space: UserSpace, row_key: bytes, link: MediaLinkRow) -> None:
-    """Like `withdraw`, but deletes the link at once: the file may no longer have the share."""
+    """Like `withdraw`, but deletes the link at once: the file may no longer have the grant."""
     withdraw(space, row_key, link, link.share.revision)
     _delete(space, row_key)
 
@@ -115,7 +115,7 @@ def _send(space: UserSpace, row_key: bytes, user_ids: list[str], effect: Effect)
 
 
 def _advance(space: UserSpace, row_key: bytes, link: MediaLinkRow) -> None:
-    """Withdraws a share that has ended. Otherwise stores the link, and updates the file's copy."""
+    """Withdraws a grant that has ended. Otherwise stores the link, and updates the file's copy."""
     is_unheld = link.has_history and not link.holders
     ends = [link.expire_ms] if link.expire_ms else []
     if is_unheld:
@@ -127,7 +127,7 @@ def _advance(space: UserSpace, row_key: bytes, link: MediaLinkRow) -> None:
     link.is_changed = False
     _put(space, row_key, link, min(ends, default=0))
     if is_changed and media_rows.accept_ms_of(message):  # a link of level 2 lacks the readers
-        body = _Share(file=link.file, object_name=media_rows.object_of_link(row_key), message=message)
+        body = _Grant(file=link.file, object_name=media_rows.object_of_link(row_key), message=message)
         body.row.CopyFrom(link.share)
         _send(space, row_key, [keys.owner_of_row(link.file)], Effect(space, "media_share", body))
 
@@ -213,7 +213,7 @@ def _release(space: UserSpace, row_key: bytes, link: MediaLinkRow, user_ids: lis
 
 
 def revoke(space: UserSpace, user_id: str, row_key: bytes, link: MediaLinkRow) -> None:
-    """Ends the share of a forward on behalf of its sender."""
+    """Ends the grant of a forward on behalf of its sender."""
     body = _Copies(message=media_rows.message_of_link(row_key), revision=link.share.revision)
     effect = Effect(space, "media_revocation", body)
     effects.send(space, user_id, [media_rows.shard_of_message(body.message)], effect)
@@ -226,7 +226,7 @@ def _on_revocation(space: UserSpace, _: object, effect: Effect) -> None:
 
 
 def end_group(space: UserSpace, group_id: str) -> None:
-    """Starts to withdraw the shares of a group that is being deleted."""
+    """Starts to withdraw the grants of a group that is being deleted."""
     prefix = media_rows.links_prefix(keys.group_key(group_id))
     if not policy.is_legacy(space) and any(media_rows.prefixed(space.state, prefix)):
         row_key = media_rows.sweep_key(group_id, space.revision)

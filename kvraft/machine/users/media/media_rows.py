@@ -3,7 +3,7 @@
     U m 00                          the user's usage; absent without files
     U m 01                          the revision since which the user can be a reader of others' files
     U m 02 <media id> 00            a file or unfinished upload
-    U m 02 <media id> 00 <message>  a share: the access that one message gives to the file
+    U m 02 <media id> 00 <message>  a grant: the access that one message gives to the file
     U m 03 <message>                a hold: the user has a queued copy of a message that has left the history
     04 S 08 <rest> <object>         a link: the file that a message to an owner of the slot references
     04 S 08 <revision>              a sweep: the links of a group that was deleted then are being withdrawn
@@ -63,12 +63,12 @@ def reader_key(user_id: str) -> bytes:
 
 
 def file_key(user_id: str, media_id: str) -> bytes:
-    """Returns the key of a file, which is also the prefix of its shares."""
+    """Returns the key of a file, which is also the prefix of its grants."""
     return keys.user_key(user_id) + TAG + FILE + media_id.encode() + b"\x00"
 
 
-def shares_range(file: bytes) -> tuple[bytes, bytes]:
-    """Returns the shares of the file whose key is `file`."""
+def grants_range(file: bytes) -> tuple[bytes, bytes]:
+    """Returns the grants of the file whose key is `file`."""
     return file + b"\x00", prefix_end(file)
 
 
@@ -113,7 +113,7 @@ def forwarding_message(media_id: str) -> bytes | None:
 
 
 def pseudonym(object_name: bytes, user_id: str) -> bytes:
-    """Returns a user's name in the shares of one file, so that no ID outlives its user in another's rows."""
+    """Returns a user's name in the grants of one file, so that no ID outlives its user in another's rows."""
     return blake2b(user_id.encode(), digest_size=16, key=object_name).digest()
 
 

@@ -26,7 +26,7 @@ from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import entries, history_rows, retention, revisions
-from kvraft.machine.users.media import media_shares
+from kvraft.machine.users.media import media_grants
 from kvraft.machine.users.messages import copies, deduplication, device_payloads, permissions
 from kvraft.machine.users.messages.deduplication import Lifetime, Role
 from kvraft.machine.users.messages.recipients import estimate, recipients
@@ -82,7 +82,7 @@ def _reads(request: Request) -> Callable[[StateReader], object] | None:
 
 
 def _deletion_awaits(state: StateReader, request: message_pb2.DeleteMessageRequest) -> list[str]:
-    owners = map(keys.owner_of_row, media_shares.linked_files(state, request)[1])
+    owners = map(keys.owner_of_row, media_grants.linked_files(state, request)[1])
     return [request.actor_id or request.sender_id, *owners]
 
 
@@ -181,7 +181,7 @@ def delete(space: UserSpace, request: message_pb2.DeleteMessageRequest) -> Steps
     deleted.moderator_id = moderator_id
     order.is_repeated = target.is_deleted and not _has_returned(space, request, target)
     yield from _change(space, target, route, event, order)
-    media_shares.withdraw(space, request, target.revision)
+    media_grants.withdraw(space, request, target.revision)
     return message_pb2.DeleteMessageResponse(deleted=not order.is_repeated)
 
 

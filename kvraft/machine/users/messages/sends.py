@@ -36,7 +36,7 @@ from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import schedules
 from kvraft.machine.users.history import history, retention
-from kvraft.machine.users.media import media_shares
+from kvraft.machine.users.media import media_grants
 from kvraft.machine.users.messages import device_payloads, disappearing, permissions
 from kvraft.machine.users.messages.deduplication import SendRecord
 from kvraft.machine.users.messages.recipients import estimate, recipients
@@ -77,8 +77,8 @@ def _reads(request: message_pb2.SendMessageRequest) -> Callable[[StateReader], N
         if request.directory_version:
             device_payloads.version_for(state, request.message)
         if file is not None:
-            media_shares.reader_floor(state, sender_id)
-            media_shares.readable(state, *file, sender_id)
+            media_grants.reader_floor(state, sender_id)
+            media_grants.readable(state, *file, sender_id)
         if request.message.scope_group_id:
             permissions.scope_refusal(state, request.message)
 
@@ -89,11 +89,11 @@ def _reads(request: message_pb2.SendMessageRequest) -> Callable[[StateReader], N
 
 def _optional_reads(request: message_pb2.SendMessageRequest) -> Callable[[StateReader], object] | None:
     has_group_file = request.message.group_id and _file_of(request)
-    return partial(media_shares.group_blockers, message=request.message) if has_group_file else None
+    return partial(media_grants.group_blockers, message=request.message) if has_group_file else None
 
 
 def _follows(request: message_pb2.SendMessageRequest) -> Iterator[tuple[str, str]]:
-    """A reply follows the effects of the question, and a forward follows the share of its file."""
+    """A reply follows the effects of the question, and a forward follows the grant of its file."""
     message = request.message
     if not message.group_id:
         yield message.sender_id, message.user_id
@@ -103,7 +103,7 @@ def _follows(request: message_pb2.SendMessageRequest) -> Iterator[tuple[str, str
 
 def _awaits(state: StateReader, request: message_pb2.SendMessageRequest) -> list[str]:
     if _file_of(request) is not None:
-        owner_ids = map(keys.owner_of_row, media_shares.linked_files(state, request.message)[1])
+        owner_ids = map(keys.owner_of_row, media_grants.linked_files(state, request.message)[1])
         return [request.message.sender_id, *owner_ids]
     return [request.message.sender_id] if request.keep_history or _has_copies(request) else []
 
@@ -130,7 +130,7 @@ def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResul
     times = _times(request, space)
     if times is None:
         return Failed(Reason.TIME_NOT_AHEAD)
-    if (refusal := media_shares.prepare(space, message, times)) is not None:
+    if (refusal := media_grants.prepare(space, message, times)) is not None:
         return refusal
     times = disappearing.stamp(space, message, times)
     collapse_key = request.collapse_key and collapse_keys.stored(space, request)
@@ -195,10 +195,10 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
         _copy_to_sender(space, message, payloads, times, collapse_key)
     if message.keep_history:
         if message.media is not None:
-            media_shares.attach_early(space, message, to)
+            media_grants.attach_early(space, message, to)
         _keep(space, message, to[0][2], is_merged)
     if message.media is not None:
-        media_shares.attach(space, message, to)
+        media_grants.attach(space, message, to)
     recording.sent(space, message, to[0][2], times[1])
     if queued_times is not times:
         # With an expiry, the record tells an edit that the message had history, even once that is gone.
@@ -367,10 +367,10 @@ def _send_to_group(
         return Failed(Reason.OUTBOX_FULL)
     pending = route.remote_count()
     omitted: list[str] = []
-    if pending and message.attachment is not None and media_shares.has_read_blocks(space):
+    if pending and message.attachment is not None and media_grants.has_read_blocks(space):
         # They get no access to the file, so a block that ends in transit must not let the message through.
         omitted = [
-            each for each in media_shares.group_blockers(space.foreign, message) if each not in route.local
+            each for each in media_grants.group_blockers(space.foreign, message) if each not in route.local
         ]
         route.omit(omitted)
     if full and not with_room and not pending and not _needs_no_queue(space, message):
@@ -383,14 +383,14 @@ def _send_to_group(
     readers = [user_id for user_id, _, is_blocking in to if not is_blocking]
     effect.prepared = readers, accepting, [each for each in full if each.user_id not in blockers]
     if message.keep_history:
-        media_shares.attach_early(space, message, to)
+        media_grants.attach_early(space, message, to)
         history.add_to_group(space, effect)
     yield from route.send(effect)
     if blockers or omitted:
         yield from _record_blocks(space, effect, sorted(blockers), omitted)
     if times[0] and not message.system:
         schedules.add(space, message.group_id, message.sender_id, times[0])
-    media_shares.attach(space, message, to)
+    media_grants.attach(space, message, to)
     recording.sent(space, message, False, times[1])
     outcome = _SCHEDULED if times[0] else _QUEUED
     if not accepting and not pending and not (effect.prepared[2] and _needs_no_queue(space, message)):

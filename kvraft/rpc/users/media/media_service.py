@@ -16,7 +16,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.media_row_pb2 import MediaRow
-from kvraft.machine.users.media import media_rows, media_shares
+from kvraft.machine.users.media import media_grants, media_rows
 from kvraft.media.settings import MediaSettings
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.sending import send
@@ -198,7 +198,7 @@ class MediaServicer(UserService):
         return media_pb2.AdoptMediaStoreResponse(header=self._headers.at(revision), deleted_files=deleted)
 
     async def _find(self, request: Read) -> Found:
-        """In a sharded cluster a message can arrive before its share has reached the file's cell."""
+        """In a sharded cluster a message can arrive before its grant has reached the file's cell."""
         ids = request.user_id, request.media_id, request.viewer_id
         is_early = self._node.cells.is_sharded and request.viewer_id not in ("", request.user_id)
         for delay_s in _SHARE_DELAYS_S if is_early else (0,):
@@ -209,11 +209,11 @@ class MediaServicer(UserService):
         raise RequestError.of(Reason.MEDIA_NOT_FOUND)
 
     async def _readable(self, user_id: str, media_id: str, viewer_id: str) -> Found | None:
-        """One share is enough, even if the file was also sent to a group whose cell is unavailable."""
+        """One grant is enough, even if the file was also sent to a group whose cell is unavailable."""
         may_have_ended = not viewer_id and lifetime_policy(self._node) == LIFETIME_POLICY_LEGACY
 
         def read(state: StateReader) -> Found | None:
-            return media_shares.resolve(state, user_id, media_id, viewer_id, may_have_ended=may_have_ended)
+            return media_grants.resolve(state, user_id, media_id, viewer_id, may_have_ended=may_have_ended)
 
         found, unavailable = await self._read_available(lambda state, skipped: (read(state), skipped))
         if unavailable and (found is None or shard_of(viewer_id) in unavailable):

@@ -14,7 +14,7 @@ from kvraft.api import media_uris
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import timers
-from kvraft.machine.users.media import media, media_rows, media_shares
+from kvraft.machine.users.media import media, media_grants, media_rows
 from kvraft.rpc.users.admin.export import Line, Part, export_across_cells
 from kvraft.rpc.users.user_service import user_of
 from kvraft.v1 import admin_pb2, group_pb2, media_pb2, message_pb2
@@ -69,7 +69,7 @@ class MediaStore(MessageStore):
         return self.do("erase_user", admin_pb2.EraseUserRequest(user_id=user_id)).erasure_id
 
     def readers(self, media_id: str = "f") -> set[str]:
-        return {each for each in USERS if media_shares.readable(self.state, "ada", media_id, each)}
+        return {each for each in USERS if media_grants.readable(self.state, "ada", media_id, each)}
 
     def garbage(self) -> list[bytes]:
         return [entry[-16:] for entry in media_rows.garbage(self.state)]
@@ -190,7 +190,7 @@ def test_a_wrong_reference_is_refused(store: MediaStore, ref: dict[str, Any], re
 
 
 def test_references_are_limited(store: MediaStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(media_shares, "MEDIA_REFERENCES_MAX", 1)
+    monkeypatch.setattr(media_grants, "MEDIA_REFERENCES_MAX", 1)
     store.upload()
     store.send(media=REF)
     assert store.refused("send_message", store.request(media=REF)) is Reason.TOO_MANY_MEDIA_REFERENCES
@@ -332,7 +332,7 @@ def test_only_the_newest_call_advances_a_resumable_upload(store: MediaStore) -> 
     assert not step(Update.STEP_ABORT, 1, 0)
     assert store.readers() == set()
     assert [step(Update.STEP_COMMIT, 2, 10, 5) for _ in range(2)] == [True] * 2
-    assert list(media_shares.readable(store.state, "ada", "f", "ada").part_versions) == [5]
+    assert list(media_grants.readable(store.state, "ada", "f", "ada").part_versions) == [5]
 
 
 @pytest.mark.parametrize("progress", ["claimed", "partial", "complete"])

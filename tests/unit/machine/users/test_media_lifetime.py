@@ -11,7 +11,7 @@ from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.users import due
 from kvraft.machine.users.core import keys
-from kvraft.machine.users.media import media_rows, media_shares
+from kvraft.machine.users.media import media_grants, media_rows
 from kvraft.v1 import admin_pb2, group_pb2, media_pb2, message_pb2, settings_pb2
 from tests.unit.machine.users.message_store import DAY_MS
 from tests.unit.machine.users.test_media import REF, USERS, MediaStore
@@ -58,7 +58,7 @@ class Store(MediaStore):
         return last.message.media.uri
 
     def readers_of(self, uri: str) -> set[str]:
-        return {each for each in USERS if media_shares.readable(self.state, *media_uris.parse(uri), each)}
+        return {each for each in USERS if media_grants.readable(self.state, *media_uris.parse(uri), each)}
 
     def is_gone(self) -> bool:
         used = media_rows.usage(self.state, media_rows.usage_key("ada"))

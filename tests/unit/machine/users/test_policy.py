@@ -15,7 +15,7 @@ from kvraft.machine.cells import copies
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users.core import keys, policy
 from kvraft.machine.users.core.space import Touched, UserSpace
-from kvraft.machine.users.media import media_shares
+from kvraft.machine.users.media import media_grants
 from kvraft.v1 import auth_pb2, contact_pb2, media_pb2, message_pb2, operation_pb2
 from kvraft.v1.admin_pb2 import LIFETIME_POLICY_LEGACY as LEGACY
 from kvraft.v1.admin_pb2 import LIFETIME_POLICY_STANDARD as STANDARD
@@ -178,7 +178,7 @@ def test_the_uris_of_the_latest_deleted_forwards_still_delete_the_file(
         )
         return store.do("delete_media", request).deleted
 
-    monkeypatch.setattr(media_shares, "MEDIA_REFERENCES_MAX", 2)
+    monkeypatch.setattr(media_grants, "MEDIA_REFERENCES_MAX", 2)
     choose(store, chosen)
     store.send(media=REF)
     uris = []

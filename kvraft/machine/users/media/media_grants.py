@@ -1,7 +1,8 @@
 """Who can read a media file: its owner, and the participants of each message that references it.
 
-A message adds one share, however large its group is. A blocked message adds one too, without the blocker, so
-that the sender cannot tell the difference. `media_links` decides when a share ends.
+A message adds one grant, however large its group is. A blocked message adds one too, without the blocker, so
+that the sender cannot tell the difference. `media_links` decides when a grant ends. The protos and
+the findings of a check call it a share.
 """
 
 from __future__ import annotations
@@ -30,9 +31,9 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, message_pb2
 
 WITHDRAWN_MS = 10_000
-"""How long a sharded cluster keeps a file after its last share. A message that another cell has accepted in
+"""How long a sharded cluster keeps a file after its last grant. A message that another cell has accepted in
 the meantime restores it."""
-_Share = cell_pb2.Effect.MediaShare
+_Grant = cell_pb2.Effect.MediaShare
 
 
 class Attachment(NamedTuple):
@@ -52,17 +53,17 @@ def resolve(
     after it."""
     file = media_rows.file_key(user_id, media_id)
     row = media_rows.find(state, file)
-    shares: Iterable[MediaShareRow] = _shares_of(state, file)
+    grants: Iterable[MediaShareRow] = _grants_of(state, file)
     if row is None and (
         forward := media_links.of_forward(state, user_id, media_id, may_have_ended=may_have_ended)
     ):
-        file, shares = forward[1].file, [forward[1].share]
+        file, grants = forward[1].file, [forward[1].share]
         row = media_rows.find(state, file)
         if row is not None and row.object_name != media_rows.object_of_link(forward[0]):
             return None  # the ID was used again
     if row is None or not row.create_ms:
         return None
-    is_allowed = viewer_id in ("", keys.owner_of_row(file)) or _is_shared(state, shares, row, viewer_id)
+    is_allowed = viewer_id in ("", keys.owner_of_row(file)) or _is_granted(state, grants, row, viewer_id)
     return (file, row) if is_allowed else None
 
 
@@ -72,39 +73,39 @@ def readable(state: StateReader, user_id: str, media_id: str, viewer_id: str) ->
     return None if found is None else found[1]
 
 
-def _shares_of(state: StateReader, file: bytes) -> Iterator[MediaShareRow]:
-    for _, row in state.scan(*media_rows.shares_range(file)):
+def _grants_of(state: StateReader, file: bytes) -> Iterator[MediaShareRow]:
+    for _, row in state.scan(*media_rows.grants_range(file)):
         yield MediaShareRow.FromString(row)
 
 
-def _is_shared(state: StateReader, shares: Iterable[MediaShareRow], row: MediaRow, viewer_id: str) -> bool:
+def _is_granted(state: StateReader, grants: Iterable[MediaShareRow], row: MediaRow, viewer_id: str) -> bool:
     viewer = _digest(row, viewer_id)
     since = state.get(media_rows.reader_key(viewer_id))
-    for share in shares:
-        if viewer in share.excluded or (share.group_id and _has_cleared(state, share, viewer_id)):
+    for grant in grants:
+        if viewer in grant.excluded or (grant.group_id and _has_cleared(state, grant, viewer_id)):
             continue
-        # An earlier share was for an erased user who had the same ID.
-        if viewer in share.readers and since is not None and int.from_bytes(since, "big") <= share.revision:
+        # An earlier grant was for an erased user who had the same ID.
+        if viewer in grant.readers and since is not None and int.from_bytes(since, "big") <= grant.revision:
             return True
         if (
-            share.group_id
-            and _was_member(state, share, viewer_id)
-            and not (share.is_unchecked and _blocks_sender(state, row, share, viewer_id))
+            grant.group_id
+            and _was_member(state, grant, viewer_id)
+            and not (grant.is_unchecked and _blocks_sender(state, row, grant, viewer_id))
         ):
             return True
     return False
 
 
-def _has_cleared(state: StateReader, share: MediaShareRow, viewer_id: str) -> bool:
+def _has_cleared(state: StateReader, grant: MediaShareRow, viewer_id: str) -> bool:
     """A member who clears a group changes only their view, so the link does not learn of it."""
-    view = state.get(history_rows.group_view(viewer_id, share.group_id).thread())
-    return view is not None and share.revision <= history_rows.decode_thread(view).cleared_revision
+    view = state.get(history_rows.group_view(viewer_id, grant.group_id).thread())
+    return view is not None and grant.revision <= history_rows.decode_thread(view).cleared_revision
 
 
-def _blocks_sender(state: StateReader, row: MediaRow, share: MediaShareRow, viewer_id: str) -> bool:
+def _blocks_sender(state: StateReader, row: MediaRow, grant: MediaShareRow, viewer_id: str) -> bool:
     return any(
         each.scope == contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS
-        and _digest(row, each.user_id) in share.readers
+        and _digest(row, each.user_id) in grant.readers
         for each in blocks.scan(state, viewer_id)
     )
 
@@ -120,13 +121,13 @@ def has_read_blocks(space: UserSpace) -> bool:
     return space.has_foreign_rows and space.level >= features.CROSS_CELL_MEDIA
 
 
-def _was_member(state: StateReader, share: MediaShareRow, viewer_id: str) -> bool:
+def _was_member(state: StateReader, grant: MediaShareRow, viewer_id: str) -> bool:
     """A membership that has ended is known only from the history, as long as that has the message."""
-    member = group_rows.member(state, share.group_id, viewer_id)
-    if member is not None and member.join_revision <= share.revision:
+    member = group_rows.member(state, grant.group_id, viewer_id)
+    if member is not None and member.join_revision <= grant.revision:
         return True
-    seen = conversations.find(state, history_rows.group_view(viewer_id, share.group_id))
-    return seen is not None and next(seen.entries(share.revision - 1, share.revision), None) is not None
+    seen = conversations.find(state, history_rows.group_view(viewer_id, grant.group_id))
+    return seen is not None and next(seen.entries(grant.revision - 1, grant.revision), None) is not None
 
 
 def prepare(space: UserSpace, message: Outgoing, times: tuple[int, int]) -> Failed | None:
@@ -161,7 +162,7 @@ def _name_sender(space: UserSpace, message: Outgoing, file: bytes) -> None:
 
 
 def reader_floor(state: StateReader, user_id: str) -> int:
-    """Returns the lowest revision for a share with a user whose cell is ahead of this one. A lower one would
+    """Returns the lowest revision for a grant to a user whose cell is ahead of this one. A lower one would
     look like that of an erased user with the same ID."""
     since, found = state.get(media_rows.reader_key(user_id)), find_user(state, user_id)
     if since is not None:
@@ -174,16 +175,14 @@ def attach(space: UserSpace, message: Outgoing, addressed: Sequence[Recipient]) 
     if not isinstance(message.attachment, Attachment):
         return
     (file, row, times), message.attachment = message.attachment, None
-    share = _share(space, message, row, addressed)
+    grant = _grant(space, message, row, addressed)
     if space.level >= features.MESSAGE_LIFETIME:
         row_key = media_rows.link_key(media_rows.message_of(message, space.clock_ms), row.object_name)
-        media_links.add(space, row_key, _link(space, message, file, share, times))
+        media_links.add(space, row_key, _link(space, message, file, grant, times))
         return
-    body = _Share(file=file, object_name=row.object_name, message=media_rows.digest_of(message), row=share)
+    body = _Grant(file=file, object_name=row.object_name, message=media_rows.digest_of(message), row=grant)
     row_key = media_rows.link_key(body.message, row.object_name)
-    space.put(
-        row_key, file, space.get(row_key)
-    )  # the message ID may be reused after the deduplication window
+    space.put(row_key, file, space.get(row_key))  # a message ID may be reused after the deduplication window
     effect = Effect(space, "media_share", body)
     effects.send(space, message.group_id or message.user_id, [keys.owner_of_row(file)], effect)
 
@@ -196,46 +195,46 @@ def attach_early(space: UserSpace, message: Outgoing, addressed: Sequence[Recipi
 
 
 def _link(
-    space: UserSpace, message: Outgoing, file: bytes, share: MediaShareRow, times: tuple[int, int]
+    space: UserSpace, message: Outgoing, file: bytes, grant: MediaShareRow, times: tuple[int, int]
 ) -> MediaLinkRow:
     link = MediaLinkRow(
-        file=file, share=share, has_history=message.keep_history, expire_ms=message.disappear_ms
+        file=file, share=grant, has_history=message.keep_history, expire_ms=message.disappear_ms
     )
     if not message.keep_history:
         if times[1] and not policy.is_legacy(space):
             link.expire_ms = min(link.expire_ms or times[1], times[1])
         return link
-    link.holders = len(set(share.readers))  # the logs: a group's, or one for each side that has the message
+    link.holders = len(set(grant.readers))  # the logs: a group's, or one for each side that has the message
     expire_ms = times[1]
     if message.group_id and not policy.is_legacy(space):
         age_ms = retention.max_age_ms(space.state, "", message.group_id)
         expire_ms = retention.queue_expiry(expire_ms, space.clock_ms, age_ms)
     link.queued_until_ms = expire_ms or space.clock_ms + DEFAULT_TTL_MS
-    if not message.group_id and len(share.readers) == 1:
+    if not message.group_id and len(grant.readers) == 1:
         # A blocked sender must not see the file go earlier than that of a delivered message.
         age_ms = retention.of_user(space.get(keys.user_key(message.user_id)) or b"")[0]
         link.keep_until_ms = space.clock_ms + age_ms
     return link
 
 
-def _share(
+def _grant(
     space: UserSpace, message: Outgoing, row: MediaRow, addressed: Sequence[Recipient]
 ) -> MediaShareRow:
     space.looked_at += 2 * len(addressed)
     blockers = [user_id for user_id, _, is_blocking in addressed if is_blocking]
-    share = MediaShareRow(revision=space.revision, group_id=message.group_id)
+    grant = MediaShareRow(revision=space.revision, group_id=message.group_id)
     if message.group_id:
         if has_read_blocks(space):
-            blockers, share.is_unchecked = group_blockers(space.foreign, message), space.lacks_foreign_rows
-        share.excluded.extend(_digest(row, user_id) for user_id in blockers)
+            blockers, grant.is_unchecked = group_blockers(space.foreign, message), space.lacks_foreign_rows
+        grant.excluded.extend(_digest(row, user_id) for user_id in blockers)
     is_received = not message.group_id and not blockers
     destination_id = message.group_id or message.user_id
     for user_id in (message.sender_id, message.user_id) if is_received else (message.sender_id,):
-        share.readers.append(_digest(row, user_id))
+        grant.readers.append(_digest(row, user_id))
         effect = Effect(space, "media_reader", True)
         effect.knows_owners = True
         effects.send(space, destination_id, [user_id], effect)
-    return share
+    return grant
 
 
 @effects.handler("media_reader", for_users=True, early=True)
@@ -248,22 +247,22 @@ def _add_reader(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> No
 
 
 @effects.handler("media_share", early=True)
-def _add_share(space: UserSpace, _: object, effect: Effect) -> None:
-    """Stores a share with its file, which may have been deleted in the meantime."""
-    share = effect.body
-    row = media_rows.find(space.state, share.file)
-    if row is None or row.object_name != share.object_name:
-        media.unlink(space, share.file, share.message, share.object_name)
+def _add_grant(space: UserSpace, _: object, effect: Effect) -> None:
+    """Stores a grant with its file, which may have been deleted in the meantime."""
+    grant = effect.body
+    row = media_rows.find(space.state, grant.file)
+    if row is None or row.object_name != grant.object_name:
+        media.unlink(space, grant.file, grant.message, grant.object_name)
         return
-    previous = space.get(share.file + share.message)
-    space.put(share.file + share.message, share.row.SerializeToString(deterministic=True), previous)
+    previous = space.get(grant.file + grant.message)
+    space.put(grant.file + grant.message, grant.row.SerializeToString(deterministic=True), previous)
     if previous is None:
-        if share.message in row.ended_forwards:  # a restore has brought back its message
-            row.ended_forwards.remove(share.message)
+        if grant.message in row.ended_forwards:  # a restore has brought back its message
+            row.ended_forwards.remove(grant.message)
         if row.withdrawn_create_ms:
-            media.set_withdrawn(space, share.file, row, is_withdrawn=False)
+            media.set_withdrawn(space, grant.file, row, is_withdrawn=False)
         row.references += 1
-        media.put(space, share.file, row, row.expire_ms)
+        media.put(space, grant.file, row, row.expire_ms)
 
 
 def linked_files(state: StateReader, message: media_rows.Named) -> tuple[bytes, list[bytes]]:
@@ -281,29 +280,29 @@ def withdraw(space: UserSpace, message: media_rows.Named, revision: int) -> None
 
 
 @effects.handler("media_withdrawal", early=True)
-def _remove_share(space: UserSpace, _: object, effect: Effect) -> None:
-    """Deletes a share, if it exists. A file goes with its last reference."""
+def _remove_grant(space: UserSpace, _: object, effect: Effect) -> None:
+    """Deletes a grant, if it exists. A file goes with its last reference."""
     file, digest = effect.body.file, effect.body.message
-    row, share = media_rows.find(space.state, file), space.get(file + digest)
-    if row is None or share is None:
+    row, grant = media_rows.find(space.state, file), space.get(file + digest)
+    if row is None or grant is None:
         return
-    stored = MediaShareRow.FromString(share)
+    stored = MediaShareRow.FromString(grant)
     if stored.revision != effect.body.row.revision:
         return  # of another message with the same ID
     if row.references == 1 and (not placement.is_sharded(space) or space.level < features.CROSS_CELL_MEDIA):
         media.remove(space, file, row)
         return
     _release_link(space, file, row, digest, stored)
-    space.delete(file + digest, share)
+    space.delete(file + digest, grant)
     row.references -= 1
     if not row.references:
         media.set_withdrawn(space, file, row, is_withdrawn=True)
     media.put(space, file, row, row.due_ms if row.references else space.clock_ms + WITHDRAWN_MS)
 
 
-def _release_link(space: UserSpace, file: bytes, row: MediaRow, message: bytes, share: MediaShareRow) -> None:
-    """Deletes the link of a share that has ended, or lists it in `row.ended_forwards`."""
-    is_forward = media_rows.accept_ms_of(message) and share.readers[:1] != [
+def _release_link(space: UserSpace, file: bytes, row: MediaRow, message: bytes, grant: MediaShareRow) -> None:
+    """Deletes the link of a grant that has ended, or lists it in `row.ended_forwards`."""
+    is_forward = media_rows.accept_ms_of(message) and grant.readers[:1] != [
         _digest(row, keys.owner_of_row(file))
     ]
     if is_forward and space.level >= features.FORWARDED_FILE_DELETION:
