@@ -52,7 +52,7 @@ REMOVAL_REVOKES = 3
 """Removing a device or erasing a user revokes the tokens that name it."""
 MESSAGE_LIFETIME = 3
 """Deletion, expiry and retention reach every copy of a message, and later edits skip those who left."""
-FAIR_SHARES = 3
+QUOTAS = 3
 """Queues and history have `Quotas`, and a device that misses an entry is told to synchronize."""
 CONVERSATION_CONTROLS = 3
 """Moderation, suspension, admins-only groups, muting, clearing and disappearing messages."""

@@ -45,7 +45,7 @@ def copy_auth(space: UserSpace, command: RowsCommand) -> None:
         rows.setdefault(keys.POLICY, own_policy)
     has_news = revision > current or (revision == current and rows.get(keys.POLICY) != own_policy)
     # At revision 0, a new cell gives up its default quotas if the cluster has none.
-    if not has_news and (current or space.level < features.FAIR_SHARES):
+    if not has_news and (current or space.level < features.QUOTAS):
         return
     space.advance_to(revision)  # open calls compare it with this cell's revisions
     stored = dict(space.state.scan(*AUTH_ROWS))

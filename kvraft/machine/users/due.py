@@ -148,7 +148,7 @@ def _expire_by_order(space: UserSpace, queue: OpenQueue, budget: int, expired: _
 
 def _expire(space: UserSpace, queue: OpenQueue, found: tuple[int, bytes], expired: _Missed) -> None:
     entry, gaps = queue.take(*found), expired.gaps
-    if space.level >= features.FAIR_SHARES:
+    if space.level >= features.QUOTAS:
         message = queues.message_of(space.state, entry)
         if outcomes.is_logged(queue.user_id, message):
             digest, outcome = outcomes.digest(queue.user_id, message), outcomes.of_expiry(entry, message)

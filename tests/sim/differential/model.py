@@ -300,7 +300,7 @@ class Model:
 
     def needs_room(self, step: steps.Send) -> bool:
         """Returns whether a message is refused if no queue can take it."""
-        return not step.history or self.level < features.FAIR_SHARES
+        return not step.history or self.level < features.QUOTAS
 
     def access(self, name: str, viewer: Account, *, eventually: bool = False) -> set[bool]:
         """Returns whether a user can read a file, now or once every effect has arrived."""

@@ -8,7 +8,7 @@ user_incarnations        the owners of a reused ID
 pending_effects          effects that their users see before they are applied
 placement                which rows this cell serves
 policy                   whether the cluster keeps the lifetimes of feature level 2
-quotas                   the cluster's limits on queue shares and history
+quotas                   the cluster's quotas for queues and history
 rewrites                 deletions that require a rewrite of the files
 fingerprints             the users of whom this cell's files may hold bytes
 calendar_time            replicated time without the error of wrong clocks

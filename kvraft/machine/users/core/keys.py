@@ -288,7 +288,7 @@ def collapse_row_key(queue: bytes, collapse_key: str) -> bytes:
     return binary.named(queue, b"k", collapse_key)
 
 
-def share_key(queue: bytes, source: bytes) -> bytes:
+def source_usage_key(queue: bytes, source: bytes) -> bytes:
     return queue + b"s" + source
 
 

@@ -22,7 +22,7 @@ DEFAULTS = Quotas(
 def initialize(state: StateTransaction, level: int) -> None:
     """Gives the defaults to a cluster that gets its first feature level, unless its data is older."""
     is_older = state.get(keys.RESTORE_TIME) is not None or state.get(MIGRATED) is not None
-    if level >= features.FAIR_SHARES and not is_older and state.get(keys.QUOTAS) is None:
+    if level >= features.QUOTAS and not is_older and state.get(keys.QUOTAS) is None:
         state.put(keys.QUOTAS, DEFAULTS.SerializeToString(deterministic=True), None)
 
 

@@ -5,7 +5,7 @@
 The row itself records its deadline, so the index belongs to no slot and can be rebuilt. The leader proposes
 an `expire` command when the first deadline has passed (`due`).
 
-A *background* timer has the highest bit of its deadline set. Such timers have their own share of a command,
+A *background* timer has the highest bit of its deadline set. Such timers have their own budget in a command,
 so a backlog of them delays no other timer.
 """
 

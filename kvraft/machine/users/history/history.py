@@ -62,7 +62,7 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
         journal.add_entry(space, place.owner, place.name, effect.revision)
     _move_to_front(space, place, thread, effect.revision, effect.arrival_revision)
     last_number, blocks = thread.last_number, thread.blocks()
-    if is_own and not thread.is_contact and space.level >= features.FAIR_SHARES:
+    if is_own and not thread.is_contact and space.level >= features.QUOTAS:
         sizes.mark_as_contact(space, place, thread)
         blocks = 0  # all of them are new to the contact conversations
     number = _append(space, place, thread, retention.of_user(user), MESSAGE, effect)
@@ -219,7 +219,7 @@ def _append(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
         log.trimmed_revision = revision - 1
         log.due_ms = effect.clock_ms + age_ms
         timers.put(space, log.due_ms, TIMER, place.thread())
-        if space.level >= features.FAIR_SHARES:
+        if space.level >= features.QUOTAS:
             log.sized_from, size_bytes = COUNTED, size_bytes + sizes.THREAD_BYTES
     is_numbered, is_last = True, revision > log.last_revision
     if is_last:

@@ -30,21 +30,21 @@ from kvraft.v1.message_pb2 import Reactions
 
 EVICTION_DELAY_MS = 60_000
 """An eviction is reported to every member, so reactions leave it to the log's timer."""
-GROUP_SHARE = 8
+GROUP_DIVISOR = 8
 """A group's reactions can take this fraction of its quota, because even members who cannot send can react."""
 _WITH_MESSAGE_MAX, _ROWS_AT_ONCE = 2, 200
 """The reactions that are deleted with their message, and the rows of one step of a timer."""
 
 
 def fits(state: StateReader, log: Place, revision: int, user_id: str, value: bytes) -> bool:
-    """Returns whether a reaction does not grow, or leaves a group's reactions within their share."""
+    """Returns whether a reaction does not grow, or leaves a group's reactions within their limit."""
     if not (quota := sizes.quota_of(state, log)):
         return True
     growth = rows.size_of(user_id, value) - rows.size_of(
         user_id, rows.value_of(state, log, revision, user_id)
     )
     first_bytes = 0 if rows.size_of_message(state, log, revision) else rows.SUMMARY_BYTES
-    return growth <= 0 or rows.size_of_log(state, log) + first_bytes + growth <= quota // GROUP_SHARE
+    return growth <= 0 or rows.size_of_log(state, log) + first_bytes + growth <= quota // GROUP_DIVISOR
 
 
 def change(  # noqa: PLR0917 - one reaction

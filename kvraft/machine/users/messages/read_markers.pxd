@@ -30,7 +30,7 @@ cdef class _Move:
     cdef public Entry last
 
 cpdef apply(UserSpace space, MarkRead request)
-cdef _share(UserSpace space, _Move move, bytes user)
+cdef _publish(UserSpace space, _Move move, bytes user)
 cdef Marker _group_marker(UserSpace space, _Move move)
 cdef _store(UserSpace space, _Move move)
 cdef bytes _marker_row(uint64_t revision)

@@ -1,4 +1,4 @@
-"""Read markers, and the read receipts that share them with the other participants."""
+"""Read markers, and the read receipts that send them to the other participants."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def apply(space: UserSpace, request: MarkRead) -> UserDataResult | Failed | Step
     if work_ahead or move.pending_entries:
         return _in_steps(space, move, user, work_ahead, result)
     _store(space, move)
-    for _ in _share(space, move, user):
+    for _ in _publish(space, move, user):
         pass
     return result
 
@@ -127,11 +127,11 @@ def _in_steps(space: UserSpace, move: _Move, user: bytes, work_ahead: int, resul
         move.last = (
             None if conversation is None else conversation.last_entry(move.before, move.view.read_revision)
         )
-    yield from _share(space, move, user)
+    yield from _publish(space, move, user)
     return result
 
 
-def _share(space: UserSpace, move: _Move, user: bytes) -> Iterable[int]:
+def _publish(space: UserSpace, move: _Move, user: bytes) -> Iterable[int]:
     """Notifies the user's other devices, and the peer or group. Returns steps, which the caller must run."""
     request, user_id, group_id = move.request, move.request.user_id, move.request.group_id
     marker = _group_marker(space, move) if group_id else Marker(move.before, False, (), ())

@@ -4,7 +4,7 @@ queues, open_queue, queue_rows   reading, modifying and encoding a queue
 bodies, queued_copies            message bodies that queues share; finding a message's copies
 locators                         the indexes that this uses
 sequences, collapse_keys         the first sequence number; replacement of messages
-shares, missed                   each sender's part of a queue; events for what a device has missed
+queue_quotas, missed             each sender's quota; events for what a device has missed
 dead_letters, purges             failed deliveries; emptying a queue
 outcomes                         the messages that a device did not acknowledge
 due_index, push_feed             indexes of queues by deadline, and of offline devices with messages

@@ -10,7 +10,7 @@ from kvraft.api.limits import HISTORY_AGE_MS_MAX, SYNCHRONIZE_EVENTS_MAX
 from kvraft.machine.plain import outgoing
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import collapse_keys, queues, shares
+from kvraft.machine.users.queues import collapse_keys, queue_quotas, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow, decode_entry
 from kvraft.v1.message_pb2 import CONTENT_TYPE_EVENT, Message
 
@@ -18,7 +18,7 @@ Conversation = tuple[str, str]
 """Peer ID and group ID, of which one is empty."""
 ANY: Conversation = ("", "")
 _SOURCE = bytes(8)
-"""Counts these events in a queue (`shares`)."""
+"""Counts these events in a queue (`queue_quotas`)."""
 
 
 def conversation_of(message: Message, user_id: str) -> Conversation:
@@ -48,7 +48,7 @@ def new_entry(
 ) -> EntryRow:
     """Returns the event to append. It covers the one that it will replace."""
     earlier = _find(space, queue_key, conversation)
-    count = shares.decode(space.get(keys.share_key(queue_key, _SOURCE)))[0]
+    count = queue_quotas.decode(space.get(keys.source_usage_key(queue_key, _SOURCE)))[0]
     if earlier is None and count >= SYNCHRONIZE_EVENTS_MAX:
         conversation, earlier = ANY, _find(space, queue_key, ANY)
     peer_id, group_id = conversation

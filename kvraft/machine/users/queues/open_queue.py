@@ -1,6 +1,6 @@
 """A queue while a command changes it.
 
-Every change goes through `OpenQueue`, which maintains the counters, `ack_floor`, the shares, the queue's
+Every change goes through `OpenQueue`, which maintains the counters, `ack_floor`, quota usage, the queue's
 indexes, and its row in the deadline index. `close` writes the queue's row and asserts that every sequence
 number is accounted for. A queue must not be open twice at the same time.
 """
@@ -23,9 +23,9 @@ from kvraft.machine.users.queues import (
     missed,
     outcomes,
     push_feed,
+    queue_quotas,
     queues,
     sequences,
-    shares,
 )
 from kvraft.machine.users.queues.queue_rows import EntryRow, decode_entry, decode_queue, with_locator
 from kvraft.v1.admin_pb2 import MessageOutcome
@@ -90,7 +90,7 @@ class OpenQueue:
         )
 
     def admits(self, message: Outgoing, size_bytes: int) -> bool:
-        """Returns whether a message fits the quota and the shares of its sender and group. If so, it must be
+        """Returns whether a message fits the queue and the quotas of its sender and group. If so, it must be
         the next one that is added."""
         row = self.row
         if not self.has_room(size_bytes):
@@ -102,21 +102,21 @@ class OpenQueue:
             return True
         state = self._space.state
         if percent := quotas.of(state).queue_share_percent:
-            sources = shares.sources_of(message.sender_id, message.group_id)
-            if not shares.have_room(state, self.key, row, sources, percent, (1, size_bytes)):
+            sources = queue_quotas.sources_of(message.sender_id, message.group_id)
+            if not queue_quotas.have_room(state, self.key, row, sources, percent, (1, size_bytes)):
                 return False
             self._sources = sources
         return True
 
     def may_grow(self, entry: EntryRow, growth: int) -> bool:
-        """Returns whether the quota and the shares allow a queued or scheduled entry to grow."""
+        """Returns whether the queue's limits and quotas allow a queued or scheduled entry to grow."""
         row, state = self.row, self._space.state
         percent = quotas.of(state).queue_share_percent or 100
         if growth <= 0:
             return True
         if row.live_bytes + row.scheduled_bytes + growth > queues.BYTES_MAX:
             return False
-        return shares.have_room(state, self.key, row, entry.sources, percent, (0, growth))
+        return queue_quotas.have_room(state, self.key, row, entry.sources, percent, (0, growth))
 
     def resize(self, entry: EntryRow, growth: int, is_scheduled: bool) -> None:
         """Counts a change in the size of a queued or scheduled entry, whose row the caller rewrites."""
@@ -124,7 +124,7 @@ class OpenQueue:
             self.row.scheduled_bytes += growth
         else:
             self.row.live_bytes += growth
-        shares.add(self._space, self.key, entry.sources, 0, growth)
+        queue_quotas.add(self._space, self.key, entry.sources, 0, growth)
 
     # --- adding messages --------------------------------------------------------------------------
 
@@ -157,11 +157,11 @@ class OpenQueue:
         return with_locator(encoded, space.revision)
 
     def _count(self, entry: EntryRow, encoded: bytes) -> bytes:
-        """Counts an entry against its shares, and returns its row. Other queues may get the same entry."""
+        """Counts an entry against its quotas, and returns its row. Other queues may get the same entry."""
         if self._sources:
             entry = replace(entry, sources=self._sources)
             encoded, self._sources = entry.encode(), b""
-        shares.add(self._space, self.key, entry.sources, 1, entry.size_bytes)
+        queue_quotas.add(self._space, self.key, entry.sources, 1, entry.size_bytes)
         return encoded
 
     def drop(self, message: Outgoing, revision: int, accept_ms: int, is_recoverable: bool) -> None:
@@ -208,7 +208,7 @@ class OpenQueue:
             entry.locator = 0
         self.row.scheduled -= 1
         self.row.scheduled_bytes -= entry.size_bytes
-        shares.add(self._space, self.key, entry.sources, -1, -entry.size_bytes)
+        queue_quotas.add(self._space, self.key, entry.sources, -1, -entry.size_bytes)
         return entry
 
     def _collapse(self, entry: EntryRow, seq: int) -> None:
@@ -253,7 +253,7 @@ class OpenQueue:
         if entry.locator and entry.locator != entry.revision:
             space.delete(locators.late_key(self.key, entry.revision, seq), keys.NO_ROW)
         if entry.sources:
-            shares.add(space, self.key, entry.sources, -1, -entry.size_bytes)
+            queue_quotas.add(space, self.key, entry.sources, -1, -entry.size_bytes)
         row.live -= 1
         row.live_bytes -= entry.size_bytes
         if seq == row.ack_floor + 1:

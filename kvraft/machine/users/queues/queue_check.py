@@ -20,7 +20,7 @@ from kvraft.machine.users.core.invariants import (
     queue_subject,
     read_row,
 )
-from kvraft.machine.users.queues import bodies, due_index, locators, push_feed, queues, shares
+from kvraft.machine.users.queues import bodies, due_index, locators, push_feed, queue_quotas, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.v1 import message_pb2
 
@@ -38,7 +38,7 @@ class QueueCheck:
         self._key = keys.queue_key(user_id, device_id)
         self._queue = report.owner(self._key, QueueRow.decode, self._subject)
         self._counts = Counter[str]()
-        self._shares = Counter[tuple[bytes, str]]()
+        self._usage = Counter[tuple[bytes, str]]()
         """By source: what the entries use, less what the source's row records."""
         self._first_seq = self._locator = 0
         self._due_ms: int | None = None
@@ -62,8 +62,8 @@ class QueueCheck:
                 if self._report.state.get(locators.entry_key_of(self._key, self._key + rest)) is None:
                     self._misplaced(f"the index row {rest.hex()} refers to a missing message")
             case b"s":
-                messages, size_bytes = shares.decode(row)
-                self._shares.subtract({(name, "messages"): messages, (name, "bytes"): size_bytes})
+                messages, size_bytes = queue_quotas.decode(row)
+                self._usage.subtract({(name, "messages"): messages, (name, "bytes"): size_bytes})
             case b"t":
                 self._index_row("expiry", _U64.unpack_from(name, _U64.size)[0])
             case b"v":
@@ -74,7 +74,7 @@ class QueueCheck:
                     self._counts["indexed"] += 1
                     self._located(locators.scheduled_key(self._key, entry, rest))
                 self._due(_U64.unpack_from(name)[0])
-                self._count_shares(entry)
+                self._count_usage(entry)
                 self._body(entry)
             case _:
                 self._report.found(UNREADABLE_ROW, self._subject, f"row {rest.hex()} has an unknown kind")
@@ -87,7 +87,7 @@ class QueueCheck:
         for what in ("live", "live_bytes", "scheduled", "scheduled_bytes", "dead_letters", "indexed"):
             self._report.compare(self._subject, what, getattr(row, what), self._counts[what])
         self._report.compare(self._subject, "index rows", self._counts["index rows"], self._counts["located"])
-        for (source, what), difference in self._shares.items():
+        for (source, what), difference in self._usage.items():
             if difference:
                 self._counter(f"the share of source {source.hex()} is off by {difference} {what}")
         total = row.live + row.acked + row.expired + row.collapsed + row.dead + row.purged + row.skipped
@@ -113,7 +113,7 @@ class QueueCheck:
         if self._queue is not None and seq >= self._queue.next_seq:
             self._counter(f"message {seq} exists, but the next sequence number is {self._queue.next_seq}")
         self._due(entry.expire_ms)
-        self._count_shares(entry)
+        self._count_usage(entry)
         self._body(entry)
         state = self._report.state
         if entry.collapse_key and state.get(
@@ -133,9 +133,9 @@ class QueueCheck:
         if self._report.state.get(index_key) is None:
             self._misplaced(f"the index row {index_key[len(self._key) :].hex()} is missing")
 
-    def _count_shares(self, entry: EntryRow) -> None:
-        for source in shares.split(entry.sources):
-            self._shares.update({(source, "messages"): 1, (source, "bytes"): entry.size_bytes})
+    def _count_usage(self, entry: EntryRow) -> None:
+        for source in queue_quotas.split(entry.sources):
+            self._usage.update({(source, "messages"): 1, (source, "bytes"): entry.size_bytes})
 
     def _body(self, entry: EntryRow) -> None:
         if entry.body_id:

@@ -134,7 +134,7 @@ class EntryRow:
     message: bytes = b""
     """An encoded `Message`."""
     sources: bytes = b""
-    """Whose shares of the queue it counts against (`shares`), if any."""
+    """Whose quotas it counts against (`queue_quotas`), if any."""
     was_scheduled: bool = False
     """Whether it was queued later than `revision`. False below feature level 3."""
     is_expendable: bool = False

@@ -25,7 +25,7 @@ from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import conversation_rows
 from kvraft.machine.users.messages import deduplication
-from kvraft.machine.users.queues import outcomes, queues, shares
+from kvraft.machine.users.queues import outcomes, queue_quotas, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.rpc.users.user_service import user_of
 from kvraft.storage.interfaces import StateReader
@@ -281,13 +281,13 @@ class Lookup:
         """Returns whether a queue has no room for the smallest message of the sender."""
         request, key = self._request, keys.queue_key(self._request.user_id, device_id)
         queue, percent = queues.find_by_key(self._view, key), quotas.of(self._view).queue_share_percent
-        sources = shares.sources_of(request.sender_id, request.group_id)
+        sources = queue_quotas.sources_of(request.sender_id, request.group_id)
         return (
             queue.live + queue.scheduled >= queues.MESSAGES_MAX
             or queue.live_bytes + queue.scheduled_bytes + _SMALLEST_BYTES > queues.BYTES_MAX
             or not (
                 percent == 0
-                or shares.have_room(self._view, key, queue, sources, percent, (1, _SMALLEST_BYTES))
+                or queue_quotas.have_room(self._view, key, queue, sources, percent, (1, _SMALLEST_BYTES))
             )
         )
 

@@ -12,7 +12,7 @@ from kvraft.machine.machine import Machine, read_revision
 from kvraft.machine.new_beginning import begin_anew
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import find_user, users_after
-from kvraft.machine.users.queues import locators, queues, shares
+from kvraft.machine.users.queues import locators, queue_quotas, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.machine.users.queues.queues import QueuedMessage
 from kvraft.rescue import numbering
@@ -223,9 +223,11 @@ def _check_queue(
     assert header.live + header.scheduled - len(exempt) <= queues.MESSAGES_MAX
     assert header.live_bytes + header.scheduled_bytes - sum(exempt) <= queues.BYTES_MAX
     sources = {
-        each for entry in (*entries.values(), *scheduled.values()) for each in shares.split(entry.sources)
+        each
+        for entry in (*entries.values(), *scheduled.values())
+        for each in queue_quotas.split(entry.sources)
     }
-    assert set(parts[b"s"]) == {keys.share_key(key, each) for each in sources}
+    assert set(parts[b"s"]) == {keys.source_usage_key(key, each) for each in sources}
     assert not header.attempts or header.suspect_seq == header.ack_floor + 1
     assert parts[b"k"] == {
         keys.collapse_row_key(key, entry.collapse_key): seq.to_bytes(8)

@@ -1,9 +1,9 @@
-"""Fair shares of a queue, so that no sender or group can use it up.
+"""Queue quotas, so that no sender or group can fill a queue.
 
 A source, which is a sender or a group, may use `Quotas.queue_share_percent` of the room that all others
 leave. Each further source that floods gets less, and one with nothing waiting gets through while there is
 any room. A group message counts against both its sender and its group, so creating groups gains nothing.
-Its sender gets only half a share, which leaves the rest of the group's to the other members.
+Its sender gets only half a quota, which leaves the rest of the group's to the other members.
 
 Counting costs a row per message, so it begins only once a queue has a backlog. Each counted entry names its
 sources, and each source has a row with its number of messages and bytes.
@@ -52,12 +52,12 @@ def have_room(  # noqa: PLR0917
     percent: int,
     growth: tuple[int, int],
 ) -> bool:
-    """Returns whether each source stays within its share with `growth`, in messages and bytes."""
+    """Returns whether each source stays within its quota with `growth`, in messages and bytes."""
     free_messages = queues.MESSAGES_MAX - queue.live - queue.scheduled
     free_bytes = queues.BYTES_MAX - queue.live_bytes - queue.scheduled_bytes
     wholes = (200, 100) if len(sources) > _SOURCE_BYTES else (100,)
     for source, whole in zip(split(sources), wholes, strict=False):
-        messages, size_bytes = decode(state.get(keys.share_key(queue_key, source)))
+        messages, size_bytes = decode(state.get(keys.source_usage_key(queue_key, source)))
         if messages and (
             whole * (messages + growth[0]) > percent * (free_messages + messages)
             or whole * (size_bytes + growth[1]) > percent * (free_bytes + size_bytes)
@@ -69,7 +69,7 @@ def have_room(  # noqa: PLR0917
 def add(space: UserSpace, queue_key: bytes, sources: bytes, messages: int, size_bytes: int) -> None:
     """Changes the usage of each source. A row is deleted with its last message."""
     for source in split(sources):
-        row_key = keys.share_key(queue_key, source)
+        row_key = keys.source_usage_key(queue_key, source)
         previous = space.get(row_key)
         old_messages, old_bytes = decode(previous)
         if previous is not None and old_messages + messages == 0:

@@ -1,4 +1,4 @@
-"""Fair shares of a queue, and the events that tell a device to synchronize."""
+"""Queue quotas, and the events that tell a device to synchronize."""
 
 from __future__ import annotations
 
