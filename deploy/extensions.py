@@ -55,7 +55,7 @@ QUICK = (
 """The optimization of `--quick`."""
 NOT_QUICK = (
     "kvraft/node/cells/",
-    "kvraft/node/sharing",
+    "kvraft/node/connection_limits",
     "kvraft/rpc/batching/call_group",
     "kvraft/rpc/devices/",
 )

@@ -49,7 +49,7 @@ Modules:
     cells            sharding: routing, the cross-shard outbox and moves
     watches          change notifications
     views            read snapshots for long-running calls
-    sharing          per-connection shares of node-wide limits
+    connection_limits  each connection's part of a node-wide limit
     ports            the replica's I/O interfaces
     disk, worker     threads for blocking I/O
     settings         timeouts and limits

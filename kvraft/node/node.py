@@ -31,13 +31,13 @@ from kvraft.node.alarms import ADVISORY, Alarms
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions, Outcome
 from kvraft.node.cells.router import is_numbered_and_moved
+from kvraft.node.connection_limits import CALLER, CONNECTION
 from kvraft.node.erasures import ErasureProgress
 from kvraft.node.forwarding import ChangeRequest
 from kvraft.node.proposals import OnAnswer
 from kvraft.node.reads import OnFresh
 from kvraft.node.refusals import request_error
 from kvraft.node.replica import Replica
-from kvraft.node.sharing import CALLER, CONNECTION
 from kvraft.node.stages import STAGES, TRACES, of_write
 from kvraft.node.status import status_of
 from kvraft.node.submissions import AT_ONCE, Stages, Submission, Submissions

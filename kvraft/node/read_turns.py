@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from itertools import chain, islice, zip_longest
 
-from kvraft.node.sharing import CALLER, CONNECTION
+from kvraft.node.connection_limits import CALLER, CONNECTION
 
 TURN_S = 0.01
 """No read begins later than this after the first of its iteration."""

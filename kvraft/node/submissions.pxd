@@ -2,7 +2,7 @@ cimport cython
 
 from kvraft.machine.protowire cimport Writer
 from kvraft.machine.results cimport Answer
-from kvraft.node.sharing cimport ConnectionLimit
+from kvraft.node.connection_limits cimport ConnectionLimit
 
 cdef class Submission:
     cdef public object caller, connection, on_ended, options

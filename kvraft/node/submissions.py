@@ -19,8 +19,8 @@ from kvraft.machine.caller import Caller
 from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions, Outcome
+from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.node.proposals import HEAVY_WORK_MIN
-from kvraft.node.sharing import ConnectionLimit
 
 COMMAND_OVERHEAD_BYTES = 1_024
 """The approximate memory of a pending command, apart from its bytes."""

@@ -1,7 +1,7 @@
 """Moments of the state for calls that read for long: streamed ranges, counts, exports, checks.
 
-Each keeps the space of what is deleted meanwhile from being used again, and has its share of the loop, so a
-node has only so many at a time, and a connection its share of them.
+Each keeps the space of what is deleted meanwhile from being used again, and takes time on the loop, so a
+node has only so many at a time, and each connection is limited too.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 
 from kvraft.api import errors
-from kvraft.node.sharing import CONNECTION, ConnectionLimit
+from kvraft.node.connection_limits import CONNECTION, ConnectionLimit
 from kvraft.storage.interfaces import StateView
 
 VIEWS_MAX = 256

@@ -38,6 +38,7 @@ from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.core.rows import find_device, find_user
 from kvraft.machine.users.core.space import SessionEnd, Touched
 from kvraft.machine.users.queues import queues
+from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.node.core import Proposer
 from kvraft.node.deliveries import silence
 from kvraft.node.deliveries.acknowledgements import (
@@ -60,7 +61,6 @@ from kvraft.node.deliveries.events import (
     Delivered,
 )
 from kvraft.node.refusals import request_error
-from kvraft.node.sharing import ConnectionLimit
 from kvraft.v1 import message_pb2
 
 NODE_ATTACHMENTS_MAX = 100_000

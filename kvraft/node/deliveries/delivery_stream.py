@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections import OrderedDict, deque
 from collections.abc import Callable
 
+from kvraft.node.connection_limits import CONNECTION
 from kvraft.node.deliveries.acknowledgements import NEVER_MS
 from kvraft.node.deliveries.attachment import Attachment
 from kvraft.node.deliveries.events import Delivered, StreamEvent
-from kvraft.node.sharing import CONNECTION
 
 STREAM_BYTES_MAX = 64 << 10
 """Of messages in the queue of a stream; one message more may exceed it."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from kvraft.api import errors
-from kvraft.node.sharing import CONNECTION, ConnectionLimit
+from kvraft.node.connection_limits import CONNECTION, ConnectionLimit
 
 WAITERS_MAX = 30_000
 

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 from kvraft.api import errors
 from kvraft.machine.users.core.space import Touched
-from kvraft.node.sharing import CONNECTION, ConnectionLimit
+from kvraft.node.connection_limits import CONNECTION, ConnectionLimit
 
 NODE_USERS_MAX = 500_000
 """Maximum watched users per node, summed over all subscriptions."""

@@ -24,7 +24,7 @@ from enum import Enum, auto
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import NODE_WATCHES_MAX, STREAM_WATCHES_MAX
 from kvraft.api.reasons import Reason
-from kvraft.node.sharing import CONNECTION, ConnectionLimit
+from kvraft.node.connection_limits import CONNECTION, ConnectionLimit
 from kvraft.node.watches.presence import PresenceSubscriptions
 from kvraft.node.watches.watched_keys import RowRange, WatchedKeys
 from kvraft.storage.interfaces import Change, HistoryCompactedError, StateStore

@@ -19,7 +19,7 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.caller import NOBODY
-from kvraft.node.sharing import CALLER, CONNECTION, ConnectionLimit
+from kvraft.node.connection_limits import CALLER, CONNECTION, ConnectionLimit
 from kvraft.rpc.admission import connections
 from kvraft.rpc.admission.callers import Credentials, LatestCredentials, Permissions, Refused
 from kvraft.rpc.core.context import CallerContext

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
+from kvraft.node.connection_limits import CONNECTION
 from kvraft.node.serving import Serving
-from kvraft.node.sharing import CONNECTION
 from kvraft.node.stages import STAGES, TRACES
 from kvraft.rpc.admission import gate
 from kvraft.rpc.admission.calls import CALL, SMALL_ANSWER_BYTES, Call, Calls

@@ -24,8 +24,8 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import keys
 from kvraft.machine.results import Answer, Failed, ListResult, returned_bytes
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions
+from kvraft.node.connection_limits import CALLER
 from kvraft.node.serving import Serving
-from kvraft.node.sharing import CALLER
 from kvraft.rpc.core.rules import Write
 
 LEVEL = 2

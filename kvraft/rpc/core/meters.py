@@ -15,7 +15,7 @@ from typing import Protocol
 import structlog
 
 from kvraft.metrics.histogram import COUNTS, REQUEST_SECONDS, Histogram
-from kvraft.node.sharing import CONNECTION
+from kvraft.node.connection_limits import CONNECTION
 from kvraft.node.stages import STAGES
 
 _log = structlog.get_logger(__name__)

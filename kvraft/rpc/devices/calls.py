@@ -18,7 +18,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, operations
 from kvraft.api.reasons import Reason
 from kvraft.node.cells.parts import ListOptions, Order, Outcome
-from kvraft.node.sharing import CONNECTION
+from kvraft.node.connection_limits import CONNECTION
 from kvraft.node.stages import STAGES, TRACES
 from kvraft.node.submissions import NEXT_TURN, Stages
 from kvraft.rpc.admission.carried import CarriedCall

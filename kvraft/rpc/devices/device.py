@@ -19,10 +19,10 @@ from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.accounts import sessions as session_rows
 from kvraft.machine.users.core.rows import find_device, find_user, has_device
+from kvraft.node.connection_limits import CONNECTION
 from kvraft.node.deliveries.attachment import AttachOrder
 from kvraft.node.deliveries.delivery_stream import DeliveryStream
 from kvraft.node.deliveries.events import Attached, Closed, Delivered, QueueEmpty
-from kvraft.node.sharing import CONNECTION
 from kvraft.rpc.admission import gate
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.admission.redaction import visible_error

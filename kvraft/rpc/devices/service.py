@@ -15,7 +15,7 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import MULTIPLEX_COMMANDS_MAX, MULTIPLEX_OPENING_MAX
 from kvraft.api.reasons import Reason
-from kvraft.node.sharing import CONNECTION
+from kvraft.node.connection_limits import CONNECTION
 from kvraft.rpc.admission import sending
 from kvraft.rpc.admission.calls import CALL, DRAIN_S
 from kvraft.rpc.core.context import Context

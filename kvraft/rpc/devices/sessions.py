@@ -13,8 +13,8 @@ from kvraft.machine import features
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.results import UserDataResult
 from kvraft.node import levels
+from kvraft.node.connection_limits import CALLER
 from kvraft.node.serving import Serving
-from kvraft.node.sharing import CALLER
 from kvraft.rpc.core.rules import within
 from kvraft.rpc.validation import stored_ids
 from kvraft.rpc.validation.checks import check_new_id

@@ -10,8 +10,8 @@ from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.results import Answer, RenewLeasesResult
+from kvraft.node.connection_limits import CALLER
 from kvraft.node.serving import Serving
-from kvraft.node.sharing import CALLER
 
 GATHER_S = 0.010
 LEASES_MAX = 10_000

@@ -6,8 +6,8 @@ import asyncio
 from itertools import pairwise
 
 from kvraft.machine.caller import Caller
+from kvraft.node.connection_limits import CALLER
 from kvraft.node.read_turns import ReadTurns
-from kvraft.node.sharing import CALLER
 
 
 def serve(reads: list[tuple[str, float]], cancelled: slice = slice(0)) -> tuple[list[str], list[float]]:

@@ -19,6 +19,7 @@ from kvraft.machine.results import Answer, Failed
 from kvraft.machine.users.core.keys import AUTH
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.node.cells.cells import Cells
+from kvraft.node.connection_limits import CALLER
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
 from kvraft.node.erasures import ErasureProgress
@@ -29,7 +30,6 @@ from kvraft.node.ports import Peers
 from kvraft.node.proposals import OnAnswer
 from kvraft.node.refusals import request_error
 from kvraft.node.settings import NodeSettings
-from kvraft.node.sharing import CALLER
 from kvraft.node.status import member_of
 from kvraft.node.submissions import Submissions
 from kvraft.node.views import Views

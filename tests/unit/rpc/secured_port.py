@@ -19,7 +19,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION
 from kvraft.machine.results import Answer, Failed
-from kvraft.node.sharing import CALLER
+from kvraft.node.connection_limits import CALLER
 from kvraft.rpc.registry import client_services
 from tests.fakes.client_port import client_port
 from tests.fakes.servers import new_server

@@ -7,9 +7,9 @@ import pytest
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.machine.users.core.space import Touched
+from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.node.deliveries import delivery_stream
 from kvraft.node.deliveries.events import CommandRefused
-from kvraft.node.sharing import ConnectionLimit
 from kvraft.v1 import message_pb2, session_pb2
 from tests.unit.node.deliveries.delivery_world import (
     BOB,

@@ -16,7 +16,7 @@ from grpc_status import rpc_status
 
 from kvraft.api import errors
 from kvraft.api.reasons import UNREAD
-from kvraft.node.sharing import ConnectionLimit
+from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.v1 import kv_pb2, pipeline_pb2
 from tests.fakes.client_port import client_port
 from tests.fakes.servers import needs_nghttp2, new_server

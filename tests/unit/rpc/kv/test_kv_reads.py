@@ -11,7 +11,7 @@ import grpc.aio
 import pytest
 
 from kvraft.internal.v1 import command_pb2
-from kvraft.node.sharing import ConnectionLimit
+from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.v1 import common_pb2, kv_pb2
 from tests.unit.rpc.conftest import Failed, Service
 from tests.unit.rpc.fake_node import FakeNode, put_rows

@@ -12,7 +12,7 @@ import pytest
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
-from kvraft.node.sharing import ConnectionLimit
+from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.rpc.users.delivery import pulling
 from kvraft.v1 import lease_pb2, lease_pb2_grpc, message_pb2, message_pb2_grpc, session_pb2, session_pb2_grpc
 from tests.fakes.client_port import MEMBERS

@@ -13,7 +13,7 @@ import pytest
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.machine import features
-from kvraft.node.sharing import ConnectionLimit
+from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.node.watches import presence as subscriptions
 from kvraft.rpc.admission.calls import CALL, Call, Calls
 from kvraft.rpc.core.header import ResponseHeaders

@@ -15,8 +15,8 @@ from grpc_status import rpc_status
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
+from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.node.settings import NodeSettings
-from kvraft.node.sharing import ConnectionLimit
 from kvraft.rpc.admission.calls import Calls
 from kvraft.rpc.core import watch_responses
 from kvraft.rpc.core.header import ResponseHeaders

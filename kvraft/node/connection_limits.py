@@ -1,4 +1,4 @@
-"""What clients share of a node: no connection takes all of anything.
+"""Limits that keep one connection from exhausting a resource of the node.
 
 A limit of the node is a `ConnectionLimit`. A connection may hold as much of it as it leaves to the others:
 one alone gets half, and each that comes after others that are greedy half of what these have left (the
@@ -17,7 +17,7 @@ node itself."""
 
 
 CALLER: ContextVar[Caller] = ContextVar("caller", default=NOBODY)
-"""The principal for whom the running task works, where rights count."""
+"""The principal for whom the running task works, if auth is enabled."""
 
 
 class ConnectionLimit:
@@ -56,7 +56,7 @@ class ConnectionLimit:
         self._taken += amount
 
     def refusal(self, connection: str, what: str) -> str:
-        """Returns why `take` refused, in words; `what` there is a share of, in the plural."""
+        """Returns why `take` refused. `what` names the resource, in the plural."""
         held = self._held.get(connection, 0)
         return (
             f"this node allows {self._limit:,} {what}; {self._taken:,} are in use, {held:,} of them by this "

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvraft.node.sharing import ConnectionLimit
+from kvraft.node.connection_limits import ConnectionLimit
 
 
 def greed(limit: ConnectionLimit, connection: str) -> int:
