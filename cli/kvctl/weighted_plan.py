@@ -1,8 +1,9 @@
 """Plans that spread the size or the load of shards: pure functions of the shard map and the measurements.
 
-Each open cell has a *share*: the mean, as far as regions allow, but at least what it cannot give up. A plan
-begins only when a cell is further from its share than the tolerance, and continues until the cells differ by
-half of it. A move must narrow the gap between its two cells by a margin. Noise therefore cannot undo a plan.
+Each open cell has a *target* load (its "share" in the output): the mean, as far as regions allow, but at
+least what it cannot give up. A plan begins only when a cell is further from its target than the tolerance,
+and continues until the cells differ by half of it. A move must narrow the gap between its two cells by a
+margin. Noise therefore cannot undo a plan.
 """
 
 from __future__ import annotations
@@ -82,14 +83,14 @@ def balance(
     shard_map: ShardMap, weights: Weights, tolerance: float, move_shards: int = MOVE_SHARDS
 ) -> Outcome:
     """Plans the moves that drains and regions require, and those that bring every cell within `tolerance` (a
-    fraction) of its share. Raises NoSpaceError."""
+    fraction) of its target. Raises NoSpaceError."""
     planner = _Planner(shard_map, weights, tolerance, move_shards)
     planner.evacuate()
     measure, warnings = weights.measure, tuple[str, ...]()
     if max(planner.totals.values()) < measure.negligible:
         verdict = f"every cell has less than {measure.with_unit(measure.negligible)}"
     else:
-        if planner.outliers(planner.shares()):
+        if planner.outliers(planner.targets()):
             while planner.improve():
                 pass
         warnings = tuple(planner.warnings())
@@ -105,12 +106,8 @@ def balance(
 
 class _Planner:
     def __init__(self, shard_map: ShardMap, weights: Weights, tolerance: float, move_shards: int) -> None:
-        self._map, self._weights, self._tolerance, self._move_shards = (
-            shard_map,
-            weights,
-            tolerance,
-            move_shards,
-        )
+        self._map, self._weights = shard_map, weights
+        self._tolerance, self._move_shards = tolerance, move_shards
         self._regions = shard_plan.shard_regions(shard_map)
         self._cells = {region: shard_plan.cells_for(shard_map, region) for region in {"", *self._regions}}
         self._available = dict(weights.available)
@@ -150,35 +147,35 @@ class _Planner:
                     "but no cell that may take it has enough space"
                 )
 
-    def shares(self, *, is_ideal: bool = False) -> dict[int, float]:
-        """Returns the share of each open cell. The ideal one assumes that any weight can be divided."""
+    def targets(self, *, is_ideal: bool = False) -> dict[int, float]:
+        """Returns the target of each open cell. The ideal one assumes that any weight can be divided."""
         weights, cell_ids = self._weights, self._cells[""]
-        shares = {each: 0.0 if is_ideal else weights.fixed[each] for each in cell_ids}
+        targets = {each: 0.0 if is_ideal else weights.fixed[each] for each in cell_ids}
         labeled = dict.fromkeys(self._cells, 0.0)
         for owner, region, weight in zip(self.owners, self._regions, weights.shards, strict=True):
             labeled[region] += weight
             if not is_ideal:
-                shares[owner] = max(shares[owner], weight)
+                targets[owner] = max(targets[owner], weight)
         for region in filter(None, self._cells):
             members = self._cells[region]
-            _level(shares, members, labeled[region] + sum(weights.fixed[each] for each in members))
-        _level(shares, cell_ids, sum(self.totals[each] for each in cell_ids))
-        return shares
+            _level(targets, members, labeled[region] + sum(weights.fixed[each] for each in members))
+        _level(targets, cell_ids, sum(self.totals[each] for each in cell_ids))
+        return targets
 
-    def outliers(self, shares: Mapping[int, float]) -> list[int]:
+    def outliers(self, targets: Mapping[int, float]) -> list[int]:
         """Returns the cells outside the tolerance, the most overloaded first. It skips almost idle ones."""
         found = (
             each
-            for each, share in shares.items()
-            if abs(self.totals[each] - share) > self._tolerance * share
-            and max(self.totals[each], share) >= self._weights.measure.negligible
+            for each, target in targets.items()
+            if abs(self.totals[each] - target) > self._tolerance * target
+            and max(self.totals[each], target) >= self._weights.measure.negligible
         )
-        return sorted(found, key=lambda each: shares[each] - self.totals[each])
+        return sorted(found, key=lambda each: targets[each] - self.totals[each])
 
     def improve(self) -> bool:
         """Adds the best move between the most unequal cells that have one. Returns False if there is none."""
-        shares = self.shares()
-        excess = {each: self.totals[each] - share for each, share in shares.items()}
+        targets = self.targets()
+        excess = {each: self.totals[each] - target for each, target in targets.items()}
         ranked = sorted(excess, key=excess.__getitem__)
         self._full.clear()
         for source in reversed(ranked):
@@ -186,7 +183,7 @@ class _Planner:
                 continue
             for destination in ranked:
                 gap = excess[source] - excess[destination]
-                tolerated = self._tolerance / 2 * max(shares[source], shares[destination])
+                tolerated = self._tolerance / 2 * max(targets[source], targets[destination])
                 if gap <= tolerated:
                     continue
                 wanted = max(min(excess[source], -excess[destination]), tolerated / 2)
@@ -222,11 +219,8 @@ class _Planner:
 
     def _move(self, run: range, destination: int) -> None:
         for shard in run:
-            source, weight, size_bytes = (
-                self.owners[shard],
-                self._weights.shards[shard],
-                self._weights.sizes[shard],
-            )
+            source = self.owners[shard]
+            weight, size_bytes = self._weights.shards[shard], self._weights.sizes[shard]
             if source != self._map.owners[shard]:  # it is redirected, and never arrives there
                 self._available[source] += size_bytes
             self._available[destination] -= size_bytes
@@ -236,18 +230,18 @@ class _Planner:
 
     def warnings(self) -> Iterator[str]:
         """Explains the cells that stay outside the tolerance."""
-        shares, weights = self.shares(is_ideal=True), self._weights
-        text, outliers = weights.measure.with_unit, self.outliers(shares)
+        targets, weights = self.targets(is_ideal=True), self._weights
+        text, outliers = weights.measure.with_unit, self.outliers(targets)
         if outliers:
             for cell_id in sorted(self._full):
                 yield f"cell {cell_id} has no space for more shards"
-        heavy = [each for each in outliers if self.totals[each] > shares[each]]
+        heavy = [each for each in outliers if self.totals[each] > targets[each]]
         for cell_id in heavy or outliers:
-            total, share = self.totals[cell_id], shares[cell_id]
-            problem = f"cell {cell_id} stays at {text(total)}, and its share is {text(share)}"
+            total, target = self.totals[cell_id], targets[cell_id]
+            problem = f"cell {cell_id} stays at {text(total)}, and its share is {text(target)}"
             owned = (shard for shard, owner in enumerate(self.owners) if owner == cell_id)
             weight, shard = max(((weights.shards[each], each) for each in owned), default=(0, 0))
-            if not heavy or max(weight, weights.fixed[cell_id]) <= self._tolerance * share:
+            if not heavy or max(weight, weights.fixed[cell_id]) <= self._tolerance * target:
                 yield problem
             elif weights.fixed[cell_id] > weight:
                 yield f"{problem}: {text(weights.fixed[cell_id])} of that belong to no shard, and cannot move"
@@ -260,9 +254,9 @@ def _score(weight: float, wanted: float, shard_count: int) -> float:
     return (weight if weight <= wanted else wanted * wanted / weight) / (1 + _SHARD_COST * shard_count)
 
 
-def _level(shares: dict[int, float], cell_ids: Sequence[int], total: float) -> None:
-    """Raises the lowest shares of some cells to a common level, at which they add up to `total`."""
-    remaining = sorted(cell_ids, key=shares.__getitem__)
-    while remaining and shares[remaining[-1]] > total / len(remaining):
-        total -= shares[remaining.pop()]
-    shares.update((each, total / len(remaining)) for each in remaining)
+def _level(targets: dict[int, float], cell_ids: Sequence[int], total: float) -> None:
+    """Raises the lowest targets of some cells to a common level, at which they add up to `total`."""
+    remaining = sorted(cell_ids, key=targets.__getitem__)
+    while remaining and targets[remaining[-1]] > total / len(remaining):
+        total -= targets[remaining.pop()]
+    targets.update((each, total / len(remaining)) for each in remaining)
