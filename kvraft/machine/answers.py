@@ -74,9 +74,9 @@ def decode_answer(data: bytes) -> Answer:
     return _answer(command_pb2.StoredAnswer.FromString(data))
 
 
-def tells_of_users(data: bytes, before: int) -> int | None:
+def user_data_revision(data: bytes, before: int) -> int | None:
     """Returns the revision of a stored answer that may name users as they were before a revision; None: it
-    does not. One to a list tells of several revisions, and has the last one."""
+    does not. A list's answer covers several revisions, and has the last one."""
     stored = command_pb2.StoredAnswer.FromString(data)
     told = stored.list.answers if stored.HasField("list") else (stored,)
     is_told = any(

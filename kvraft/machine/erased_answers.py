@@ -11,20 +11,20 @@ import struct
 
 from kvraft.api.reasons import Reason
 from kvraft.machine import keys, shards, sweeps
-from kvraft.machine.answers import encode_answer, tells_of_users
+from kvraft.machine.answers import encode_answer, user_data_revision
 from kvraft.machine.clients import FINGERPRINT_BYTES, Clients
 from kvraft.machine.results import Answer, Failed
 from kvraft.storage.interfaces import StateReader, StateTransaction
 
 WORK_MAX = 2_000
 """In one command."""
-# before which revision no answer tells of a user, and before which none will when this walk has ended; behind
+# before which revision no answer names a user, and before which none will when this walk has ended; behind
 # them, where it goes on
 _PROGRESS = struct.Struct(">QQ")
 
 
 def erased_before(state: StateReader) -> int:
-    """Returns the revision before which no answer tells of a user."""
+    """Returns the revision before which no answer names a user."""
     return _progress(state)[0]
 
 
@@ -48,7 +48,7 @@ def erase(state: StateTransaction, clients: Clients, before: int) -> int:
     is_over = next(left, None) is None
     for row_key, row in rows:
         fingerprint, stored = row[:FINGERPRINT_BYTES], row[FINGERPRINT_BYTES:]
-        revision = tells_of_users(stored, wanted)
+        revision = user_data_revision(stored, wanted)
         if revision is not None:
             instead = encode_answer(Answer(revision, Failed(Reason.ANSWER_ERASED)))
             if row_key.startswith(shards.ANSWERS):

@@ -164,7 +164,7 @@ class Applying:
             self._before = None
 
     def _publish(self) -> None:
-        """Tells what was changed to those who wait for it."""
+        """Publishes the changes to their waiters."""
         replica, machine = self._replica, self._replica.machine
         replica.watches.revocations += machine.touched.revocations
         self.dropped += machine.touched.dropped

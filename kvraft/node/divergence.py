@@ -75,7 +75,7 @@ class DigestComparison:
         self._asked, self._answers, self._told = index, {node: digest}, set()
         return DigestQuestion(index)
 
-    def judge(
+    def compare(
         self, node: NodeId, answer: DigestAnswer, leader: NodeId, configuration: Configuration
     ) -> dict[NodeId, DivergenceFound]:
         """Returns who is to be told, after one more answer, that a majority differs. Answers of earlier

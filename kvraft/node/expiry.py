@@ -98,8 +98,8 @@ class Expiry:
             or keyed_answers.has_forgettable(replica.state, clock_ms)
             or shard_answers.has_forgettable(replica.state, clock_ms)
         )
-        tells = corrects or (leaps and _has_leases(replica.state))
-        if not (ended or gateways or idle or user_data or tells or answers_before):
+        announces = corrects or (leaps and _has_leases(replica.state))
+        if not (ended or gateways or idle or user_data or announces or answers_before):
             return
         command = command_pb2.Command(
             expire={

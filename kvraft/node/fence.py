@@ -73,7 +73,7 @@ class Fence:
             case DigestQuestion(index=index):
                 self._owed_digest = (peer, index)
             case DigestAnswer() if replica.leads:
-                found = self.digests.judge(peer, message, replica.node_id, replica.raft.configuration)
+                found = self.digests.compare(peer, message, replica.node_id, replica.raft.configuration)
                 for node, verdict in found.items():
                     self._tell(node, verdict)
             case DivergenceFound(index=index, digest=digest) if peer == replica.raft.leader_id:

@@ -189,7 +189,7 @@ class Leading:
                 self._traces.pop(refused.ticket, None)
 
     def report_proposals(self, ready: Ready) -> None:
-        """Tells those whose commands did not come into the log. Other tickets are not theirs."""
+        """Notifies the callers whose commands were not appended. Other tickets are not theirs."""
         replica = self._replica
         for proposed in ready.proposed:
             self._proposed_groups.pop(proposed.ticket, None)
@@ -202,7 +202,7 @@ class Leading:
                     self._peers.answer(origin, GroupRefused(group_id=group_id, reason=reason))
 
     def report_reads(self, ready: Ready) -> None:
-        """Tells those who asked at which index they may read, or that they have to ask again."""
+        """Gives waiting reads their read index, or makes them retry."""
         replica = self._replica
         for confirmed in ready.confirmed_reads:
             origin, read_id = self._asked_reads.pop(confirmed.ticket)

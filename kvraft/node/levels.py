@@ -5,7 +5,7 @@ rows, frames between nodes. A version can do the levels of `OWN`, and the cluste
 can do (`Configuration.level`), so that two versions run side by side. What a level brings is written only
 when the cluster is there:
 
-    an operation       says `since` in the contract; the door refuses it below that level
+    an operation       says `since` in its proto; admission refuses it below that level
     a command, a row   comes of an operation that says so
     changed behaviour  of an existing command is named in `kvraft.machine.features`
     a frame            is sent if `Configuration.level` allows it

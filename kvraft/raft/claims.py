@@ -1,4 +1,4 @@
-"""What a message may claim: looked at once, at the door, before any rule believes it.
+"""What a message may claim: validated once, on arrival, before any rule uses it.
 
 A message of a correct node never contradicts what this node knows for certain: its own log, what is
 committed, who leads the term, what it has sent itself. One that does, or whose numbers no cluster

@@ -1,4 +1,4 @@
-"""The door to the algorithm: step events, then take what is owed.
+"""The interface of the algorithm: step events, then take what is owed.
 
 `Raft` decides which rule an event belongs to; the rules are in the modules named after the
 paper's sections. It owns no clock, no randomness and no I/O.

@@ -150,7 +150,7 @@ class DeliveryHub:
             due_ms = min(due_ms, self._delays[0][0])
         return min(due_ms, self._stalled.deadline_ms)
 
-    # --- what a replica tells --------------------------------------------------------------------
+    # --- events of the replica -------------------------------------------------------------------
 
     def look(self, now_ms: int, *, has_company: bool = False) -> None:
         """Does what is due. Called at every turn, several times a second. `has_company`: other commands are
@@ -182,7 +182,7 @@ class DeliveryHub:
             self._stalled.pop(stream, None)
 
     def publish(self, touched: Touched) -> None:
-        """Tells receivers of the queues and sessions that an applied entry touched."""
+        """Notifies receivers of the queues and sessions that an applied entry touched."""
         if not self._by_device:
             return
         if touched.lost_shards:

@@ -39,12 +39,12 @@ class QueueWaiters:
             del self._waiters[device]
 
     def wake(self, devices: Iterable[tuple[str, str]]) -> None:
-        """Tells those who wait for these queues that they changed."""
+        """Wakes the waiters of these queues."""
         if self._waiters:
             for device in devices:
                 for on_change in self._waiters.get(device, ()):
                     on_change()
 
     def wake_all(self) -> None:
-        """Tells everybody that the state became another one."""
+        """Wakes all waiters, because the state was replaced."""
         self.wake(list(self._waiters))

@@ -116,14 +116,14 @@ def test_who_knows_no_leader_for_longer_than_an_election_says_so(node: Asked) ->
 def test_the_leader_names_whose_state_differs(node: Asked) -> None:
     digests, configuration = node.replica.fence.digests, node.replica.raft.configuration
     digests.ask(OWN, Index(5), 1)
-    digests.judge(THIRD, DigestAnswer(Index(5), 2), OWN, configuration)
+    digests.compare(THIRD, DigestAnswer(Index(5), 2), OWN, configuration)
     assert not node.alarms()  # what a former leader remembers may long be mended
     node.lead()
     (alarm,) = node.alarms()
     assert named([alarm]) == [("DIVERGED", THIRD)]
     assert "no majority confirms either" in alarm.message
 
-    digests.judge(OTHER, DigestAnswer(Index(5), 1), OWN, configuration)
+    digests.compare(OTHER, DigestAnswer(Index(5), 1), OWN, configuration)
     (alarm,) = node.alarms()
     assert named([alarm]) == [("DIVERGED", THIRD)]
     assert "differs from the majority's at index 5" in alarm.message

@@ -22,7 +22,7 @@ def _round(answers: dict[NodeId, int], voters: int = 3) -> tuple[DigestCompariso
     comparison.ask(ONE, AT, 1)
     told: dict[NodeId, int] = {}
     for node, digest in answers.items():
-        found = comparison.judge(node, DigestAnswer(AT, digest), ONE, configuration)
+        found = comparison.compare(node, DigestAnswer(AT, digest), ONE, configuration)
         assert not told.keys() & found.keys(), "nobody is told twice in a round"
         told |= {each: verdict.digest for each, verdict in found.items()}
     return comparison, told
@@ -63,8 +63,8 @@ def test_an_answer_of_an_earlier_round_or_of_a_stranger_tells_nothing() -> None:
     configuration = Configuration.of((ONE, TWO, THREE))
     comparison.ask(ONE, AT, 1)
     comparison.ask(ONE, Index(8), 1)
-    assert comparison.judge(TWO, DigestAnswer(AT, 2), ONE, configuration) == {}
-    assert comparison.judge(NodeId(4), DigestAnswer(Index(8), 2), ONE, configuration) == {}
+    assert comparison.compare(TWO, DigestAnswer(AT, 2), ONE, configuration) == {}
+    assert comparison.compare(NodeId(4), DigestAnswer(Index(8), 2), ONE, configuration) == {}
     assert not comparison.undecided
 
 
@@ -72,7 +72,7 @@ def test_who_was_mended_is_no_longer_named() -> None:
     comparison, _ = _round({TWO: 2, THREE: 1})
     configuration = Configuration.of((ONE, TWO, THREE))
     comparison.ask(ONE, Index(9), 5)
-    assert comparison.judge(TWO, DigestAnswer(Index(9), 5), ONE, configuration) == {}
+    assert comparison.compare(TWO, DigestAnswer(Index(9), 5), ONE, configuration) == {}
     assert comparison.wrong == {}
 
 
@@ -80,7 +80,7 @@ def test_who_was_removed_differs_no_more() -> None:
     comparison, _ = _round({TWO: 1, THREE: 2}, voters=3)
     assert comparison.wrong == {THREE: AT}
     comparison.ask(ONE, Index(AT + 1), 1)
-    comparison.judge(TWO, DigestAnswer(Index(AT + 1), 1), ONE, Configuration.of((ONE, TWO)))
+    comparison.compare(TWO, DigestAnswer(Index(AT + 1), 1), ONE, Configuration.of((ONE, TWO)))
     assert comparison.wrong == {}
 
 

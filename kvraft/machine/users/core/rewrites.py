@@ -38,7 +38,8 @@ def note(space: UserSpace) -> None:
         row_key = _EARLIER + revision.to_bytes(8)
         space.put(row_key, clock_ms.to_bytes(8), space.get(row_key))
     space.touched.erased = space.revision
-    space.put(shards.RESIDUE, _ROW.pack(space.revision, space.clock_ms), space.get(shards.RESIDUE))
+    row = _ROW.pack(space.revision, space.clock_ms)
+    space.put(shards.LAST_DELETION, row, space.get(shards.LAST_DELETION))
 
 
 def note_user(space: UserSpace, user: bytes) -> None:
@@ -49,7 +50,7 @@ def note_user(space: UserSpace, user: bytes) -> None:
 
 def latest(state: StateReader) -> tuple[int, int]:
     """Returns the revision and replicated time of the latest deletion, or zeros."""
-    return _read(state, shards.RESIDUE)
+    return _read(state, shards.LAST_DELETION)
 
 
 def after(state: StateReader, revision: int) -> Iterator[tuple[int, int]]:

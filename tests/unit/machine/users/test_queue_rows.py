@@ -7,7 +7,7 @@ from dataclasses import fields
 import pytest
 
 from kvraft.api import limits
-from kvraft.machine.answers import decode_answer, encode_answer, tells_of_users
+from kvraft.machine.answers import decode_answer, encode_answer, user_data_revision
 from kvraft.machine.results import PLAIN_PUT, Answer, ListResult
 from kvraft.machine.send_result import accepted
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
@@ -45,7 +45,7 @@ def test_the_answer_to_a_send_is_kept_and_goes_with_an_erasure() -> None:
     among_puts = ListResult((Answer(7, PLAIN_PUT), Answer(7, result), Answer(8, PLAIN_PUT)))
     for answer in (Answer(8, result), Answer(8, among_puts)):
         assert decode_answer(encode_answer(answer)) == answer
-        assert tells_of_users(encode_answer(answer), before=9) == 8
+        assert user_data_revision(encode_answer(answer), before=9) == 8
 
 
 def test_the_short_form_of_a_queue_row_is_a_prefix_of_the_full_form() -> None:
