@@ -43,7 +43,7 @@ Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class Measurement:
     """A gateway, and what others have of it."""
 
     waiting: int
@@ -90,14 +90,14 @@ class Gateway:
         for _, writer in connections:
             writer.transport.abort()
 
-    async def look(self, seconds: float, messages: int, sender: Client, users: Sequence[str]) -> Seen:
+    async def look(self, seconds: float, messages: int, sender: Client, users: Sequence[str]) -> Measurement:
         """Measures with these who wait."""
         async with self.waiting(users) as connections:
             await asyncio.sleep(2)
             before_s, began_s = cpu_seconds(self._pid), time.perf_counter()
             await asyncio.sleep(seconds)
             core = (cpu_seconds(self._pid) - before_s) / (time.perf_counter() - began_s)
-            return Seen(
+            return Measurement(
                 waiting=len(users),
                 core=core,
                 written=await self._ask("PUT", seconds),
@@ -146,7 +146,9 @@ def _peak_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) << 10
 
 
-async def _measure(directory: Path, waiting: int, seconds: float, messages: int, *, auth: bool) -> list[Seen]:
+async def _measure(
+    directory: Path, waiting: int, seconds: float, messages: int, *, auth: bool
+) -> list[Measurement]:
     users = [f"user{number}" for number in range(waiting)]
     members, (port,) = loopback_members(3), free_ports(1)
     endpoints = ",".join(member.client_address for member in members.values())
@@ -180,7 +182,7 @@ async def _measure(directory: Path, waiting: int, seconds: float, messages: int,
             return [await gateway.look(seconds, messages, client, some) for some in ([], users)]
 
 
-def _table(runs: Mapping[str, Sequence[Seen]]) -> Table:
+def _table(runs: Mapping[str, Sequence[Measurement]]) -> Table:
     table = Table(title="One gateway with idle event streams; latency in ms, p50 / p99")
     for name in ("auth", "streams", "peak MiB", "CPU", "GET", "PUT", "delivery"):
         table.add_column(name, justify="right")
@@ -196,7 +198,7 @@ def _table(runs: Mapping[str, Sequence[Seen]]) -> Table:
     return table
 
 
-def _summary(plain: Seen, secured: Seen) -> str:
+def _summary(plain: Measurement, secured: Measurement) -> str:
     """Compares the results with their targets."""
     assert plain.delivered is not None
     assert secured.delivered is not None

@@ -34,7 +34,7 @@ _IN_FLIGHT = 256
 _MIB = 1 << 20
 
 
-class _Site:
+class _Host:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         (self._members,) = loopback_cells(1, 1)
@@ -97,7 +97,7 @@ async def _chat(endpoint: str, users: int, peers: int, messages: int) -> None:
         await asyncio.gather(*(send(client) for _ in range(_IN_FLIGHT)))
 
 
-def _measure(site: _Site, users: int, peers: int, messages: int) -> dict[str, float]:
+def _measure(site: _Host, users: int, peers: int, messages: int) -> dict[str, float]:
     with site.node("old") as client:
         client.kv.put(b"key", b"")
         index = client.cluster.status().applied_index
@@ -141,7 +141,7 @@ def main(users: int, peers: int, messages: int) -> None:
     """Measure a restore from the log archive. The state has about 9 kB for each user and peer."""
     prepare()
     with TemporaryDirectory("kvraft-bench-") as directory:
-        figures = _measure(_Site(directory), users, peers, messages)
+        figures = _measure(_Host(directory), users, peers, messages)
     click.echo(f"{machine()}\n\n| Figure | Value |\n|---|--:|")
     for name, value in figures.items():
         click.echo(f"| {name} | {value:,.1f} |")

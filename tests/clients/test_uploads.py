@@ -66,7 +66,7 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @dataclass
-class Site:
+class UploadProject:
     project: Path
     gateway: Front
     token: str = ""
@@ -97,7 +97,7 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site(project: Path) -> Iterator[Site]:
+def site(project: Path) -> Iterator[UploadProject]:
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=project)) as pages:
         Thread(target=pages.serve_forever, daemon=True).start()
         origin = f"http://127.0.0.1:{pages.server_port}"
@@ -105,7 +105,7 @@ def site(project: Path) -> Iterator[Site]:
             LocalCluster(1, auth=True) as cluster,
             secured_front(cluster, f"--allow-origin={origin}") as gateway,
         ):
-            site = Site(project, gateway, cluster.user_token(ANN), origin)
+            site = UploadProject(project, gateway, cluster.user_token(ANN), origin)
             site.register()
             yield site
         pages.shutdown()
@@ -119,20 +119,20 @@ def site(project: Path) -> Iterator[Site]:
         pytest.param({"bytesPerS": 125_000, "cutAfterMs": 10_000}, id="real_time", marks=pytest.mark.nightly),
     ],
 )
-def test_20_mb_arrive_over_a_link_that_is_cut(site: Site, client: str, link: dict[str, int]) -> None:
+def test_20_mb_arrive_over_a_link_that_is_cut(site: UploadProject, client: str, link: dict[str, int]) -> None:
     """At 1 Mbit/s, 10 s carry 1.25 MB."""
     outcome = site.upload(client, content(20_000_000), **link)
     assert outcome["cuts"] >= 15
     assert outcome["sentBytes"] < 30_000_000
 
 
-def test_an_empty_file_arrives_with_its_name(site: Site) -> None:
+def test_an_empty_file_arrives_with_its_name(site: UploadProject) -> None:
     assert site.delivered_name(site.upload("./sdk.mjs", b"")["mediaId"]) == "Grüße.mp4"
     site.upload("tus", b"")
 
 
 @pytest.mark.needs("node", "releases")
-def test_the_released_sdk_uploads(site: Site) -> None:
+def test_the_released_sdk_uploads(site: UploadProject) -> None:
     unpack("0.4.0", site.project, BUNDLE)
     shutil.copy(site.project / BUNDLE, site.project / "released.mjs")
     assert site.upload("./released.mjs", content(300_000))["downloadedBytes"] == 300_000
@@ -144,7 +144,7 @@ def test_the_sdk_uploads_before_an_upgrade_is_finalized(project: Path, tmp_path:
         cluster.programs[1] = ["version.py", "3"]
         async with cluster:
             with front(cluster.endpoints) as gateway:
-                site = Site(project, gateway)
+                site = UploadProject(project, gateway)
                 site.register()
                 outcome = site.upload("./sdk.mjs", content(300_000))
                 assert (outcome["downloadedBytes"], site.delivered_name(outcome["mediaId"])) == (300_000, "")
@@ -153,7 +153,7 @@ def test_the_sdk_uploads_before_an_upgrade_is_finalized(project: Path, tmp_path:
 
 
 @pytest.mark.needs("node", "chromium")
-def test_a_page_of_another_origin_uploads(site: Site) -> None:
+def test_a_page_of_another_origin_uploads(site: UploadProject) -> None:
     from tests.docs.messenger import Browser
 
     async def story() -> None:

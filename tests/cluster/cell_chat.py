@@ -35,7 +35,7 @@ def encoded(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-class Site:
+class ChatCells:
     def __init__(self, runner: asyncio.Runner, cells: Cells, gateway: Front, admin: SyncClient) -> None:
         self._runner, self.cells, self.gateway, self.admin = runner, cells, gateway, admin
         self._numbers = itertools.count()
@@ -93,19 +93,21 @@ class Site:
 
 
 @contextmanager
-def running(cells: Cells) -> Iterator[Site]:
+def running(cells: Cells) -> Iterator[ChatCells]:
     """Starts the cells and a gateway that is given only cell 0."""
     with asyncio.Runner() as runner, ExitStack() as stack:
         runner.run(cells.__aenter__())
         stack.callback(lambda: runner.run(cells.__aexit__(None, None, None)))
         admin = SyncClient(cells.endpoints, tls=cells[0].auth.admin_tls, timeout_s=PATIENCE_S)
-        yield Site(runner, cells, stack.enter_context(secured_front(cells[0])), stack.enter_context(admin))
+        yield ChatCells(
+            runner, cells, stack.enter_context(secured_front(cells[0])), stack.enter_context(admin)
+        )
 
 
 class User:
     """Writes from the phone, and also has a laptop. `to` is a `User` or a group's ID."""
 
-    def __init__(self, site: Site, user_id: str, *, is_renewed: bool = False) -> None:
+    def __init__(self, site: ChatCells, user_id: str, *, is_renewed: bool = False) -> None:
         """`is_renewed`: an erasure or restore has just revoked the tokens issued up to this second."""
         self.id, self._gateway, self._path = user_id, site.gateway, f"/v1/users/{user_id}"
         self._mint = site.cells[0].user_token

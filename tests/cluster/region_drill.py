@@ -22,7 +22,7 @@ from kvraft.api.shards import SHARDS, shard_of
 from kvraft.client import SyncClient
 from kvraft.machine.users.push import token_claims
 from kvraft.v1 import history_pb2, push_pb2
-from tests.cluster.cell_chat import Site, User
+from tests.cluster.cell_chat import ChatCells, User
 from tests.cluster.cells import Cells
 from tests.cluster.devices import Device, text
 from tests.cluster.fronts import bearer, secured_front
@@ -47,7 +47,7 @@ class Steps:
 
 
 @contextmanager
-def two_regions(directory: Path, round_trip_s: float) -> Iterator[tuple[Site, Wan]]:
+def two_regions(directory: Path, round_trip_s: float) -> Iterator[tuple[ChatCells, Wan]]:
     cells = Cells(directory, cells=len(REGIONS), auth=True)
     with Wan() as wan, asyncio.Runner() as runner, ExitStack() as stack:
         for cell_id, region in REGIONS.items():
@@ -64,10 +64,10 @@ def two_regions(directory: Path, round_trip_s: float) -> Iterator[tuple[Site, Wa
             wan.place(cells[cell_id].processes[1].pid, region)
         wan.place(gateway.process.pid, "eu")
         wan.round_trip_s = round_trip_s
-        yield Site(runner, cells, gateway, admin), wan
+        yield ChatCells(runner, cells, gateway, admin), wan
 
 
-def chat(site: Site, step: Steps) -> None:
+def chat(site: ChatCells, step: Steps) -> None:
     """Two new users of different cells of `eu` log in and chat."""
     ann, bob, group = User(site, site.new_id(1)), User(site, site.new_id(2)), site.new_id(2)
     remote = site.user(0)
@@ -116,7 +116,7 @@ def _remote_token(prefix: str) -> str:
     return next(each.token for each in tokens if shard_of(token_claims.digest(each).hex()) < SHARDS // 4)
 
 
-def _rest(site: Site, step: Steps, ann: User, bob: User) -> None:
+def _rest(site: ChatCells, step: Steps, ann: User, bob: User) -> None:
     with step("register a device"):
         ann.call("PUT", f"/v1/users/{ann.id}/devices/laptop", device="laptop")
     with step("get a ticket"):

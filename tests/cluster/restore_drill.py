@@ -28,7 +28,7 @@ from kvraft.archive.store import open_store
 from kvraft.rescue.terminal import WORDS
 from tests.clients.chat.crowd import Crowd, crowd_of
 from tests.cluster.cell_admin import back_up, kvctl, restore_cell
-from tests.cluster.cell_chat import Site, User, positions, running
+from tests.cluster.cell_chat import ChatCells, User, positions, running
 from tests.cluster.cells import Cells
 from tests.cluster.harness import PATIENCE_S, run, until
 
@@ -64,7 +64,7 @@ def _names(entries: list[Any]) -> list[str]:
 class Chat:
     """Two users and a group of everybody in each cell."""
 
-    def __init__(self, site: Site, lost_cell: int) -> None:
+    def __init__(self, site: ChatCells, lost_cell: int) -> None:
         self.users = [site.user(cell_id) for cell_id in (0, 0, 1, 1, 2, 2)]
         self.erased = [site.user(cell_id) for cell_id in range(3)]
         self.groups = [site.new_id(cell_id) for cell_id in range(3)]
@@ -159,7 +159,7 @@ class Chat:
             assert {each["userId"] for each in members} == {user.id for user in self.users}
 
 
-def _add_cells(site: Site, *nodes: int) -> None:
+def _add_cells(site: ChatCells, *nodes: int) -> None:
     for cell_id, count in enumerate(nodes, 1):
         site.run(site.cells.start(cell_id, nodes=count))
         site.run(site.cells.add(cell_id))
@@ -170,7 +170,7 @@ def _add_cells(site: Site, *nodes: int) -> None:
 class ArchiveDrill:
     """The short form archives every second, and destroys the cells soon after a moment of rest."""
 
-    def __init__(self, site: Site, crowd: Crowd, archive: Path, load_s: float) -> None:
+    def __init__(self, site: ChatCells, crowd: Crowd, archive: Path, load_s: float) -> None:
         self._site, self._cells, self._crowd = site, site.cells, crowd
         self._archive, self._load_s = archive, load_s
         self._chat = Chat(site, lost_cell=2)

@@ -18,7 +18,7 @@ from kvraft.v1 import kv_pb2
 from tests.cluster.cells import Cells
 from tests.cluster.harness import eventually
 from tests.cluster.pause_at_step import Pauses
-from tests.cluster.test_cell_reads import PHONE, Receiver, Site, code_of
+from tests.cluster.test_cell_reads import PHONE, Receiver, TwoCells, code_of
 
 pytestmark = pytest.mark.slow
 
@@ -26,7 +26,7 @@ ROUTES = list(itertools.product((0, 1), repeat=2))
 """The cell that accepts a call, and the cell that owns its user."""
 
 
-class Secured(Site):
+class Secured(TwoCells):
     """Two cells of one node each."""
 
     pauses: Pauses

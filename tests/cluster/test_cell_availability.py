@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
 T = TypeVar("T")
 
 
-class Site:
+class FailingCells:
     """Three cells of one node each. The gateway and the service know only cell 1."""
 
     def __init__(self, runner: asyncio.Runner, cells: Cells, gateway: Front, service: SyncClient) -> None:
@@ -87,7 +87,7 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FailingCells]:
     with asyncio.Runner() as runner, ExitStack() as stack:
         cells = runner.run(Cells(tmp_path_factory.mktemp("cells"), cells=3, auth=True).__aenter__())
         stack.callback(lambda: runner.run(cells.__aexit__(None, None, None)))
@@ -96,7 +96,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         runner.run(cells.moved())
         home = cells[0]
         service = SyncClient(cells[1].endpoints, tls=home.tls, token=home.service_token, timeout_s=PATIENCE_S)
-        yield Site(runner, cells, stack.enter_context(secured_front(cells[1])), stack.enter_context(service))
+        yield FailingCells(
+            runner, cells, stack.enter_context(secured_front(cells[1])), stack.enter_context(service)
+        )
 
 
 def marks(entries: list[Any], key: str) -> dict[str, bool]:
@@ -108,7 +110,9 @@ def presences(response: Any) -> dict[str, tuple[bool, bool]]:
 
 
 @pytest.mark.parametrize("fault", ["hanging", pytest.param("dead", marks=pytest.mark.nightly)])
-def test_lists_return_what_is_reachable_and_mark_the_rest(site: Site, fault: str, tmp_path: Path) -> None:
+def test_lists_return_what_is_reachable_and_mark_the_rest(
+    site: FailingCells, fault: str, tmp_path: Path
+) -> None:
     ann, bob, cut = (site.user(cell_id, f"{fault}-lists") for cell_id in (1, 0, 2))
     near, far = (site.run(site.cells.user_in(cell_id, f"{fault}-group")) for cell_id in (0, 2))
     service, token, backend = site.service, site.token(ann), site.gateway.token
@@ -178,7 +182,7 @@ def test_lists_return_what_is_reachable_and_mark_the_rest(site: Site, fault: str
 
 
 @pytest.mark.parametrize("fault", ["held", "hanging", pytest.param("dead", marks=pytest.mark.nightly)])
-def test_a_logout_in_one_cell_ends_calls_and_streams_in_another(site: Site, fault: str) -> None:
+def test_a_logout_in_one_cell_ends_calls_and_streams_in_another(site: FailingCells, fault: str) -> None:
     """The users are in cell 2. Their sends and presence watches involve only cell 1."""
     friend = site.user(1, f"{fault}-friend")
     revocations = {site.user(2, f"{fault}-{device_id}"): device_id for device_id in ("", "phone")}
@@ -211,7 +215,7 @@ def test_a_logout_in_one_cell_ends_calls_and_streams_in_another(site: Site, faul
             assert (sessions["sessions"], sessions["unavailableCellIds"]) == ([], [])
 
 
-def test_the_token_of_a_removed_device_is_refused_in_every_cell(site: Site) -> None:
+def test_the_token_of_a_removed_device_is_refused_in_every_cell(site: FailingCells) -> None:
     user_id, friend = site.user(2, "removing"), site.user(1, "removing-friend")
     old, as_user = bearer(site.token(user_id)), bearer(site.cells[0].user_token(user_id))
     devices, conversations = f"/v1/users/{user_id}/devices", f"/v1/users/{user_id}/conversations"
@@ -227,7 +231,7 @@ def test_the_token_of_a_removed_device_is_refused_in_every_cell(site: Site) -> N
     assert site.gateway.ask("PUT", f"{devices}/phone", {}, renewed).status == 200
 
 
-def use_everything(site: Site, gateway: Front, ann: str, bob: str) -> None:
+def use_everything(site: FailingCells, gateway: Front, ann: str, bob: str) -> None:
     """Makes the requests that name no single user, and a service's first write."""
     as_ann = bearer(site.token(ann))
 
@@ -255,13 +259,13 @@ def use_everything(site: Site, gateway: Front, ann: str, bob: str) -> None:
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("fault", ["dead", "hanging"])
-def test_users_of_other_cells_do_not_notice_an_outage_of_cell_0(site: Site, fault: str) -> None:
+def test_users_of_other_cells_do_not_notice_an_outage_of_cell_0(site: FailingCells, fault: str) -> None:
     ann, bob, leaver = (site.user(cell_id, f"{fault}-home-{n}") for n, cell_id in enumerate((1, 2, 2)))
     home, token = site.cells[0], site.token(leaver)
     site.service.media.upload(ann, b"photo")  # the cluster's first upload records the store in cell 0
     listed = f"{home.endpoints},{site.cells[1].endpoints}"
     with secured_front(home, "--timeout=10") as gateway, ExitStack() as streams:
-        through = Site(site._runner, site.cells, gateway, site.service)
+        through = FailingCells(site._runner, site.cells, gateway, site.service)
         # The gateway's first request: it has no map yet, so this stream starts in cell 0.
         watch = streams.enter_context(through.stream(token, f"/v1/presence:watch?userIds={bob}"))
         next_event(watch)
@@ -282,7 +286,7 @@ def test_users_of_other_cells_do_not_notice_an_outage_of_cell_0(site: Site, faul
             late = streams.enter_context(front(listed, "--timeout=10", *tls_flags(home.tls)))
             late.token = gateway.token
             until(lambda: late.ask("GET", "/readyz").status == 200, "the new gateway is ready")
-            through = Site(site._runner, site.cells, late, site.service)
+            through = FailingCells(site._runner, site.cells, late, site.service)
             through.get(site.token(ann), "/v1/me")
             use_everything(site, late, ann, bob)
 
@@ -304,7 +308,7 @@ def test_users_of_other_cells_do_not_notice_an_outage_of_cell_0(site: Site, faul
         assert late.ask("GET", status).json["header"]["clusterId"] == cluster_id
 
 
-def test_an_idle_reader_outside_cell_0_keeps_its_session_quietly(site: Site) -> None:
+def test_an_idle_reader_outside_cell_0_keeps_its_session_quietly(site: FailingCells) -> None:
     """The revision of cell 0, which reports session events, is ahead of the user's cell."""
     ann = site.user(1, "reader")
     site.service.messages.send("sender", to=ann, payload=b"hello")

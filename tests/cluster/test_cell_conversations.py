@@ -17,7 +17,7 @@ import pytest
 from kvraft.backup.cell_set import MANIFEST, file_name, manifest_of
 from kvraft.backup.parts import verify
 from tests.cluster.cell_admin import kvctl
-from tests.cluster.cell_chat import DEVICES, HOLD_ID, Position, Site, User, positions, running
+from tests.cluster.cell_chat import DEVICES, HOLD_ID, ChatCells, Position, User, positions, running
 from tests.cluster.cells import Cells
 from tests.cluster.harness import until
 from tests.cluster.test_cell_backup import back_up, restore_cell
@@ -29,7 +29,7 @@ with_and_without_hold = pytest.mark.parametrize("is_held", [False, True], ids=["
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChatCells]:
     with running(Cells(tmp_path_factory.mktemp("cells"), auth=True)) as site:
         site.run(site.cells.move_shards(0, 1, 64))
         yield site
@@ -38,7 +38,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 @pytest.mark.parametrize("count", [8, pytest.param(250, marks=pytest.mark.nightly)])
 @pytest.mark.parametrize("busy_cell", [pytest.param(0, marks=pytest.mark.nightly), 1])
 @with_and_without_hold
-def test_a_reply_follows_its_question(site: Site, is_held: bool, busy_cell: int, count: int) -> None:
+def test_a_reply_follows_its_question(site: ChatCells, is_held: bool, busy_cell: int, count: int) -> None:
     """The users take turns to ask. The reply does not wait for the response to the question."""
     ann, bob = users = site.user(0), site.user(1)
     peers = {ann: bob, bob: ann}
@@ -81,7 +81,7 @@ def text_of(entry: Any) -> str:
 @pytest.mark.parametrize("kind", ["direct", "group"])
 @pytest.mark.parametrize("cell_id", [0, 1])
 @with_and_without_hold
-def test_users_read_their_own_writes(site: Site, is_held: bool, cell_id: int, kind: str) -> None:
+def test_users_read_their_own_writes(site: ChatCells, is_held: bool, cell_id: int, kind: str) -> None:
     ann, bob = site.user(cell_id), site.user(1 - cell_id)
     name = bob.id if kind == "direct" else site.new_id(1 - cell_id)
     to = bob if kind == "direct" else name
@@ -119,7 +119,7 @@ def test_users_read_their_own_writes(site: Site, is_held: bool, cell_id: int, ki
 
 
 @pytest.mark.parametrize("cell_id", [0, 1])
-def test_the_next_owner_of_an_erased_id_inherits_no_message(site: Site, cell_id: int) -> None:
+def test_the_next_owner_of_an_erased_id_inherits_no_message(site: ChatCells, cell_id: int) -> None:
     ann, bob = site.user(cell_id), site.user(1 - cell_id)
 
     def assert_has_only(own: list[Position]) -> None:
@@ -137,7 +137,9 @@ def test_the_next_owner_of_an_erased_id_inherits_no_message(site: Site, cell_id:
 
 
 @pytest.mark.parametrize(("first_cell", "forward_cell"), [(0, 1), (1, 0), (1, 1)])
-def test_a_forwarded_file_outlives_its_first_message(site: Site, first_cell: int, forward_cell: int) -> None:
+def test_a_forwarded_file_outlives_its_first_message(
+    site: ChatCells, first_cell: int, forward_cell: int
+) -> None:
     ann, bob, cy = site.user(0), site.user(first_cell), site.user(forward_cell)
     photo = ann.upload(PHOTO)
     ann.send(bob, "first", photo)
@@ -150,7 +152,7 @@ def test_a_forwarded_file_outlives_its_first_message(site: Site, first_cell: int
 
 
 @with_and_without_hold
-def test_a_member_who_blocks_the_sender_cannot_download_the_file(site: Site, is_held: bool) -> None:
+def test_a_member_who_blocks_the_sender_cannot_download_the_file(site: ChatCells, is_held: bool) -> None:
     ann, team = site.user(0), site.new_id(0)
     blockers, readers = [site.user(0), site.user(1)], [site.user(0), site.user(1)]
     ann.create_group(team, *blockers, *readers)
@@ -173,7 +175,7 @@ def exchange(ann: User, bob: User, name: str, count: int = 5) -> list[Position]:
 
 
 @contextmanager
-def restored(site: Site, saved: Path) -> Iterator[Site]:
+def restored(site: ChatCells, saved: Path) -> Iterator[ChatCells]:
     """Restores both cells as a new cluster, and checks its state after the block."""
     cells = Cells(saved.with_name("restored"), joined=False)
     for cell_id, cluster in cells.clusters.items():
@@ -188,7 +190,7 @@ def restored(site: Site, saved: Path) -> Iterator[Site]:
         assert new.run(kvctl(cells, "check")).count("no violations") == 2
 
 
-def assert_chat_continues(site: Site, users: tuple[User, User], acknowledged: list[Position]) -> None:
+def assert_chat_continues(site: ChatCells, users: tuple[User, User], acknowledged: list[Position]) -> None:
     """`acknowledged`: the messages from before the backup. Later ones may be lost, but on both sides."""
     ann, bob = (User(site, each.id, is_renewed=True) for each in users)
     history = positions(ann.history(bob))
@@ -204,7 +206,7 @@ def assert_chat_continues(site: Site, users: tuple[User, User], acknowledged: li
 
 
 @pytest.mark.nightly
-def test_a_backup_during_a_chat_restores_both_sides(site: Site, tmp_path: Path) -> None:
+def test_a_backup_during_a_chat_restores_both_sides(site: ChatCells, tmp_path: Path) -> None:
     pairs, stop = [(site.user(0), site.user(1)) for _ in range(3)], threading.Event()
     sent = {pair: list[Position]() for pair in pairs}
 
@@ -230,7 +232,7 @@ def test_a_backup_during_a_chat_restores_both_sides(site: Site, tmp_path: Path) 
 @pytest.mark.nightly
 @pytest.mark.parametrize("cell_ids", [(0, 1), (1, 0)], ids=["cell 0 first", "cell 1 first"])
 def test_a_backup_during_a_long_hold_restores_both_sides(
-    site: Site, tmp_path: Path, cell_ids: tuple[int, int]
+    site: ChatCells, tmp_path: Path, cell_ids: tuple[int, int]
 ) -> None:
     """The users chat between the cells' snapshots, so the second has pending effects of lost messages."""
     users = ann, bob = site.user(0), site.user(1)

@@ -19,7 +19,7 @@ from kvraft.tls.credentials import CallerCredentials
 from tests.cluster.cells import Cells
 from tests.cluster.harness import eventually
 from tests.cluster.pause_at_step import Pauses
-from tests.cluster.test_cell_reads import PHONE, Receiver, Site, on_site
+from tests.cluster.test_cell_reads import PHONE, Receiver, TwoCells, on_site
 from tests.cluster.test_ops import get
 
 pytestmark = pytest.mark.slow
@@ -47,7 +47,7 @@ async def scrape(address: str) -> Samples:
     }
 
 
-class Monitored(Site):
+class Monitored(TwoCells):
     """Two cells of one node each. Cell 1 starts with the first 64 shards."""
 
     pauses: Pauses

@@ -59,7 +59,7 @@ class Caller:
         return start(*requests, metadata=self._headers, timeout=PATIENCE_S)
 
 
-class Site:
+class TwoCells:
     """Two cells. Cell 1 has two ranges of shards."""
 
     def __init__(self, runner: asyncio.Runner, cells: Cells, channels: list[grpc.aio.Channel]) -> None:
@@ -148,15 +148,15 @@ async def code_of(call: Any) -> grpc.StatusCode:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    async def start() -> Site:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TwoCells]:
+    async def start() -> TwoCells:
         cells = await stack.enter_async_context(Cells(tmp_path_factory.mktemp("cells"), auth=True))
         for first in (128, 640):
             await cells.move_shards(first, 1, 64, wait=False)
         await cells.moved()
         credentials = CallerCredentials(cells[0].tls).current
         channels = [grpc.aio.secure_channel(each.members[1].client_address, credentials) for each in cells]
-        return Site(runner, cells, [await stack.enter_async_context(each) for each in channels])
+        return TwoCells(runner, cells, [await stack.enter_async_context(each) for each in channels])
 
     stack = AsyncExitStack()
     with asyncio.Runner() as runner:
@@ -166,17 +166,17 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
             runner.run(stack.aclose())
 
 
-def on_site(test: Callable[[Site], Coroutine[Any, Any, None]]) -> Callable[[Site], None]:
+def on_site(test: Callable[[TwoCells], Coroutine[Any, Any, None]]) -> Callable[[TwoCells], None]:
     """Runs a test in the event loop of the shared cluster."""
 
-    def run(site: Site) -> None:
+    def run(site: TwoCells) -> None:
         site.runner.run(test(site))
 
     return run
 
 
 @on_site
-async def test_the_owner_answers_under_the_header_of_the_contacted_node(site: Site) -> None:
+async def test_the_owner_answers_under_the_header_of_the_contacted_node(site: TwoCells) -> None:
     ann, bob = await site.user(1, "owner"), await site.user(0, "stranger")
     as_ann = site.as_user(0, ann)
     listed = await as_ann(
@@ -199,7 +199,7 @@ async def test_the_owner_answers_under_the_header_of_the_contacted_node(site: Si
 
 
 @on_site
-async def test_keys_and_leases_are_those_of_cell_0(site: Site) -> None:
+async def test_keys_and_leases_are_those_of_cell_0(site: TwoCells) -> None:
     other = site.at(1, site.cells[0].admin_token)
     watch = other("Watch")
     await watch.write(kv_pb2.WatchRequest(create={"watch_id": 1, "range": {"prefix": b"k"}}))
@@ -223,7 +223,7 @@ async def test_keys_and_leases_are_those_of_cell_0(site: Site) -> None:
 
 
 @on_site
-async def test_a_group_in_another_cell_is_read_by_its_members_only(site: Site) -> None:
+async def test_a_group_in_another_cell_is_read_by_its_members_only(site: TwoCells) -> None:
     ann, bob, eve = await site.user(0, "member"), await site.user(1, "member"), await site.user(0, "outsider")
     group_id = await site.group(1, "group", bob, ann)
     texts = [f"text {number}" for number in range(12)]
@@ -248,7 +248,7 @@ async def test_a_group_in_another_cell_is_read_by_its_members_only(site: Site) -
 
 
 @on_site
-async def test_lists_cover_all_cells_page_by_page(site: Site) -> None:
+async def test_lists_cover_all_cells_page_by_page(site: TwoCells) -> None:
     lease_id = await site.lease()
     users = [await site.user(number % 2, f"listed{number}-") for number in range(5)]
     for user_id in users:
@@ -278,7 +278,7 @@ async def test_lists_cover_all_cells_page_by_page(site: Site) -> None:
 
 
 @on_site
-async def test_presence_follows_moves_and_respects_blocks(site: Site) -> None:
+async def test_presence_follows_moves_and_respects_blocks(site: TwoCells) -> None:
     ann, bob = await site.user(0, "viewer"), await site.user(1, "seen")
     viewer = site.as_user(0, ann)
     watch = viewer("WatchPresence", user_ids=[ann, bob])
@@ -304,7 +304,7 @@ async def test_presence_follows_moves_and_respects_blocks(site: Site) -> None:
 
 
 @on_site
-async def test_a_waiting_pull_follows_a_move(site: Site) -> None:
+async def test_a_waiting_pull_follows_a_move(site: TwoCells) -> None:
     ann = await site.user(1, "puller")
     pulls = [
         site.as_user(cell_id, ann)("PullMessages", user_id=ann, device_id=PHONE, wait={"seconds": 20})
@@ -316,7 +316,7 @@ async def test_a_waiting_pull_follows_a_move(site: Site) -> None:
 
 
 @on_site
-async def test_one_stream_receives_from_both_cells_and_attaches_again_after_a_move(site: Site) -> None:
+async def test_one_stream_receives_from_both_cells_and_attaches_again_after_a_move(site: TwoCells) -> None:
     users = {1: await site.user(0, "near"), 2: await site.user(1, "far")}
     epochs = {number: await site.open_session(user_id) for number, user_id in users.items()}
     receiver = Receiver(site.at(0))
@@ -338,7 +338,7 @@ async def test_one_stream_receives_from_both_cells_and_attaches_again_after_a_mo
 
 
 @on_site
-async def test_the_client_library_receives_in_order_across_moves(site: Site) -> None:
+async def test_the_client_library_receives_in_order_across_moves(site: TwoCells) -> None:
     ann = await site.user(0, "library")
     epoch, texts = await site.open_session(ann), [str(number) for number in range(30)]
 
@@ -361,7 +361,7 @@ async def test_the_client_library_receives_in_order_across_moves(site: Site) -> 
 
 
 @on_site
-async def test_ephemeral_messages_reach_other_cells(site: Site) -> None:
+async def test_ephemeral_messages_reach_other_cells(site: TwoCells) -> None:
     ann, bob = await site.user(0, "typist"), await site.user(1, "reader")
     groups = [await site.group(cell_id, "typing", ann, bob) for cell_id in (0, 1)]
     epoch = await site.open_session(bob)
@@ -388,7 +388,7 @@ async def test_ephemeral_messages_reach_other_cells(site: Site) -> None:
 
 
 @on_site
-async def test_a_waiting_push_worker_sees_another_cell(site: Site) -> None:
+async def test_a_waiting_push_worker_sees_another_cell(site: TwoCells) -> None:
     ann, worker = await site.user(1, "pushed"), site.at(0, site.cells[0].admin_token)
     await site.service("SetPushToken", user_id=ann, device_id=PHONE, token={"provider": "fcm", "token": "t"})
     leased = worker("LeasePushEntries", wait={"seconds": 20})
@@ -397,7 +397,7 @@ async def test_a_waiting_push_worker_sees_another_cell(site: Site) -> None:
 
 
 @on_site
-async def test_a_renewed_token_keeps_a_forwarded_stream_open(site: Site) -> None:
+async def test_a_renewed_token_keeps_a_forwarded_stream_open(site: TwoCells) -> None:
     ann = await site.user(1, "renewer")
     epoch, expiry_s = await site.open_session(ann), time.time() + 3
     receiver = Receiver(site.at(0, site.cells[0].user_token(ann, lifetime_s=3), "browser"))
@@ -417,9 +417,9 @@ def test_reads_and_streams_survive_a_failover_of_the_owner(tmp_path: Path, trans
             await cells.move_shards(0, 1, 64)
             address = cells[0].members[await cells[0].leader()].client_address
             async with grpc.aio.secure_channel(address, CallerCredentials(cells[0].tls).current) as channel:
-                await fail_over(Site(runner, cells, [channel]))
+                await fail_over(TwoCells(runner, cells, [channel]))
 
-    async def fail_over(site: Site) -> None:
+    async def fail_over(site: TwoCells) -> None:
         ann, bob = await site.user(0, "ann"), await site.user(1, "bob")
         epoch, receiver = await site.open_session(bob), Receiver(site.as_user(0, bob))
         await receiver.attach(1, bob, epoch)
@@ -442,7 +442,7 @@ def test_reads_and_streams_survive_a_failover_of_the_owner(tmp_path: Path, trans
 
 @pytest.mark.nightly
 @on_site
-async def test_more_calls_are_forwarded_than_one_connection_carries(site: Site) -> None:
+async def test_more_calls_are_forwarded_than_one_connection_carries(site: TwoCells) -> None:
     async def is_online(watch: Any) -> bool:
         """Under this load, a watch may first report the user's cell as unavailable."""
         while not (changes := (await watch.read()).presences) or changes[0].unavailable:
@@ -471,9 +471,9 @@ def test_a_cell_that_is_down_delays_only_its_own_attachments(tmp_path: Path) -> 
             await cells.move_shards(0, 1, 64)
             address = cells[0].members[1].client_address
             async with grpc.aio.secure_channel(address, CallerCredentials(cells[0].tls).current) as channel:
-                await outage(Site(runner, cells, [channel]))
+                await outage(TwoCells(runner, cells, [channel]))
 
-    async def outage(site: Site) -> None:
+    async def outage(site: TwoCells) -> None:
         ann, bob = await site.user(0, "ann"), await site.user(1, "bob")
         epochs, receiver = [await site.open_session(each) for each in (ann, bob)], Receiver(site.service)
         await site.cells[1].kill(1)

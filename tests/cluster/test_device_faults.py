@@ -30,7 +30,7 @@ from tests.cluster.harness import PATIENCE_S, Cluster, until
 pytestmark = pytest.mark.slow
 
 
-class Site:
+class DeviceCluster:
     """A secured cluster of three nodes, and a gateway."""
 
     def __init__(self, runner: asyncio.Runner, stack: ExitStack, directory: Path) -> None:
@@ -54,9 +54,9 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DeviceCluster]:
     with asyncio.Runner() as runner, ExitStack() as stack:
-        yield Site(runner, stack, tmp_path_factory.mktemp("cluster"))
+        yield DeviceCluster(runner, stack, tmp_path_factory.mktemp("cluster"))
 
 
 @contextmanager
@@ -84,7 +84,7 @@ def chatting(sender: Device, recipient: Device) -> Iterator[None]:
 @pytest.mark.parametrize(
     "fault", ["kill", "stop", "transfer", pytest.param("hang", marks=pytest.mark.nightly)]
 )
-def test_a_connection_survives_a_failover(site: Site, fault: str) -> None:
+def test_a_connection_survives_a_failover(site: DeviceCluster, fault: str) -> None:
     cluster, (ann, bob, idle) = site.cluster, (site.phone() for _ in range(3))
     idle_id = idle.ready().user_id
     ann.call(text(idle_id, "before"))
@@ -116,7 +116,7 @@ def test_a_connection_survives_a_failover(site: Site, fault: str) -> None:
     site.run(cluster.assert_equal_states())
 
 
-def test_ephemeral_read_receipts_converge_after_a_failover(site: Site) -> None:
+def test_ephemeral_read_receipts_converge_after_a_failover(site: DeviceCluster) -> None:
     ann, bob = site.phone(ephemeral_read_receipts=True), site.phone()
     ann_id, bob_id = ann.ready().user_id, bob.ready().user_id
 
@@ -142,7 +142,7 @@ def test_ephemeral_read_receipts_converge_after_a_failover(site: Site) -> None:
     assert not any(each.ephemeral for each in bob.state.deliveries)
 
 
-def test_a_write_without_a_key_is_not_repeated(site: Site) -> None:
+def test_a_write_without_a_key_is_not_repeated(site: DeviceCluster) -> None:
     """A second CreateGroup would fail with GROUP_EXISTS, and claim that nothing was applied."""
     cluster, ann = site.cluster, site.phone()
     leader, followers = site.run(cluster.leader()), site.run(cluster.followers())
@@ -164,7 +164,7 @@ def test_a_write_without_a_key_is_not_repeated(site: Site) -> None:
     site.run(cluster.assert_equal_states())
 
 
-def test_invalid_tokens_do_not_delay_a_failover(site: Site) -> None:
+def test_invalid_tokens_do_not_delay_a_failover(site: DeviceCluster) -> None:
     ann, stop = site.phone(), threading.Event()
     expired = site.cluster.user_token("eve", device_id="phone", issued_s=time.time() - 7_200)
 
@@ -184,7 +184,7 @@ def test_invalid_tokens_do_not_delay_a_failover(site: Site) -> None:
     assert [each.result() for each in knocking] == [None] * 10
 
 
-def test_a_stopping_gateway_sends_no_call_that_it_reports_as_not_applied(site: Site) -> None:
+def test_a_stopping_gateway_sends_no_call_that_it_reports_as_not_applied(site: DeviceCluster) -> None:
     """The first devices fill the slots of admission control, so that the calls of the others are queued."""
     cluster = site.cluster
     with secured_front(cluster) as gateway:
@@ -211,7 +211,7 @@ def test_a_stopping_gateway_sends_no_call_that_it_reports_as_not_applied(site: S
         assert applied == "unknown" or not site.admin.messages.queue(user_id, "phone").queue.live
 
 
-def test_devices_and_readers_share_one_lease(site: Site) -> None:
+def test_devices_and_readers_share_one_lease(site: DeviceCluster) -> None:
     devices = [site.phone() for _ in range(3)]
     site.admin.sessions.register_device("reader", "phone")
     with site.gateway.events("/v1/users/reader/devices/phone/messages?online=true"):
@@ -241,7 +241,7 @@ def test_a_reader_goes_online_through_a_gateway_that_cannot_reach_the_leader(tmp
             until(lambda: client.sessions.list(user_id="ann").sessions, "she is online")
 
 
-def test_a_device_continues_at_another_gateway(site: Site) -> None:
+def test_a_device_continues_at_another_gateway(site: DeviceCluster) -> None:
     ann = site.phone()
     with secured_front(site.cluster) as other:
         bob = site.phone(gateway=other)
@@ -257,7 +257,7 @@ def test_a_device_continues_at_another_gateway(site: Site) -> None:
 
 
 @pytest.mark.nightly
-def test_the_sessions_of_a_killed_gateway_expire_and_idle_ones_do_not(site: Site) -> None:
+def test_the_sessions_of_a_killed_gateway_expire_and_idle_ones_do_not(site: DeviceCluster) -> None:
     idle = site.phone()
     with secured_front(site.cluster) as other:
         lost = site.phone(gateway=other)
@@ -268,7 +268,7 @@ def test_the_sessions_of_a_killed_gateway_expire_and_idle_ones_do_not(site: Site
 
 
 @pytest.mark.nightly
-def test_a_device_that_leaves_during_an_outage_goes_offline(site: Site) -> None:
+def test_a_device_that_leaves_during_an_outage_goes_offline(site: DeviceCluster) -> None:
     cluster, stays, leaves = site.cluster, site.phone(), site.phone()
     site.run(cluster.kill(*cluster.node_ids))
     leaves.close()

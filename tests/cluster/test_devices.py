@@ -30,7 +30,7 @@ from kvraft.v1 import (
 )
 from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse
 from kvraft.wire.status import from_status
-from tests.cluster.cell_chat import Site, running
+from tests.cluster.cell_chat import ChatCells, running
 from tests.cluster.cells import Cells
 from tests.cluster.devices import TRANSPORTS, Device, text
 from tests.cluster.fronts import secured_front
@@ -43,14 +43,14 @@ Connect = Callable[..., Device]
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChatCells]:
     with running(Cells(tmp_path_factory.mktemp("cells"), auth=True)) as site:
         site.run(site.cells.move_shards(0, 1, 64))
         yield site
 
 
 @pytest.fixture
-def phone(site: Site) -> Iterator[Connect]:
+def phone(site: ChatCells) -> Iterator[Connect]:
     """Connects a user's phone. Unless `is_ready` is false, it waits for `ready`."""
     with ExitStack() as stack:
 
@@ -68,15 +68,15 @@ def phone(site: Site) -> Iterator[Connect]:
         yield open_phone
 
 
-def token_of(site: Site, user_id: str, **options: Any) -> str:
+def token_of(site: ChatCells, user_id: str, **options: Any) -> str:
     return site.cells[0].user_token(user_id, **{"device_id": "phone", **options})
 
 
-def queued(site: Site, user_id: str) -> int:
+def queued(site: ChatCells, user_id: str) -> int:
     return site.admin.messages.queue(user_id, "phone").queue.live
 
 
-def sessions_of(site: Site, user_id: str) -> list[Any]:
+def sessions_of(site: ChatCells, user_id: str) -> list[Any]:
     return list(site.admin.sessions.list(user_id=user_id).sessions)
 
 
@@ -85,7 +85,7 @@ def received(device: Device, count: int) -> list[str]:
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_a_chat_needs_only_one_connection(site: Site, phone: Connect, transport: str) -> None:
+def test_a_chat_needs_only_one_connection(site: ChatCells, phone: Connect, transport: str) -> None:
     ann, bob = site.new_id(0), site.new_id(1)
     anns = phone(ann, transport, label="Ann's phone")
     assert (anns.ready().user_id, anns.ready().device_id) == (ann, "phone")
@@ -115,12 +115,12 @@ def test_a_chat_needs_only_one_connection(site: Site, phone: Connect, transport:
 
 
 @pytest.mark.parametrize(("route", "cells"), [("REST", (0, 1, 1, 0)), ("device", (0, 0, 1, 1))])
-def test_moderation_across_cells(site: Site, route: str, cells: tuple[int, ...]) -> None:
+def test_moderation_across_cells(site: ChatCells, route: str, cells: tuple[int, ...]) -> None:
     cluster, ids = site.cells[0], [site.new_id(cell_id) for cell_id in cells]
     moderate(site.gateway, route, cluster.auth.admin_token, cluster.user_token, ids)
 
 
-def test_a_device_does_not_receive_its_own_group_messages(site: Site, phone: Connect) -> None:
+def test_a_device_does_not_receive_its_own_group_messages(site: ChatCells, phone: Connect) -> None:
     ann, bob, group = site.new_id(0), site.new_id(1), site.new_id(1)
     anns, bobs = phone(ann), phone(bob)
     anns.call(group_pb2.CreateGroupRequest(group={"group_id": group}, owner_id=ann, member_ids=[bob]))
@@ -133,7 +133,7 @@ def test_a_device_does_not_receive_its_own_group_messages(site: Site, phone: Con
         assert name not in ("typing", "question")
 
 
-def test_a_reaction_reaches_the_members_of_both_cells(site: Site, phone: Connect) -> None:
+def test_a_reaction_reaches_the_members_of_both_cells(site: ChatCells, phone: Connect) -> None:
     """Cy's hello is that of a released client."""
     ann, bob, cy, group = (site.new_id(cell_id) for cell_id in (0, 1, 0, 1))
     anns, bobs = phone(ann, "JSON", ephemeral_read_receipts=True), phone(bob, ephemeral_read_receipts=True)
@@ -157,7 +157,7 @@ def test_a_reaction_reaches_the_members_of_both_cells(site: Site, phone: Connect
 
 
 @pytest.mark.parametrize("recipient_cell", [0, 1])
-def test_pipelined_sends_keep_their_order(site: Site, phone: Connect, recipient_cell: int) -> None:
+def test_pipelined_sends_keep_their_order(site: ChatCells, phone: Connect, recipient_cell: int) -> None:
     ann, bob = site.new_id(0), site.new_id(recipient_cell)
     bobs, anns = phone(bob, window_messages=7), phone(ann, is_ready=False)
     names = [str(number) for number in range(60)]
@@ -166,7 +166,7 @@ def test_pipelined_sends_keep_their_order(site: Site, phone: Connect, recipient_
     assert all(isinstance(anns.result(each), message_pb2.SendMessageResponse) for each in calls)
 
 
-def test_a_cursor_replaces_lost_acknowledgements(site: Site, phone: Connect) -> None:
+def test_a_cursor_replaces_lost_acknowledgements(site: ChatCells, phone: Connect) -> None:
     ann, bob = site.new_id(0), site.new_id(0)
     anns, bobs = phone(ann), phone(bob)
     for name in "abc":
@@ -181,7 +181,7 @@ def test_a_cursor_replaces_lost_acknowledgements(site: Site, phone: Connect) -> 
     assert queued(site, bob) == 0
 
 
-def test_the_cursor_of_a_removed_device_skips_nothing(site: Site, phone: Connect) -> None:
+def test_the_cursor_of_a_removed_device_skips_nothing(site: ChatCells, phone: Connect) -> None:
     ann, bob = site.new_id(0), site.new_id(0)
     anns, bobs = phone(ann), phone(bob)
     anns.call(text(bob, "old"))
@@ -194,7 +194,7 @@ def test_the_cursor_of_a_removed_device_skips_nothing(site: Site, phone: Connect
     assert received(phone(bob, **cursor), 1) == ["new"]
 
 
-def test_a_second_connection_takes_over(site: Site, phone: Connect) -> None:
+def test_a_second_connection_takes_over(site: ChatCells, phone: Connect) -> None:
     ann = site.new_id(1)
     first, second = phone(ann), phone(ann)
     assert (first.closed().reason, first.closed().retry_after_ms) == ("SESSION_SUPERSEDED", 0)
@@ -203,7 +203,7 @@ def test_a_second_connection_takes_over(site: Site, phone: Connect) -> None:
     assert len(sessions_of(site, ann)) == 1
 
 
-def test_a_connection_follows_its_shard(site: Site, phone: Connect) -> None:
+def test_a_connection_follows_its_shard(site: ChatCells, phone: Connect) -> None:
     ann, bob = site.new_id(0), site.new_id(1)
     anns, bobs = phone(ann), phone(bob)
     bobs.frame(watch_presence={"user_ids": [ann]})
@@ -226,7 +226,7 @@ def test_a_connection_follows_its_shard(site: Site, phone: Connect) -> None:
     assert len(bobs.state.deliveries) == len(names) + 1
 
 
-def test_a_refreshed_token_outlives_the_first(site: Site, phone: Connect) -> None:
+def test_a_refreshed_token_outlives_the_first(site: ChatCells, phone: Connect) -> None:
     ann, bob, eve = site.new_id(0), site.new_id(1), site.new_id(0)
     anns, eves = (phone(each, token=token_of(site, each, lifetime_s=3)) for each in (ann, eve))
     anns.frame(watch_presence={"user_ids": [bob]})
@@ -243,7 +243,9 @@ def test_a_refreshed_token_outlives_the_first(site: Site, phone: Connect) -> Non
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_a_logout_is_answered_and_closes_the_connection(site: Site, phone: Connect, transport: str) -> None:
+def test_a_logout_is_answered_and_closes_the_connection(
+    site: ChatCells, phone: Connect, transport: str
+) -> None:
     ann = site.new_id(1)
     anns = phone(ann, transport, token=(token := token_of(site, ann)))
     assert anns.call(session_pb2.RevokeSessionsRequest(user_id=ann, device_id="phone")).closed_sessions == 1
@@ -251,7 +253,7 @@ def test_a_logout_is_answered_and_closes_the_connection(site: Site, phone: Conne
     assert phone(ann, transport, token=token, is_ready=False).closed().reason == "SESSION_REVOKED"
 
 
-def test_blocks_and_erasure_apply(site: Site, phone: Connect) -> None:
+def test_blocks_and_erasure_apply(site: ChatCells, phone: Connect) -> None:
     ann, bob, eve = site.new_id(0), site.new_id(1), site.new_id(0)
     anns, bobs, eves = phone(ann), phone(bob), phone(eve)
     eves.frame(watch_presence={"user_ids": [bob]})
@@ -281,7 +283,7 @@ def test_blocks_and_erasure_apply(site: Site, phone: Connect) -> None:
         ({"window_messages": 257}, "INVALID_ARGUMENT"),
     ],
 )
-def test_a_bad_hello_changes_nothing(site: Site, phone: Connect, hello: Any, reason: str) -> None:
+def test_a_bad_hello_changes_nothing(site: ChatCells, phone: Connect, hello: Any, reason: str) -> None:
     ann = site.new_id(1)
     error = phone(ann, is_ready=False, **hello).closed()
     assert (error.reason, error.applied, error.retry_after_ms) == (reason, "no", 0)
@@ -305,7 +307,7 @@ def test_a_bad_hello_changes_nothing(site: Site, phone: Connect, hello: Any, rea
     ids=lambda value: ascii(value[:20]),
 )
 def test_a_bad_frame_closes_only_its_connection(
-    site: Site, phone: Connect, transport: str, data: Any, reason: str
+    site: ChatCells, phone: Connect, transport: str, data: Any, reason: str
 ) -> None:
     ann, eve = site.new_id(0), site.new_id(0)
     anns, eves = phone(ann), phone(eve, transport)
@@ -315,7 +317,7 @@ def test_a_bad_frame_closes_only_its_connection(
     assert received(anns, 1) == ["note"]
 
 
-def test_a_bad_call_fails_alone(site: Site) -> None:
+def test_a_bad_call_fails_alone(site: ChatCells) -> None:
     """The first example of the manual: JSON, without a subprotocol."""
     ann = site.new_id(0)
     calls = [
@@ -340,7 +342,7 @@ def test_a_bad_call_fails_alone(site: Site) -> None:
 
 
 @pytest.mark.nightly
-def test_a_device_that_pauses_its_reading_costs_little_and_resumes(site: Site, phone: Connect) -> None:
+def test_a_device_that_pauses_its_reading_costs_little_and_resumes(site: ChatCells, phone: Connect) -> None:
     """It asks for 120 MB and is sent 12 MB of ephemeral messages, while it reads nothing."""
     ann, eve, gateway = site.new_id(0), site.new_id(0), site.gateway.process.pid
     anns = phone(ann)
@@ -372,7 +374,7 @@ def test_a_device_that_pauses_its_reading_costs_little_and_resumes(site: Site, p
             assert noise < 200
 
 
-def test_the_policy_applies(site: Site, phone: Connect, tmp_path: Path) -> None:
+def test_the_policy_applies(site: ChatCells, phone: Connect, tmp_path: Path) -> None:
     policy = tmp_path / "policy.toml"
     policy.write_text(
         'methods = ["ConnectDevice", "SendMessage", "Multiplex"]\n'
@@ -403,7 +405,7 @@ def test_the_policy_applies(site: Site, phone: Connect, tmp_path: Path) -> None:
         assert refusal.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
-def test_a_gateways_own_credentials_give_its_devices_nothing(site: Site) -> None:
+def test_a_gateways_own_credentials_give_its_devices_nothing(site: ChatCells) -> None:
     """Multiplex is the only RPC that a node accepts without credentials. Even an administrator's stream
     opens no handle without a token, and executes no call on it."""
     cell, ann = site.cells[0], site.new_id(0)
@@ -431,13 +433,13 @@ def test_a_gateways_own_credentials_give_its_devices_nothing(site: Site) -> None
         site.admin.sessions.list_devices(ann)
 
 
-def test_a_plain_request_is_told_to_upgrade(site: Site) -> None:
+def test_a_plain_request_is_told_to_upgrade(site: ChatCells) -> None:
     response = site.gateway.ask("GET", "/v1/device")
     assert (response.status, response.headers["Upgrade"]) == (426, "websocket")
     assert "WebSocket" in response.json["detail"]
 
 
-def test_a_foreign_page_cannot_connect(site: Site) -> None:
+def test_a_foreign_page_cannot_connect(site: ChatCells) -> None:
     origin: Any = "https://elsewhere.example"
     with pytest.raises(InvalidStatus, match="403"):
         connect(f"ws://{site.gateway.address}/v1/device", origin=origin, proxy=None)

@@ -32,7 +32,7 @@ def inbox(user: str) -> str:
     return f"/v1/users/{user}/devices/phone/messages"
 
 
-class Site:
+class FollowerGateway:
     """A secured cluster, and a gateway that knows only one follower."""
 
     def __init__(self, cluster: Cluster, gateway: Front, service: SyncClient) -> None:
@@ -99,7 +99,7 @@ def authorize(socket: ClientConnection, token: str) -> None:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FollowerGateway]:
     with asyncio.Runner() as runner, ExitStack() as stack:
         # An election on a starved machine would close the sockets.
         cluster = Cluster(
@@ -112,10 +112,12 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         service = SyncClient(
             cluster.endpoints, tls=cluster.tls, token=cluster.service_token, timeout_s=PATIENCE_S
         )
-        yield Site(cluster, stack.enter_context(front(follower, *flags)), stack.enter_context(service))
+        yield FollowerGateway(
+            cluster, stack.enter_context(front(follower, *flags)), stack.enter_context(service)
+        )
 
 
-def test_bad_credentials_get_401(site: Site) -> None:
+def test_bad_credentials_get_401(site: FollowerGateway) -> None:
     expired = site.login("ann", issued_s=time.time() - 7_200)
     for token in ("", "nonsense", "a.b.c", "é", "x" * 15_500, expired):
         with site.stream(inbox("ann"), bearer(token)) as stream:
@@ -127,7 +129,7 @@ def test_bad_credentials_get_401(site: Site) -> None:
             assert close_code(socket) == 4401
 
 
-def test_failures_do_not_affect_other_users(site: Site) -> None:
+def test_failures_do_not_affect_other_users(site: FollowerGateway) -> None:
     expired = bearer(site.login("eve", issued_s=time.time() - 7_200))
     for number in range(50):
         assert site.gateway.ask("GET", "/v1/me", headers=expired).status in (401, 429)
@@ -135,7 +137,7 @@ def test_failures_do_not_affect_other_users(site: Site) -> None:
         assert site.gateway.ask("GET", "/v1/me", headers=valid).status == 200
 
 
-def test_ticket_selects_its_cookie_and_survives_a_refresh(site: Site) -> None:
+def test_ticket_selects_its_cookie_and_survives_a_refresh(site: FollowerGateway) -> None:
     tickets = {user: site.ticket(site.login(user)) for user in ("bob", "cyd")}
     jar = {"Cookie": "; ".join(cookie["Cookie"] for _, cookie in tickets.values())}
     for user, (ticket, cookie) in tickets.items():
@@ -147,7 +149,7 @@ def test_ticket_selects_its_cookie_and_survives_a_refresh(site: Site) -> None:
         assert new_cookie != cookie
 
 
-def test_ticket_authenticates_only_event_streams_of_trusted_origins(site: Site) -> None:
+def test_ticket_authenticates_only_event_streams_of_trusted_origins(site: FollowerGateway) -> None:
     ticket, cookie = site.ticket(site.login("dan"))
     url = f"{inbox('dan')}?ticket={ticket}"
     for path, headers, status in (
@@ -169,7 +171,7 @@ def test_ticket_authenticates_only_event_streams_of_trusted_origins(site: Site) 
     assert deleted.headers["Set-Cookie"].startswith(f"kvraft-{ticket}-0=; Max-Age=0")
 
 
-def test_nothing_is_delivered_after_revocation(site: Site) -> None:
+def test_nothing_is_delivered_after_revocation(site: FollowerGateway) -> None:
     token = site.login("fay")
     with site.stream(inbox("fay"), bearer(token)) as stream, site.socket("fay", token) as socket:
         assert (
@@ -184,7 +186,7 @@ def test_nothing_is_delivered_after_revocation(site: Site) -> None:
         assert close_code(socket) == 4401
 
 
-def test_refresh_keeps_only_its_own_socket_open(site: Site) -> None:
+def test_refresh_keeps_only_its_own_socket_open(site: FollowerGateway) -> None:
     long, short = site.login("gus"), site.login("gus", lifetime_s=8)
     with site.socket("gus", short) as socket, connect(site.socket_url, proxy=None) as other:
         authorize(other, short)
@@ -198,20 +200,20 @@ def test_refresh_keeps_only_its_own_socket_open(site: Site) -> None:
 
 
 @pytest.mark.parametrize(("user", "device"), [("ivy", "phone"), ("hal", "laptop"), ("hal", "")])
-def test_refresh_cannot_change_the_subject(site: Site, user: str, device: str) -> None:
+def test_refresh_cannot_change_the_subject(site: FollowerGateway, user: str, device: str) -> None:
     with site.socket("hal", site.login("hal")) as socket:
         authorize(socket, site.cluster.user_token(user, device_id=device))
         assert close_code(socket) == 4403
 
 
-def test_service_with_a_limited_role_receives(site: Site) -> None:
+def test_service_with_a_limited_role_receives(site: FollowerGateway) -> None:
     site.login("jan")
     with site.socket("jan", site.cluster.service_token) as socket:
         site.send("jan")
         assert receive(socket, "delivery")["message"]["userId"] == "jan"
 
 
-def test_origin_behind_a_proxy(site: Site) -> None:
+def test_origin_behind_a_proxy(site: FollowerGateway) -> None:
     origin = "https://proxy.example.org"
     with pytest.raises(InvalidStatus) as refused:
         connect(site.socket_url, origin=origin, proxy=None)
@@ -223,7 +225,7 @@ def test_origin_behind_a_proxy(site: Site) -> None:
             assert socket.response.status_code == 101
 
 
-def test_enabling_auth_applies_to_open_streams_at_once(site: Site) -> None:
+def test_enabling_auth_applies_to_open_streams_at_once(site: FollowerGateway) -> None:
     site.login("kim")
     site.login("lee")
     message = {"senderId": "ann", "userId": "lee", "contentType": "CONTENT_TYPE_TEXT", "payload": "aGk="}
@@ -245,7 +247,7 @@ def test_enabling_auth_applies_to_open_streams_at_once(site: Site) -> None:
 
 
 @pytest.mark.nightly
-def test_more_tokens_than_one_connection_has_streams(site: Site) -> None:
+def test_more_tokens_than_one_connection_has_streams(site: FollowerGateway) -> None:
     descriptors.raise_limit()
     with ExitStack() as stack:
         users = [f"idle{number}" for number in range(STREAMS_MAX + 76)]
@@ -255,7 +257,7 @@ def test_more_tokens_than_one_connection_has_streams(site: Site) -> None:
             assert next_event(stream)["message"]["userId"] == user
 
 
-def test_calls_move_to_the_leader(site: Site) -> None:
+def test_calls_move_to_the_leader(site: FollowerGateway) -> None:
     token, cluster = site.login("lea"), site.cluster
 
     def responder(gateway: Front) -> tuple[str, str]:

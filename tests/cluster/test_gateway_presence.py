@@ -27,7 +27,7 @@ pytestmark = pytest.mark.slow
 _OPENINGS = (SessionEventKind.OPENED, SessionEventKind.REPLACED)
 
 
-class Site:
+class PresenceGateway:
     """A secured cluster and its gateway."""
 
     def __init__(self, cluster: LocalCluster, gateway: Front, service: SyncClient) -> None:
@@ -73,7 +73,7 @@ def online(response: Any) -> dict[str, bool]:
 
 
 @pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
+def site() -> Iterator[PresenceGateway]:
     with (
         LocalCluster(auth=True) as cluster,
         secured_front(cluster) as gateway,
@@ -81,10 +81,10 @@ def site() -> Iterator[Site]:
             cluster.endpoints, tls=cluster.tls, token=cluster.service_token, timeout_s=PATIENCE_S
         ) as service,
     ):
-        yield Site(cluster, gateway, service)
+        yield PresenceGateway(cluster, gateway, service)
 
 
-def test_a_reader_is_online_and_acknowledges_without_an_epoch(site: Site) -> None:
+def test_a_reader_is_online_and_acknowledges_without_an_epoch(site: PresenceGateway) -> None:
     ann, bob = site.login("ann"), site.login("bob")
     site.service.messages.send("sender", to="ann", payload=b"hello")
     with site.stream("/v1/presence:watch?userIds=ann", bob) as presence:
@@ -98,7 +98,7 @@ def test_a_reader_is_online_and_acknowledges_without_an_epoch(site: Site) -> Non
     assert site.end_of(session) is SessionEventKind.CLOSED
 
 
-def test_a_reader_has_no_session_unless_it_asks(site: Site) -> None:
+def test_a_reader_has_no_session_unless_it_asks(site: PresenceGateway) -> None:
     token = site.login("cid")
     site.service.messages.send("sender", to="cid", payload=b"hello")
     with site.stream(inbox("cid"), token) as messages:
@@ -108,7 +108,7 @@ def test_a_reader_has_no_session_unless_it_asks(site: Site) -> None:
         assert (refused.status, b"online must be" in refused.read()) == (400, True)
 
 
-def test_a_reader_yields_to_other_sessions(site: Site) -> None:
+def test_a_reader_yields_to_other_sessions(site: PresenceGateway) -> None:
     token = site.login("dan")
     site.service.messages.send("sender", to="dan", payload=b"hello")
     lease = site.open_session("dan")
@@ -132,7 +132,7 @@ def test_a_reader_yields_to_other_sessions(site: Site) -> None:
     ],
 )
 def test_a_reader_stays_online_while_it_renews_its_token(
-    site: Site, user: str, end: SessionEventKind
+    site: PresenceGateway, user: str, end: SessionEventKind
 ) -> None:
     """An idle gateway's lease expires. If another reader keeps it alive, the session is closed instead."""
     path = f"{inbox(user)}?online=true"
@@ -155,7 +155,7 @@ def test_a_reader_stays_online_while_it_renews_its_token(
 
 
 @pytest.mark.nightly
-def test_a_reader_keeps_its_epoch_at_another_gateway(site: Site) -> None:
+def test_a_reader_keeps_its_epoch_at_another_gateway(site: PresenceGateway) -> None:
     path, token = f"{inbox('kim')}?online=true", site.login("kim")
     site.service.messages.send("sender", to="kim", payload=b"hello")
     with secured_front(site.cluster) as other, site.stream(path, token, other):
@@ -169,7 +169,7 @@ def test_a_reader_keeps_its_epoch_at_another_gateway(site: Site) -> None:
             assert response.json.get("acknowledged") == 1, response.body
 
 
-def test_a_socket_follows_presence_across_a_token_refresh(site: Site) -> None:
+def test_a_socket_follows_presence_across_a_token_refresh(site: PresenceGateway) -> None:
     token = site.login("eve")
     site.login("fay")
     with connect(f"ws://{site.gateway.address}/v1/socket", proxy=None) as socket:
@@ -186,7 +186,7 @@ def test_a_socket_follows_presence_across_a_token_refresh(site: Site) -> None:
         assert online(receive(socket, "presence")) == {"fay": False}
 
 
-def test_subscriptions_end_with_the_token(site: Site) -> None:
+def test_subscriptions_end_with_the_token(site: PresenceGateway) -> None:
     token = site.login("gus")
     with (
         grpc.insecure_channel(site.gateway.address, [("grpc.enable_http_proxy", 0)]) as channel,
@@ -207,7 +207,7 @@ def test_subscriptions_end_with_the_token(site: Site) -> None:
 
 
 @pytest.mark.nightly
-def test_sessions_by_default_end_with_a_crashed_gateway(site: Site) -> None:
+def test_sessions_by_default_end_with_a_crashed_gateway(site: PresenceGateway) -> None:
     token = site.login("hal")
     site.service.messages.send("sender", to="hal", payload=b"hello")
     with secured_front(site.cluster, "--sse-online") as other, site.stream(inbox("hal"), token, other):
@@ -219,7 +219,7 @@ def test_sessions_by_default_end_with_a_crashed_gateway(site: Site) -> None:
 
 
 @pytest.mark.nightly
-def test_streams_survive_the_loss_of_each_node(site: Site) -> None:
+def test_streams_survive_the_loss_of_each_node(site: PresenceGateway) -> None:
     ivy, jon = site.login("ivy"), site.login("jon")
     with (
         site.stream(f"{inbox('ivy')}?online=true", ivy),

@@ -43,7 +43,7 @@ LIMITS = (f"--media-file-bytes-max={FILE_MAX}", f"--media-quota-bytes={2 * FILE_
 
 
 @dataclass
-class Site:
+class MediaCluster:
     cluster: LocalCluster
     gateway: Front
     admin: Stub
@@ -65,7 +65,7 @@ class Site:
 @pytest.fixture(
     scope="module", params=["directory", pytest.param("s3", marks=pytest.mark.needs("seaweedfs"))]
 )
-def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[MediaCluster]:
     """The directory is served by 3 nodes on the default transport, and S3 by 1 node on grpcio."""
     directory = tmp_path_factory.mktemp("media")
     with ExitStack() as stack:
@@ -86,10 +86,12 @@ def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
         flags += [*LIMITS, "--media-upload-timeout-ms=600000"]
         cluster = stack.enter_context(LocalCluster(nodes, auth=True, flags=flags))
         gateway = stack.enter_context(secured_front(cluster))
-        yield Site(cluster, gateway, stack.enter_context(stub_of(cluster, 1, cluster.admin_token)), objects)
+        yield MediaCluster(
+            cluster, gateway, stack.enter_context(stub_of(cluster, 1, cluster.admin_token)), objects
+        )
 
 
-def test_a_file_is_uploaded_at_one_node_and_read_at_another(site: Site) -> None:
+def test_a_file_is_uploaded_at_one_node_and_read_at_another(site: MediaCluster) -> None:
     token = site.user("ann")
     with (
         stub_of(site.cluster, 1, token) as ann,
@@ -124,7 +126,7 @@ def _whole(user_id: str, data: bytes) -> Request:
     return request
 
 
-def test_a_bad_upload_over_grpc_gets_a_clear_error_and_leaves_nothing(site: Site) -> None:
+def test_a_bad_upload_over_grpc_gets_a_clear_error_and_leaves_nothing(site: MediaCluster) -> None:
     first, corrupt = first_request("bob", DATA), DATA[:-1] + bytes([DATA[-1] ^ 1])
     cases = [
         ("MEDIA_TOO_LARGE", [first_request("bob", DATA * 2), *chunks(DATA * 2)]),
@@ -151,7 +153,7 @@ def test_a_bad_upload_over_grpc_gets_a_clear_error_and_leaves_nothing(site: Site
     site.assert_empty("bob")
 
 
-def test_a_bad_upload_over_http_gets_a_clear_error_and_leaves_nothing(site: Site) -> None:
+def test_a_bad_upload_over_http_gets_a_clear_error_and_leaves_nothing(site: MediaCluster) -> None:
     headers, path = bearer(site.user("cy")), f"/v1/users/cy/media?sha256={hashlib.sha256(DATA).hexdigest()}"
     cases = [
         (413, "MEDIA_TOO_LARGE", path, DATA * 2),
@@ -174,7 +176,7 @@ def test_a_bad_upload_over_http_gets_a_clear_error_and_leaves_nothing(site: Site
     site.assert_empty("cy")
 
 
-def test_the_quota_counts_unfinished_uploads_and_a_retry_only_once(site: Site) -> None:
+def test_the_quota_counts_unfinished_uploads_and_a_retry_only_once(site: MediaCluster) -> None:
     first = first_request("di", DATA, media_id="retried")
     with stub_of(site.cluster, 1, site.user("di")) as di:
         assert post(site.gateway, "di", DATA, "mediaId=kept").status == 200
@@ -195,7 +197,7 @@ def test_the_quota_counts_unfinished_uploads_and_a_retry_only_once(site: Site) -
     site.assert_empty("di")
 
 
-def test_a_resumable_upload_keeps_what_arrived_before_each_cut(site: Site) -> None:
+def test_a_resumable_upload_keeps_what_arrived_before_each_cut(site: MediaCluster) -> None:
     tus = Tus(site.gateway, site.user("eve"))
     metadata = f"filename {base64.b64encode('ü.mp4'.encode()).decode()},filetype dmlkZW8vbXA0"
     url = tus.create("eve", len(DATA), "mediaId=f&ttl=3600s", Upload_Metadata=metadata)
@@ -228,7 +230,7 @@ def test_a_resumable_upload_keeps_what_arrived_before_each_cut(site: Site) -> No
     site.assert_empty("eve")
 
 
-def test_a_resumable_upload_is_checked_private_and_erased(site: Site) -> None:
+def test_a_resumable_upload_is_checked_private_and_erased(site: MediaCluster) -> None:
     tus, other = Tus(site.gateway, site.user("ida")), Tus(site.gateway, site.user("jon"))
     endpoint = "/v1/users/ida/media"
     url, large = tus.create("ida", 10), tus.create("ida", FILE_MAX)
@@ -263,7 +265,7 @@ def test_a_resumable_upload_is_checked_private_and_erased(site: Site) -> None:
     site.assert_empty("ida")
 
 
-def test_an_empty_file_is_stored(site: Site) -> None:
+def test_an_empty_file_is_stored(site: MediaCluster) -> None:
     token = site.user("hal")
     assert post(site.gateway, "hal", b"", "mediaId=plain", token).status == 200
     Tus(site.gateway, token).create("hal", 0, "mediaId=tus")
@@ -274,7 +276,7 @@ def test_an_empty_file_is_stored(site: Site) -> None:
     site.assert_empty("hal")
 
 
-def test_http_serves_ranges_and_grpc_passes_through_the_gateway(site: Site) -> None:
+def test_http_serves_ranges_and_grpc_passes_through_the_gateway(site: MediaCluster) -> None:
     token = site.user("ed")
     with grpc.insecure_channel(site.gateway.address) as channel:
         relayed = Stub(channel, token)
@@ -307,7 +309,7 @@ def test_http_serves_ranges_and_grpc_passes_through_the_gateway(site: Site) -> N
     site.assert_empty("ed")
 
 
-def test_a_message_shares_a_file_with_its_recipient_alone(site: Site) -> None:
+def test_a_message_shares_a_file_with_its_recipient_alone(site: MediaCluster) -> None:
     fay, gus, hal = (site.user(name) for name in ("fay", "gus", "hal"))
     page = b"<script>alert(1)</script>"
     ref = post(site.gateway, "fay", page, "mediaId=page", fay, Content_Type="text/html").json["media"]["ref"]
@@ -352,7 +354,7 @@ def test_a_message_shares_a_file_with_its_recipient_alone(site: Site) -> None:
     site.assert_empty("fay")
 
 
-def test_a_named_file_is_forwarded_anonymously_and_goes_with_its_last_message(site: Site) -> None:
+def test_a_named_file_is_forwarded_anonymously_and_goes_with_its_last_message(site: MediaCluster) -> None:
     gateway, tokens = site.gateway, {each: site.user(each) for each in ("uploader", "fay", "gil")}
     for name in ("..", "a%2Fb", "a%0D%0Ab", "x%E2%80%AEgpj.exe", "x" * 256):
         refused = post(gateway, "uploader", b"memo", f"fileName={name}", tokens["uploader"])

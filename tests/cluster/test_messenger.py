@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 _TEXT = "CONTENT_TYPE_TEXT"
 
 
-class Site:
+class MessengerCluster:
     """A secured cluster behind a gateway, with three end users and a push worker."""
 
     def __init__(self, cluster: Cluster, stack: AsyncExitStack) -> None:
@@ -82,7 +82,7 @@ def _encoded(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def _chat(site: Site) -> None:
+def _chat(site: MessengerCluster) -> None:
     for user in ("ann", "ben", "eve"):
         site.admin.sessions.register_device(user, "phone")
     site.log_in()
@@ -102,7 +102,7 @@ def _chat(site: Site) -> None:
     assert json.loads(stale["metadata"]["missing_devices"]) == [{"user_id": "ben", "device_id": "phone"}]
 
 
-def _check_permissions(site: Site) -> None:
+def _check_permissions(site: MessengerCluster) -> None:
     for caller in ("eve", "worker"):
         for path in (
             "history?peerId=ann",
@@ -135,7 +135,7 @@ def _check_permissions(site: Site) -> None:
     site.ask("eve", "POST", "/v1/messages", {"message": forged}, 400)
 
 
-def _check_history(site: Site) -> None:
+def _check_history(site: MessengerCluster) -> None:
     assert site.history() == ["five", "", "three", "2", "one"]
     assert site.history("&direction=HISTORY_DIRECTION_FORWARD") == ["one", "2", "three", "", "five"]
     assert site.unread() == 2
@@ -147,7 +147,7 @@ def test_they_survive_a_leader_kill_and_a_restore_and_end_with_the_user(tmp_path
     async def story() -> None:
         async with AsyncExitStack() as stack:
             cluster = await stack.enter_async_context(Cluster(tmp_path / "old", auth=True))
-            site = Site(cluster, stack)
+            site = MessengerCluster(cluster, stack)
             _chat(site)
             _check_permissions(site)
             (abandoned,) = site.lease(leaseDuration="1s")
@@ -168,7 +168,7 @@ def test_they_survive_a_leader_kill_and_a_restore_and_end_with_the_user(tmp_path
             )
             await cluster.kill(*(status.header.member_id for status in await cluster.statuses()))
             restored, _ = await restore(backup, cluster, tmp_path / "restored", "--accept-resurrection")
-            site = Site(await stack.enter_async_context(restored), stack)
+            site = MessengerCluster(await stack.enter_async_context(restored), stack)
             await asyncio.sleep(1)  # tokens from the second of the restore are refused
             site.log_in()
             _check_history(site)

@@ -12,7 +12,7 @@ import pytest
 
 from kvraft.v1.device_pb2 import DeviceError
 from tests.cluster import region_drill
-from tests.cluster.cell_chat import Site, User, positions
+from tests.cluster.cell_chat import ChatCells, User, positions
 from tests.cluster.cells import Cells
 from tests.cluster.devices import Device, text
 from tests.cluster.fronts import secured_front
@@ -52,7 +52,7 @@ def test_with_three_sites_the_loss_of_one_loses_nothing(tmp_path):
         runner.run(cells.__aenter__())
         stack.callback(lambda: runner.run(cells.__aexit__(None, None, None)))
         runner.run(cells.spread())
-        site = Site(runner, cells, stack.enter_context(secured_front(cells[0], "--timeout=12")), None)
+        site = ChatCells(runner, cells, stack.enter_context(secured_front(cells[0], "--timeout=12")), None)
         for cluster in cells:
             runner.run(_lead(cluster, 1))
             for node_id, name in SITES.items():
@@ -89,7 +89,9 @@ async def _lead(cluster, node_id):
     assert await cluster.leader() == node_id
 
 
-def _chat(site: Site, sender: User, recipient: User, acknowledged: list[str], stop: threading.Event) -> None:
+def _chat(
+    site: ChatCells, sender: User, recipient: User, acknowledged: list[str], stop: threading.Event
+) -> None:
     """Sends over one connection, and retries a message with the same ID."""
     with Device(site.gateway.address, site.cells[0].user_token(sender.id, device_id="phone")) as phone:
         phone.ready()

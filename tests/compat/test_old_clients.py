@@ -15,7 +15,7 @@ import pytest
 import kvraft
 from tests.cli.served import serving
 from tests.cli.test_scripts import _commands
-from tests.cluster.cell_chat import Site, positions, running
+from tests.cluster.cell_chat import ChatCells, positions, running
 from tests.cluster.cells import Cells
 from tests.cluster.devices import Device, text
 from tests.cluster.fronts import secured_front
@@ -64,7 +64,7 @@ def test_an_old_program_runs_on_four_cells(tmp_path: Path, releases: dict[str, T
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChatCells]:
     directory = tmp_path_factory.mktemp("cells")
     with running(Cells(directory, auth=True)) as site:
         site.run(site.cells.spread())
@@ -73,7 +73,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 
 @pytest.mark.parametrize("version", since("0.3.0"))
 def test_a_released_gateway_serves_end_users_of_two_cells(
-    site: Site, releases: dict[str, Tree], version: str, monkeypatch: pytest.MonkeyPatch
+    site: ChatCells, releases: dict[str, Tree], version: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in releases[version].environment.items():
         monkeypatch.setenv(name, value)
@@ -103,7 +103,7 @@ def _openapi(tree: Tree) -> bytes:
 
 @pytest.mark.parametrize("version", since("0.4.0"))
 def test_a_released_gateway_serves_the_device_protocol(
-    site: Site, releases: dict[str, Tree], version: str, monkeypatch: pytest.MonkeyPatch
+    site: ChatCells, releases: dict[str, Tree], version: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     home, ann, bob = site.cells[0], site.user(0).id, site.user(1).id
     for name, value in releases[version].environment.items():
@@ -125,7 +125,7 @@ def test_a_released_gateway_serves_the_device_protocol(
 @pytest.mark.needs("node")
 @pytest.mark.parametrize("version", since("0.4.0"))
 def test_a_released_chat_sdk_works_across_cells(
-    site: Site, releases: dict[str, Tree], version: str, tmp_path: Path
+    site: ChatCells, releases: dict[str, Tree], version: str, tmp_path: Path
 ) -> None:
     sdk, users = tmp_path / "chat.mjs", [site.user(0).id, site.user(1).id]
     sdk.write_bytes((releases[version].path / "kvraft" / "gateway" / "static" / "chat.js").read_bytes())

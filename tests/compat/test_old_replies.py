@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cell_chat import Site, positions, running
+from tests.cluster.cell_chat import ChatCells, positions, running
 from tests.cluster.cells import Cells
 from tests.compat.releases import Tree, since
 
@@ -19,7 +19,7 @@ COUNT = 50
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChatCells]:
     with running(Cells(tmp_path_factory.mktemp("cells"), auth=True)) as site:
         site.run(site.cells.spread())
         yield site
@@ -29,7 +29,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 @pytest.mark.parametrize("is_held", [False, True], ids=["flowing", "held"])
 @pytest.mark.parametrize("old", since("0.3.0"))
 def test_a_reply_follows_its_question(
-    site: Site, releases: dict[str, Tree], old: str, is_held: bool, busy_cell: int
+    site: ChatCells, releases: dict[str, Tree], old: str, is_held: bool, busy_cell: int
 ) -> None:
     home, ann, bob = site.cells[0], site.user(0), site.user(1)
     files = home.tls.ca_file, home.tls.cert_file, home.tls.key_file

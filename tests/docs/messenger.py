@@ -202,7 +202,7 @@ class Device:
         await expect(self.dialog).to_have_count(0)
 
 
-class Site:
+class WebApp:
     """The processes in front of a cluster, and a browser."""
 
     def __init__(

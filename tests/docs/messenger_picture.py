@@ -11,7 +11,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.docs.blocks import ROOT
-from tests.docs.messenger import PHONE, Device, Site, expect, secured_cluster
+from tests.docs.messenger import PHONE, Device, WebApp, expect, secured_cluster
 from tests.docs.network import Network
 
 PICTURE = ROOT / "docs" / "clients" / "messenger.png"
@@ -25,13 +25,13 @@ LANDSCAPE = """<svg xmlns="http://www.w3.org/2000/svg" width="280" height="130">
   <path fill="#5c9c6b" d="M0 104q70-22 140 0t140-4v30H0z"/></svg>"""
 
 
-async def draw_photo(site: Site) -> bytes:
+async def draw_photo(site: WebApp) -> bytes:
     page = await site.browser.new_page()
     await page.set_content(LANDSCAPE)
     return await page.locator("svg").screenshot()
 
 
-async def converse(site: Site) -> Device:
+async def converse(site: WebApp) -> Device:
     """Returns Ann's page, with the group open."""
     ann = await site.open("Ann", device="laptop", url=site.url_behind_network)
     bob, cid, dora = [await site.open(user, device="laptop") for user in ("Bob", "Cid", "Dora")]
@@ -93,7 +93,7 @@ async def go_offline(ann: Device, network: Network) -> None:
 async def main() -> None:
     with TemporaryDirectory() as name:
         async with secured_cluster(Path(name, "cluster")) as cluster, AsyncExitStack() as stack:
-            site = Site(cluster, Path(name), stack)
+            site = WebApp(cluster, Path(name), stack)
             network = await site.start_with_a_network()
             await site.start_browser(viewport={"width": 960, "height": HEIGHT}, locale="en-GB")
             ann = await converse(site)

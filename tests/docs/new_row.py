@@ -67,7 +67,7 @@ async def it_is_exported_and_erased() -> None:
     assert not rows.keys() & store.rows().keys()
 
 
-async def it_moves(site: test_moves.Site) -> None:
+async def it_moves(site: test_moves.OfflineGroup) -> None:
     def held_by(cell: test_moves.Cell) -> dict[bytes, bytes]:
         return {key: row for key in rows if (row := cell.state.get(key)) is not None}
 

@@ -15,7 +15,7 @@ import pytest
 from tests.cluster.fronts import secured_front
 from tests.cluster.harness import PATIENCE_S, Cluster, eventually, restore, run, tls_flags
 from tests.docs.blocks import ROOT, blocks_of
-from tests.docs.messenger import BOTH_EXAMPLES, NEEDS_CHROMIUM, Browser, Device, Site, expect
+from tests.docs.messenger import BOTH_EXAMPLES, NEEDS_CHROMIUM, Browser, Device, WebApp, expect
 
 pytestmark = NEEDS_CHROMIUM
 LIFETIME_S = 10
@@ -29,7 +29,7 @@ class Chat:
         self.texts: list[str] = []
 
     @classmethod
-    async def between(cls, site: Site, *users: tuple[str, str]) -> Chat:
+    async def between(cls, site: WebApp, *users: tuple[str, str]) -> Chat:
         """`users`: two names, each with a transport."""
         devices = [await site.open(user, transport) for user, transport in users]
         for device, (peer, _) in zip(devices, reversed(users), strict=True):
@@ -72,7 +72,7 @@ class Chat:
 def test_secured_chat_survives_failover_refresh_and_restore(tmp_path: Path, release: str | None) -> None:
     async def story() -> None:
         async with Cluster(tmp_path / "old", auth=True) as cluster, AsyncExitStack() as stack:
-            site = Site(cluster, tmp_path, stack, release)
+            site = WebApp(cluster, tmp_path, stack, release)
             first_gateway = site.start_gateway(0)
             site.start_pages(lifetime_s=LIFETIME_S)
             site.start_nginx()
@@ -144,7 +144,7 @@ def test_secured_chat_survives_failover_refresh_and_restore(tmp_path: Path, rele
 def test_chat_from_another_origin(tmp_path: Path, auth: bool, host: str, release: str | None) -> None:
     async def story() -> None:
         async with Cluster(tmp_path / "cluster", nodes=1, auth=auth) as cluster, AsyncExitStack() as stack:
-            site = Site(cluster, tmp_path, stack, release)
+            site = WebApp(cluster, tmp_path, stack, release)
             site.start_on_two_origins(host)
             await site.start_browser()
             await (await Chat.between(site, ("..", "sse"), ("é/1;2", "sse"))).check()
@@ -161,7 +161,7 @@ def test_chat_without_auth_survives_a_restore(tmp_path: Path, release: str | Non
 
     async def story() -> None:
         async with Cluster(tmp_path / "old") as cluster, AsyncExitStack() as stack:
-            site, backup = Site(cluster, tmp_path, stack, release), tmp_path / "backup.kvraft"
+            site, backup = WebApp(cluster, tmp_path, stack, release), tmp_path / "backup.kvraft"
             site.start_on_two_origins(allowed="*")
             await site.start_browser()
             chat = await Chat.between(site, ("ann", "sse"), ("bob", "socket"))

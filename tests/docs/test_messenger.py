@@ -26,7 +26,7 @@ from tests.docs.messenger import (
     SERVER,
     Browser,
     Device,
-    Site,
+    WebApp,
     expect,
     secured_cluster,
 )
@@ -56,7 +56,7 @@ class Story:
     bob: Device
     cid: Device
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: WebApp) -> None:
         self.site = site
         self.history: list[str] = []
         """The texts of the group."""
@@ -337,7 +337,7 @@ def test_three_users_use_everything_through_a_leader_kill(
 ) -> None:
     async def main() -> None:
         async with start(tmp_path / "cluster") as cluster, AsyncExitStack() as stack:
-            site = Site(cluster, tmp_path, stack, release)
+            site = WebApp(cluster, tmp_path, stack, release)
             site.start_on_two_origins()
             await site.start_browser()
             story = Story(site)

@@ -17,7 +17,7 @@ import pytest
 
 from tests.cluster.fronts import bearer
 from tests.cluster.harness import Cluster, eventually
-from tests.docs.messenger import CONTRASTS, NEEDS_CHROMIUM, PHONE, PHOTO, Device, Site, expect
+from tests.docs.messenger import CONTRASTS, NEEDS_CHROMIUM, PHONE, PHOTO, Device, WebApp, expect
 from tests.docs.network import Network
 
 pytestmark = NEEDS_CHROMIUM
@@ -39,7 +39,7 @@ OVERFLOWS = """() => [...document.querySelectorAll("html, #scroller, #conversati
 class Scene:
     """Ann and Bob have each other's conversation open. Only Ann is behind `network`."""
 
-    site: Site
+    site: WebApp
     network: Network
     ann: Device
     bob: Device
@@ -66,7 +66,7 @@ def play(directory: Path, *stories: Callable[[Scene], Awaitable[None]]) -> None:
             Cluster(directory / "cluster", nodes=1, auth=True, flags=flags) as cluster,
             AsyncExitStack() as stack,
         ):
-            site = Site(cluster, directory, stack)
+            site = WebApp(cluster, directory, stack)
             network = await site.start_with_a_network()
             await site.start_browser()
             ann, bob = await asyncio.gather(site.open("ann", url=site.url_behind_network), site.open("bob"))

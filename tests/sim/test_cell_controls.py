@@ -8,13 +8,13 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.users.core import quotas
 from kvraft.machine.users.queues import queues
-from tests.sim.cells.site import CELLS, Site, on_three_cells, send, succeeded
+from tests.sim.cells.site import CELLS, ThreeCells, on_three_cells, send, succeeded
 
 DAY_S = 86_400
 
 
 def test_quotas_reach_every_cell() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await site.apply(2, update_quotas={"quotas": {"queue_share_percent": 10}})
         await asyncio.sleep(1)
         assert [quotas.of(site.node(each).state).queue_share_percent for each in range(CELLS)] == [10] * CELLS
@@ -23,7 +23,7 @@ def test_quotas_reach_every_cell() -> None:
 
 
 def test_a_suspension_holds_in_every_cell_and_after_a_move() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         spammer = site.user(1)
 
         async def sends(message_id: str) -> list[object]:
@@ -44,7 +44,7 @@ def test_a_suspension_holds_in_every_cell_and_after_a_move() -> None:
 
 
 def test_a_member_in_another_cell_is_told_to_synchronize(monkeypatch) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         ann, bob = site.user(0), site.user(1)
         await site.apply(
             0, create_group={"group": {"group_id": "team"}, "owner_id": ann, "member_ids": [bob]}

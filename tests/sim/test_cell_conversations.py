@@ -22,7 +22,7 @@ from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.v1 import contact_pb2, group_pb2, history_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 from tests.sim.cells.cluster import apply_entry
-from tests.sim.cells.site import Site, batch, on_three_cells, send, succeeded
+from tests.sim.cells.site import ThreeCells, batch, on_three_cells, send, succeeded
 
 
 @chatting
@@ -176,7 +176,7 @@ def test_a_group_message_that_skips_a_full_queue_is_counted(monkeypatch: pytest.
             sent = await chat.send(CY, "team", "1")
             assert (sent.duplicate, sent.queued_devices, sent.pending_members) == (is_duplicate, 0, 2)
         await chat.settle()
-        rows = [queues.find(chat.site.node(cell).state, Site.user(cell), "phone") for cell in range(3)]
+        rows = [queues.find(chat.site.node(cell).state, ThreeCells.user(cell), "phone") for cell in range(3)]
         assert [(each.live, each.dropped) for each in rows] == [(2, 1), (2, 1), (1, 0)]  # with `synchronize`
 
     monkeypatch.setattr(queues, "MESSAGES_MAX", 1)
@@ -339,7 +339,7 @@ async def test_concurrent_sends_do_not_each_deliver_the_others_copies(chat: Chat
     assert count * size_bytes <= proposed[0] < 2.2 * count * size_bytes  # once urgently, once by the courier
 
 
-def stored(site: Site, cell_id: int, user: str, peer: str) -> list[str]:
+def stored(site: ThreeCells, cell_id: int, user: str, peer: str) -> list[str]:
     """Returns the history that a cell has applied, without the deliveries that a read would make."""
     found = conversations.find(site.node(cell_id).state, history_rows.direct(user, peer))
     return [conversations.shown(each).message.message_id for each in found.entries()] if found else []
@@ -367,7 +367,7 @@ async def test_end_users_in_one_cell_share_their_calls_to_another(chat: Chat) ->
 
 @pytest.mark.parametrize("is_held", [False, True])
 def test_a_reply_from_the_senders_leader_follows_the_question(is_held: bool) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         chat = Chat(site)
         if is_held:
             await chat.hold()
@@ -385,7 +385,7 @@ def test_a_reply_from_the_senders_leader_follows_the_question(is_held: bool) -> 
 
 @pytest.mark.parametrize("obstacle", ["", "election", "move", "waiting receipt"])
 def test_the_sends_of_one_device_keep_their_order(obstacle: str) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         chat, options, names = Chat(site), ListOptions(order=Order()), [str(each) for each in range(60)]
         if obstacle == "waiting receipt":
             await chat.send(CY, BOB, "question")

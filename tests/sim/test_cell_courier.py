@@ -13,9 +13,9 @@ from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.machine.results import Answer, Failed
 from kvraft.machine.users.core import outbox
 from kvraft.node.cells import courier, host, urgent
-from tests.sim.cells.site import Site, batch, on_three_cells, send
+from tests.sim.cells.site import ThreeCells, batch, on_three_cells, send
 
-ANN, BOB = Site.user(0), Site.user(1)
+ANN, BOB = ThreeCells.user(0), ThreeCells.user(1)
 
 
 @pytest.fixture(autouse=True)
@@ -23,12 +23,12 @@ def _only_couriers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(urgent, "deliver", lambda *_: asyncio.sleep(0))
 
 
-async def post(site: Site, count: int) -> None:
+async def post(site: ThreeCells, count: int) -> None:
     """Has Bob's cell post the copies of Ann's messages."""
     await site.write(1, batch(*(send(BOB, str(each), ANN, keep_history=True) for each in range(count))))
 
 
-def is_drained(site: Site) -> bool:
+def is_drained(site: ThreeCells) -> bool:
     return not any(next(outbox.waiting(cell.state), None) for cell in site.world.cells)
 
 
@@ -39,7 +39,7 @@ def test_one_effect_costs_one_scan_and_an_idle_courier_none(monkeypatch: pytest.
         scanned.append(destinations)
         return outbox.waiting(state, *destinations)
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await asyncio.sleep(5)
         monkeypatch.setattr(courier, "outbox", SimpleNamespace(waiting=waiting, entries=outbox.entries))
         await post(site, 1)
@@ -53,7 +53,7 @@ def test_one_effect_costs_one_scan_and_an_idle_courier_none(monkeypatch: pytest.
 
 @pytest.mark.parametrize("limit", ["ENTRIES_MAX", "BYTES_MAX", "CHANNEL_ENTRIES_MAX"])
 def test_what_exceeds_a_batch_follows_without_a_new_effect(limit: str) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(courier, "ENTRIES_MAX", 1_000)
             patch.setattr(courier, "CHANNEL_ENTRIES_MAX", 200)
@@ -68,7 +68,7 @@ def test_what_exceeds_a_batch_follows_without_a_new_effect(limit: str) -> None:
 
 @pytest.mark.parametrize("event", ["nothing", "an election", "the source moves", "the destination moves"])
 def test_an_effect_for_a_cell_that_hangs_is_found_again(event: str) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await site.move(ANN, 2)
         site.world.cut_until_s[1, 2] = site.now_s() + 6
         await site.write(2, send(BOB, "1", ANN, keep_history=True))
@@ -93,7 +93,7 @@ def test_a_refused_part_of_a_batch_is_repeated(kind: str, monkeypatch: pytest.Mo
         refused.append(commands[-1])
         return [*await host.apply_all(cells, cell_id, commands[:-1]), Answer(0, Failed(Reason.SHARD_MOVING))]
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await asyncio.sleep(5)
         monkeypatch.setattr(courier, "apply_all", refuse_last)
         await site.write(
@@ -107,7 +107,7 @@ def test_a_refused_part_of_a_batch_is_repeated(kind: str, monkeypatch: pytest.Mo
 
 
 def test_a_map_that_was_only_read_from_cell_0_redirects_waiting_effects() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await site.move(ANN, 2)
         await asyncio.sleep(5)
         site.world.cut_until_s[1, 2] = site.world.cut_until_s[0, 1] = site.now_s() + 60
@@ -121,7 +121,7 @@ def test_a_map_that_was_only_read_from_cell_0_redirects_waiting_effects() -> Non
 
 
 def test_a_step_of_a_move_may_reveal_effects_for_any_shard() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         cells, unused = site.node(1).cells, 99
         assert [cells.take_posted(unused), cells.take_posted(unused)] == [None, set()]
         await site.move(BOB, 2)

@@ -13,7 +13,7 @@ from kvraft.rpc.users.accounts.directory_pages import DirectoryPage
 from kvraft.v1 import group_pb2, prekey_pb2, session_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY
 from tests.sim.cells.mutants import _edit
-from tests.sim.cells.site import Site, on_three_cells
+from tests.sim.cells.site import ThreeCells, on_three_cells
 from tests.sim.test_cell_restore import Story
 
 STALE = "DEVICE_LIST_STALE"
@@ -130,7 +130,7 @@ STORIES = [
 
 
 def play(story) -> None:
-    async def on(site: Site) -> None:
+    async def on(site: ThreeCells) -> None:
         await story(Team(site))
 
     on_three_cells(on)

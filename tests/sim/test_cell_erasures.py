@@ -17,24 +17,29 @@ from tests.sim.cells.cluster import World
 from tests.sim.cells.mutants import FINGERPRINT_MUTANTS
 from tests.sim.cells.nemesis import Operator
 from tests.sim.cells.simulation import run
-from tests.sim.cells.site import CELLS, Site, on_three_cells, send, succeeded
+from tests.sim.cells.site import CELLS, ThreeCells, on_three_cells, send, succeeded
 
-GONE, NEIGHBOR, PEER, THIRD = Site.user(1), Site.user(1, 1), Site.user(2), Site.user(0)
+GONE, NEIGHBOR, PEER, THIRD = (
+    ThreeCells.user(1),
+    ThreeCells.user(1, 1),
+    ThreeCells.user(2),
+    ThreeCells.user(0),
+)
 
 
-def holders(site: Site, user_id: str = GONE) -> set[int]:
+def holders(site: ThreeCells, user_id: str = GONE) -> set[int]:
     """Returns the cells whose log has the user's ID. Every row has come through the log."""
     return {
         cell.cell_id for cell in site.world.cells if any(user_id.encode() in data for data, _ in cell.log)
     }
 
 
-def pending(site: Site) -> list[object]:
+def pending(site: ThreeCells) -> list[object]:
     states = [site.node(each).state for each in range(CELLS)]
     return [(rewrites.latest(each), list(audit.erasures_after(each, 0))) for each in states]
 
 
-async def rewriters(site: Site, *user_ids: str) -> set[int]:
+async def rewriters(site: ThreeCells, *user_ids: str) -> set[int]:
     """Erases users, and returns the cells that schedule a rewrite."""
     await asyncio.sleep(2)
     before = pending(site)
@@ -44,62 +49,62 @@ async def rewriters(site: Site, *user_ids: str) -> set[int]:
     return {cell_id for cell_id, after in enumerate(pending(site)) if after != before[cell_id]}
 
 
-async def sends(site: Site, user_id: str, sender_id: str, message_id: str = "m") -> None:
+async def sends(site: ThreeCells, user_id: str, sender_id: str, message_id: str = "m") -> None:
     assert succeeded(await site.write(0, send(user_id, message_id, sender_id)))
 
 
-async def stays_alone(site: Site) -> None:
+async def stays_alone(site: ThreeCells) -> None:
     await sends(site, GONE, GONE)
     await sends(site, PEER, NEIGHBOR)
 
 
-async def stays_alone_with_a_change_feed(site: Site) -> None:
+async def stays_alone_with_a_change_feed(site: ThreeCells) -> None:
     subscription = {"name": "search", "kinds": [CHANGE_KIND_SEND, CHANGE_KIND_ERASURE]}
     await site.apply(0, update_subscription={"subscription": subscription})
     await asyncio.sleep(1)
     await sends(site, PEER, THIRD)
 
 
-async def writes_to_a_peer(site: Site) -> None:
+async def writes_to_a_peer(site: ThreeCells) -> None:
     await sends(site, PEER, GONE)
 
 
-async def is_refused_by_a_peer(site: Site) -> None:
+async def is_refused_by_a_peer(site: ThreeCells) -> None:
     await site.move("nobody", 2)
     assert not succeeded(await site.write(0, send("nobody", "m", GONE)))
 
 
-async def receives_with_history(site: Site) -> None:
+async def receives_with_history(site: ThreeCells) -> None:
     command = send(GONE, "m", PEER, keep_history=True)
     assert succeeded(await site.write(0, command))
 
 
-async def is_a_contact(site: Site) -> None:
+async def is_a_contact(site: ThreeCells) -> None:
     await site.apply(0, update_contact={"user_id": PEER, "update": {"contact": {"contact_id": GONE}}})
 
 
-async def opens_a_session(site: Site) -> None:
+async def opens_a_session(site: ThreeCells) -> None:
     lease = await site.write(0, Command(grant_lease={"ttl_ms": 600_000}))
     session = {"user_id": GONE, "device_id": "phone", "lease_id": lease.result.lease_id}
     await site.apply(0, open_session=session)
 
 
-async def holds_a_lease(site: Site) -> None:
+async def holds_a_lease(site: ThreeCells) -> None:
     assert succeeded(await site.write(0, Command(grant_lease={"ttl_ms": 1_000}, principal=f"user:{GONE}")))
 
 
-async def writes_to_a_group(site: Site) -> None:
+async def writes_to_a_group(site: ThreeCells) -> None:
     await site.apply(0, create_group={"group": {"group_id": "club"}, "owner_id": PEER, "member_ids": [GONE]})
     message = {"message_id": "m", "sender_id": GONE, "group_id": "club", "content_type": 1}
     await site.apply(0, send_message={"message": message})
 
 
-async def writes_to_a_neighbor_who_moves(site: Site) -> None:
+async def writes_to_a_neighbor_who_moves(site: ThreeCells) -> None:
     await sends(site, NEIGHBOR, GONE)
     await site.move(NEIGHBOR, 2)
 
 
-async def has_a_neighbor_who_moves(site: Site) -> None:
+async def has_a_neighbor_who_moves(site: ThreeCells) -> None:
     await site.move(NEIGHBOR, 2)
 
 
@@ -120,9 +125,9 @@ async def has_a_neighbor_who_moves(site: Site) -> None:
     ],
 )
 def test_the_cells_with_the_users_bytes_rewrite(
-    life: Callable[[Site], Awaitable[None]], expected: set
+    life: Callable[[ThreeCells], Awaitable[None]], expected: set
 ) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await life(site)
         assert await rewriters(site) == expected == holders(site)
 
@@ -134,7 +139,7 @@ def test_the_cells_with_the_users_bytes_rewrite(
     "life", FINGERPRINT_MUTANTS, ids=[each.name for each in FINGERPRINT_MUTANTS.values()]
 )
 def test_a_known_bug_is_found(life: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await globals()[life](site)
         assert await rewriters(site) != holders(site)
 
@@ -145,7 +150,7 @@ def test_a_known_bug_is_found(life: str, monkeypatch: pytest.MonkeyPatch) -> Non
 def test_traffic_of_other_users_causes_no_rewrite() -> None:
     """Their outbox entries are older than the erasure when its notice arrives."""
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await site.apply(
             0, create_group={"group": {"group_id": "club"}, "owner_id": THIRD, "member_ids": [PEER]}
         )
@@ -158,7 +163,7 @@ def test_traffic_of_other_users_causes_no_rewrite() -> None:
 
 
 def test_a_send_that_arrives_after_the_notice_causes_a_rewrite() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         assert await rewriters(site) == {1}
         await sends(site, PEER, GONE)
         assert 0 < rewrites.latest(site.node(2).state)[0] <= site.node(2).revision
@@ -173,7 +178,7 @@ def test_a_cell_that_missed_erasures_rewrites(
 ) -> None:
     monkeypatch.setattr(erasure_notices, "RECENT_MAX", listed)
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         site.hang(2, 8)
         assert await rewriters(site, GONE, THIRD) == expected
 
@@ -181,7 +186,7 @@ def test_a_cell_that_missed_erasures_rewrites(
 
 
 def test_the_notice_of_a_later_erasure_does_not_settle_an_earlier_one() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         site.hang(1, 5)
         await site.apply(1, erase_user={"user_id": GONE})
         (erasure,) = audit.erasures_after(site.node(1).state, 0)
@@ -199,7 +204,7 @@ def test_the_notice_of_a_later_erasure_does_not_settle_an_earlier_one() -> None:
 def test_a_full_bucket_has_a_trace_of_everybody(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fingerprints, "BUCKET_BYTES_MAX", 0)
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await writes_to_a_neighbor_who_moves(site)
         assert fingerprints.has(site.node(2).state, revocations.digest(GONE)[:2] + b"any other")
         assert await rewriters(site) == {1, 2}
@@ -210,7 +215,7 @@ def test_a_full_bucket_has_a_trace_of_everybody(monkeypatch: pytest.MonkeyPatch)
 def test_a_user_from_before_sharding_may_be_wherever_the_rows_of_that_time_went() -> None:
     async def story(world: World, _: object) -> None:
         world.observers.clear()
-        site = Site(world)
+        site = ThreeCells(world)
         for user_id in (GONE, PEER):
             await site.apply(0, register_device={"user_id": user_id, "device_id": "phone"})
         await sends(site, PEER, GONE)

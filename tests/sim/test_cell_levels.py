@@ -14,11 +14,11 @@ from kvraft.machine.cells import directory
 from kvraft.node.cells import host
 from kvraft.rpc.cluster.cell_service import CellServicer
 from kvraft.v1.cell_pb2 import MoveShardsRequest
-from tests.sim.cells.site import Site, on_three_cells
+from tests.sim.cells.site import ThreeCells, on_three_cells
 
 
 def test_a_move_to_a_lower_level_is_refused_or_waits() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         def set_levels(*levels: int) -> None:
             for cell, level in zip(site.world.cells, levels, strict=False):
                 for node in cell.nodes:
@@ -42,7 +42,7 @@ def test_a_move_to_a_lower_level_is_refused_or_waits() -> None:
 def test_a_new_cell_reports_no_level_before_it_has_one() -> None:
     """Otherwise `kvctl cell add` just after the cell's first election is refused for good."""
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         node = site.node(2)
         node.members.level, node.feature_level = 0, 1
         with pytest.raises(RequestError) as refused:

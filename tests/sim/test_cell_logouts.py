@@ -13,25 +13,25 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.internal.v1.row_pb2 import RevocationRow
 from kvraft.machine.users.auth import revocations
 from kvraft.node.cells import holds, host, replicator
-from tests.sim.cells.site import CELLS, Site, on_three_cells
+from tests.sim.cells.site import CELLS, ThreeCells, on_three_cells
 
 LIMIT_S = 0.5
 """A node takes the other half of the second to end idle streams."""
 
 
-async def configure_auth(site: Site) -> None:
+async def configure_auth(site: ThreeCells) -> None:
     """Revocations are recorded only from then on."""
     await site.write(0, Command(user_data={"update_role": {"role": {"name": "any"}}}))
     await asyncio.sleep(1)
 
 
-async def log_out(site: Site, cell_id: int, kind: str = "revoke_sessions", **fields: str) -> str:
+async def log_out(site: ThreeCells, cell_id: int, kind: str = "revoke_sessions", **fields: str) -> str:
     user_id = site.user(cell_id)
     await site.write(cell_id, Command(user_data={kind: {"user_id": user_id, **fields}}))
     return user_id
 
 
-def refusing(site: Site, user_id: str) -> list[int]:
+def refusing(site: ThreeCells, user_id: str) -> list[int]:
     """Returns the cells whose nodes all refuse the tokens of a user's phone."""
     return [
         cell.cell_id
@@ -40,7 +40,7 @@ def refusing(site: Site, user_id: str) -> list[int]:
     ]
 
 
-async def add_records(site: Site, cell_id: int, user_ids: Iterable[str]) -> None:
+async def add_records(site: ThreeCells, cell_id: int, user_ids: Iterable[str]) -> None:
     row = RevocationRow(user_time_ms=site.node(cell_id).time_ms()).SerializeToString()
     rows = [{"key": revocations.digest(each), "value": row} for each in user_ids]
     await host.apply(site.node(cell_id).cells, cell_id, CellCommand(merge_revocations={"rows": rows}))
@@ -49,7 +49,7 @@ async def add_records(site: Site, cell_id: int, user_ids: Iterable[str]) -> None
 @pytest.mark.parametrize("device_id", ["", "phone"])
 @pytest.mark.parametrize("fault", ["hold", "cell 0 hangs"])
 def test_a_logout_needs_neither_the_outbox_nor_cell_0(fault: str, device_id: str) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await configure_auth(site)
         if fault == "hold":
             await holds.hold(site.node(0).cells, 7, 60_000)
@@ -67,7 +67,7 @@ def test_a_logout_needs_neither_the_outbox_nor_cell_0(fault: str, device_id: str
 
 
 def test_a_cell_that_returns_learns_of_a_logout_even_if_its_origin_is_gone() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await configure_auth(site)
         site.world.cells[0].elect(30)
         user_id = await log_out(site, 1)
@@ -83,7 +83,7 @@ def test_a_backlog_delays_no_new_logout_and_is_sent_completely(monkeypatch: pyte
     monkeypatch.setattr(replicator, "REVOCATIONS_MAX", 2)
     earlier = [f"earlier{number}" for number in range(300)]
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await configure_auth(site)
         for first in range(0, len(earlier), 100):  # many share a millisecond
             await add_records(site, 1, earlier[first : first + 100])
@@ -100,7 +100,7 @@ def test_a_backlog_delays_no_new_logout_and_is_sent_completely(monkeypatch: pyte
 
 
 def test_cells_stop_sending_a_logout_to_each_other() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await configure_auth(site)
         site.world.cells[2].skew_ms = 300
         for cell_id in range(CELLS):
@@ -114,16 +114,16 @@ def test_cells_stop_sending_a_logout_to_each_other() -> None:
 
 
 def test_the_record_of_an_erasure_is_not_resent_daily_but_reaches_a_cell_that_was_away() -> None:
-    async def pass_days(site: Site, days: int) -> None:
+    async def pass_days(site: ThreeCells, days: int) -> None:
         site.world.epoch_ms += days * DAY_MS
         for cell_id in range(CELLS):
             await site.apply(cell_id, record_operation={})
         await asyncio.sleep(3)
 
-    def records(site: Site) -> list[RevocationRow]:
+    def records(site: ThreeCells) -> list[RevocationRow]:
         return [revocations.find(site.node(each).state, site.user(1)) for each in range(CELLS)]
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         site.hang(2, 10)
         await site.apply(1, erase_user={"user_id": site.user(1)})
         await asyncio.sleep(1)

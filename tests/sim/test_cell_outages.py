@@ -18,13 +18,13 @@ from kvraft.node.refusals import request_error
 from kvraft.rpc.users.delivery import message_service
 from tests.sim.cells import mutants
 from tests.sim.cells.sessions import GATEWAY_TTL_MS
-from tests.sim.cells.site import Site, batch, on_three_cells, send, succeeded
+from tests.sim.cells.site import ThreeCells, batch, on_three_cells, send, succeeded
 
 PROMPT_S = 0.5
 PUT = Command(put={"key": b"k", "value": b"v"})
 
 
-async def needing(site: Site, what: str) -> tuple[int, Command]:
+async def needing(site: ThreeCells, what: str) -> tuple[int, Command]:
     """Returns a cell, and a command that needs it. All commands but two belong to a user of cell 1."""
     reader = site.user(1)
     if what == "a key":
@@ -53,7 +53,7 @@ each_need = pytest.mark.parametrize("what", ["a key", "a lease", "a recipient", 
 @each_need
 @pytest.mark.parametrize("request_id", [{}, {"idempotency_key": bytes(16)}], ids=["without ID", "keyed"])
 def test_a_call_fails_only_if_it_needs_the_unavailable_cell_itself(what: str, request_id: dict) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         down, command = await needing(site, what)
         site.hang(down, 60)
         user_id = site.user(1)
@@ -76,7 +76,7 @@ def test_a_call_fails_only_if_it_needs_the_unavailable_cell_itself(what: str, re
 @each_need
 @pytest.mark.parametrize("is_unordered", [False, True])
 def test_results_are_reported_while_another_command_waits(what: str, is_unordered: bool) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         down, command = await needing(site, what)
         site.hang(down, 2)
         reports = []
@@ -93,7 +93,7 @@ def test_results_are_reported_while_another_command_waits(what: str, is_unordere
 
 @pytest.mark.parametrize("down", ["the recipient's cell", "the sender's cell"])
 def test_the_sends_of_a_stream_keep_their_order_across_an_outage(down: str) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         options, user_id, other_id = ListOptions(order=Order()), site.user(1), site.user(0)
         payloads = [
             {"user_id": each, "device_id": "phone", "payload": b"x"} for each in (user_id, site.user(2))
@@ -115,7 +115,7 @@ def test_the_sends_of_a_stream_keep_their_order_across_an_outage(down: str) -> N
 
 
 def test_reads_of_a_cell_that_is_down_fail_at_once_until_it_returns() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         async def read() -> object:
             return await site.node(0).cells.read(lambda state: find_user(state, site.user(2)))
 
@@ -146,7 +146,7 @@ def test_a_list_that_stalls_is_detected(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def test_a_batch_of_sends_reports_each_result_before_a_client_gives_up() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         site.hang(2, 30)
         began_s, commands = site.now_s(), (send(site.user(2), "1"), send(site.user(1), "1"))
         outcome = await site.write(0, batch(*commands), options=message_service._BATCH_OPTIONS)
@@ -158,7 +158,7 @@ def test_a_batch_of_sends_reports_each_result_before_a_client_gives_up() -> None
 
 
 def test_a_slow_batch_of_sends_is_completed_while_it_makes_progress(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         node = site.node(0).cells
         propose = node.propose
 
@@ -178,7 +178,7 @@ def test_a_slow_batch_of_sends_is_completed_while_it_makes_progress(monkeypatch:
 
 @pytest.mark.parametrize("down", [0, 1], ids=["cell 0", "its own cell"])
 def test_a_gateway_that_renews_keeps_its_sessions_through_an_outage(down: int) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         hello = {"user_id": site.user(1), "device_id": "phone", "lease_id": 1 << 52}
         session = (await site.apply(1, connect_device=hello)).result.response.session
         site.world.cells[down].elect(30)

@@ -18,16 +18,16 @@ from kvraft.machine.cells.load import Rate, ShardLoad
 from kvraft.machine.shards import HOME
 from kvraft.node.cells import host
 from kvraft.v1.cell_pb2 import CELL_STATE_DRAINING
-from tests.sim.cells.site import CELLS, Site, batch, on_three_cells, send, succeeded
+from tests.sim.cells.site import CELLS, ThreeCells, batch, on_three_cells, send, succeeded
 
 
-def rates_of(site: Site, cell_id: int, since_ms: int) -> list[Rate]:
+def rates_of(site: ThreeCells, cell_id: int, since_ms: int) -> list[Rate]:
     node = site.node(cell_id)
     return node.machine.load.rates(node.time_ms(), since_ms)
 
 
 def test_labels_restrict_moves_drains_and_each_other() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         async def change(refusal: str = "", **command: object) -> None:
             applied = host.apply(site.node(0).cells, 0, CellCommand(change_map=command))
             if refusal:
@@ -66,7 +66,7 @@ def test_labels_restrict_moves_drains_and_each_other() -> None:
 
 
 def test_each_kind_of_write_counts_once_and_a_new_leader_knows_it() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         ann, bob, since_ms = site.user(1), site.user(2), site.node(0).time_ms() + 1_000
         await asyncio.sleep(12)
         await site.write(1, send(ann, "single"))
@@ -106,7 +106,7 @@ def test_a_rate_covers_the_last_5_minutes_since_the_node_started() -> None:
 
 
 def test_one_plan_evens_out_the_measured_load() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         hot = [f"hot{number}" for number in range(8)]
         users = [*hot, site.user(1), site.user(2)]
         for user_id in hot:

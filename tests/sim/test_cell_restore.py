@@ -23,14 +23,14 @@ from tests.sim.cells.cluster import Cell, Rows
 from tests.sim.cells.mutants import RESTORE_MUTANTS, Mutant
 from tests.sim.cells.nemesis import Operator
 from tests.sim.cells.simulation import run
-from tests.sim.cells.site import Site, on_three_cells
+from tests.sim.cells.site import ThreeCells, on_three_cells
 from tests.sim.history import Violation
 
 
 class Story(Chat):
     """Ann, Bob and Cy live in the cells 0, 1 and 2."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: ThreeCells) -> None:
         super().__init__(site)
         self.world = site.world
 
@@ -80,7 +80,7 @@ def story(steps):
     """Runs a story, and then the checks within and between the cells."""
 
     def test() -> None:
-        async def whole(site: Site) -> None:
+        async def whole(site: ThreeCells) -> None:
             chat = Story(site)
             await steps(chat)
             await chat.drain()
@@ -320,7 +320,7 @@ async def test_a_retry_keeps_its_file_and_does_not_undo_a_clearing(chat: Story) 
 @pytest.mark.nightly
 @story
 async def test_a_restored_group_takes_over_the_later_joins_and_departures(chat: Story) -> None:
-    dan, eve = Site.user(1, 1), Site.user(2, 1)
+    dan, eve = ThreeCells.user(1, 1), ThreeCells.user(2, 1)
     await chat.create_team()
     await chat.site.apply(0, add_group_members={"group_id": "team", "user_ids": [eve]})
     await chat.site.move("later", 0)
@@ -340,7 +340,7 @@ async def test_a_restored_group_takes_over_the_later_joins_and_departures(chat: 
 
 @story
 async def test_restored_users_follow_their_groups_and_stay_erased(chat: Story) -> None:
-    dan, late = Site.user(1, 1), "late"
+    dan, late = ThreeCells.user(1, 1), "late"
     await chat.create_team()
     await chat.site.move(late, 1)
     await chat.site.move("later", 2)
@@ -361,7 +361,7 @@ async def test_restored_users_follow_their_groups_and_stay_erased(chat: Story) -
 
 @story
 async def test_cell_0_takes_the_newer_map_auth_rows_and_suspensions(chat: Story) -> None:
-    left, arrived = Site.user(0, 1), Site.user(1, 1)
+    left, arrived = ThreeCells.user(0, 1), ThreeCells.user(1, 1)
     backup = await chat.back_up(0)
     await chat.site.move(left, 1)
     await chat.site.move(arrived, 0)
@@ -412,7 +412,7 @@ async def test_a_cell_that_replaces_a_restored_one_repairs_after_a_later_restore
     await chat.create_team()
     for cell_id in (1, 2):
         await chat.roll_back(cell_id, await chat.back_up(cell_id))
-    for user in (CY, Site.user(2, 1)):
+    for user in (CY, ThreeCells.user(2, 1)):
         await chat.site.move(user, 0)
     for state in (CELL_STATE_DRAINING, CELL_STATE_REMOVED):
         change = CellCommand(change_map={"set_state": {"cell_id": 2, "state": state}})
@@ -584,7 +584,7 @@ async def test_a_lagging_node_does_not_report_a_change_that_it_has_not_applied(c
 
 @pytest.mark.nightly
 def test_the_check_finds_a_cell_that_went_back_without_an_incarnation() -> None:
-    async def steps(site: Site) -> None:
+    async def steps(site: ThreeCells) -> None:
         chat = Story(site)
         await chat.create_team()
         backup = await chat.back_up(0)

@@ -18,17 +18,17 @@ from kvraft.node.cells import host, router
 from kvraft.peers.channels import MESSAGE_BYTES_MAX
 from kvraft.v1 import push_pb2
 from tests.sim.cells.cluster import Node, SimulatedCells
-from tests.sim.cells.site import CELLS, Site, batch, on_three_cells, send, succeeded
+from tests.sim.cells.site import CELLS, ThreeCells, batch, on_three_cells, send, succeeded
 
 KEY = b"0123456789abcdef"
 LEASE = {"lease_push_entries": {"max_entries": 1}}
 
 
-def largest_entry(site: Site, since: list[int]) -> int:
+def largest_entry(site: ThreeCells, since: list[int]) -> int:
     return max(len(data) for cell in site.world.cells for data, _ in cell.log[since[cell.cell_id] :])
 
 
-def log_lengths(site: Site) -> list[int]:
+def log_lengths(site: ThreeCells) -> list[int]:
     return [len(cell.log) for cell in site.world.cells]
 
 
@@ -44,7 +44,7 @@ def test_a_burst_about_a_large_message_does_not_carry_its_payload(
             reads.append(response)
         return response
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         sender, reader = site.user(2), site.user(1)
         await site.move("team", 2)
         await site.apply(
@@ -71,7 +71,7 @@ def test_a_burst_about_a_large_message_does_not_carry_its_payload(
 
 @pytest.mark.nightly
 def test_a_list_with_many_foreign_rows_is_split_in_order() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         members = [f"{number:064}" for number in range(MEMBERS_MAX - 1)]
         devices = ({"user_id": each, "device_id": f"{number:032}"} for number in range(6) for each in members)
         commands = [Command(user_data={"register_device": each}) for each in devices]
@@ -93,7 +93,7 @@ def test_a_list_with_many_foreign_rows_is_split_in_order() -> None:
 
 @pytest.mark.parametrize("cell_id", [1, 2])
 def test_a_command_too_large_for_a_peer_message_is_refused(cell_id: int) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         command = send(site.user(1), "large")
         command.user_data.send_message.message.payload = bytes(MESSAGE_BYTES_MAX)
         error = await site.write(cell_id, command)
@@ -103,7 +103,7 @@ def test_a_command_too_large_for_a_peer_message_is_refused(cell_id: int) -> None
 
 
 def test_requests_without_an_id_and_empty_acknowledgements_store_nothing() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         device = {"user_id": site.user(1), "device_id": "phone"}
         await site.write(1, send(site.user(1), "1"))
         rows = [len(cell.state.rows) for cell in site.world.cells]
@@ -123,7 +123,7 @@ def test_a_key_cannot_be_used_for_another_request(second: str) -> None:
     def register(user_id: str) -> Command:
         return Command(user_data={"register_device": {"user_id": user_id, "device_id": "tablet"}})
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         first, other = (
             register(site.user(1)),
             {
@@ -146,7 +146,7 @@ def test_an_idempotency_key_is_checked_within_the_region() -> None:
         device = {"user_id": user_id, "device_id": "tablet"}
         return Command(user_data={"register_device": device}, idempotency_key=b"%16d" % number)
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         for cell_id in (1, 2):
             label = CellCommand(change_map={"label_cell": {"cell_id": cell_id, "region": "eu"}})
             await host.apply(site.node(0).cells, 0, label)
@@ -161,7 +161,7 @@ def test_an_idempotency_key_is_checked_within_the_region() -> None:
     on_three_cells(story)
 
 
-async def fill_feeds(site: Site) -> None:
+async def fill_feeds(site: ThreeCells) -> None:
     for user_id in (site.user(cell_id, number) for cell_id in range(CELLS) for number in range(2)):
         token = {"provider": "apns", "token": user_id}
         await site.apply(0, set_push_token={"user_id": user_id, "device_id": "phone", "token": token})
@@ -176,7 +176,7 @@ def acknowledgement(entries: list[push_pb2.PushEntry], **fields: object) -> Comm
     return Command(user_data={"acknowledge_push_entries": {"results": results}}, **fields)
 
 
-async def lease_all(site: Site) -> list[push_pb2.PushEntry]:
+async def lease_all(site: ThreeCells) -> list[push_pb2.PushEntry]:
     entries = []
     while leased := (await site.apply(0, **LEASE)).result.response.entries:
         entries += leased
@@ -184,7 +184,7 @@ async def lease_all(site: Site) -> list[push_pb2.PushEntry]:
 
 
 def test_a_retried_lease_returns_the_same_entries() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         empty = Command(user_data=LEASE, idempotency_key=b"e" * 16)
         assert not (await site.write(1, empty)).result.response.entries
         await fill_feeds(site)
@@ -200,7 +200,7 @@ def test_a_retried_lease_returns_the_same_entries() -> None:
 
 
 def test_leases_continue_while_a_cell_hangs() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await fill_feeds(site)
         site.hang(2, 60)
         expected = {site.user(cell_id, number) for cell_id in (0, 1) for number in (0, 1)}
@@ -210,7 +210,7 @@ def test_leases_continue_while_a_cell_hangs() -> None:
 
 
 def test_an_acknowledgement_succeeds_only_if_it_reaches_all_of_its_cells() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         await fill_feeds(site)
         entries = await lease_all(site)
         site.hang(2, 12)
@@ -230,7 +230,7 @@ def test_an_acknowledgement_succeeds_only_if_it_reaches_all_of_its_cells() -> No
 def test_a_bug_in_routing_fails_only_its_write(broken: str, monkeypatch: pytest.MonkeyPatch) -> None:
     is_list = broken not in ("_prepare_send", "_on_forwarded")
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         command = send(site.user(2), "1")
         with monkeypatch.context() as patch:
             patch.delattr(SimulatedCells, "report")  # which ends a simulation at any bug
@@ -251,7 +251,7 @@ def test_a_routed_write_keeps_its_traces(monkeypatch: pytest.MonkeyPatch) -> Non
             traced[node.cell.cell_id] = options["traces"]
         submit(node, command, **options)
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         monkeypatch.setattr(Node, "submit", record)
         commands = Command(put={"key": b"k"}), send(site.user(1), "1"), send(site.user(2), "1")
         await site.write(1, batch(*commands), traces=("parent",))
@@ -266,7 +266,7 @@ def test_a_routed_send_is_freed_without_the_garbage_collector(
 ) -> None:
     writes, start = [], router.Write.start
 
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         monkeypatch.setattr(
             router.Write, "start", lambda write: (writes.append(weakref.ref(write)), start(write))
         )

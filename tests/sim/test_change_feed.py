@@ -29,10 +29,10 @@ from tests.sim.cells.cluster import Node, World
 from tests.sim.cells.mutants import Mutant, _edit, _mutant
 from tests.sim.cells.nemesis import Nemesis
 from tests.sim.cells.simulation import run
-from tests.sim.cells.site import STORY_S_MAX, Site
+from tests.sim.cells.site import STORY_S_MAX, ThreeCells
 from tests.sim.differential.cluster import Serving
 
-DEE = Site.user(2, 1)
+DEE = ThreeCells.user(2, 1)
 TURNS = 12
 
 
@@ -126,7 +126,7 @@ async def converse(feed: Feed, first: str, second: str, *, keep_history: bool) -
     return names
 
 
-async def disturb(site: Site) -> None:
+async def disturb(site: ThreeCells) -> None:
     world, chance = site.world, site.world.chance
     for hold_id in count(2):
         await asyncio.sleep(chance.uniform(0, 0.5))
@@ -144,7 +144,7 @@ async def disturb(site: Site) -> None:
 
 async def story(world: World, _: object) -> None:
     world.observers.clear()
-    await (site := Site(world)).set_up()
+    await (site := ThreeCells(world)).set_up()
     chat = Chat(site)
     feed = Feed(chat)
     async with asyncio.timeout(STORY_S_MAX):

@@ -40,7 +40,7 @@ def first_shard(owner_id: str) -> int:
 FIRST_SHARDS = sorted(set(map(first_shard, MEMBERS)))
 
 
-class Site:
+class OfflineGroup:
     """A group of offline members in cell 0. As an observer, it runs `on_step` after each step of a move."""
 
     def __init__(self, world: World) -> None:
@@ -123,9 +123,9 @@ def body_count(cell: Cell) -> int:
     return sum(not keys.body_of_row(key)[1] for key, _ in cell.state.scan(*keys.SHARED_BODIES))
 
 
-def play(story: Callable[[Site], Awaitable[None]], seed: int = 1) -> None:
+def play(story: Callable[[OfflineGroup], Awaitable[None]], seed: int = 1) -> None:
     async def with_site(world: World, mail: Mail) -> None:
-        site = Site(world)
+        site = OfflineGroup(world)
         world.observers.remove(mail)  # it models the random workload
         world.observers.append(site)
         await story(site)
@@ -137,7 +137,7 @@ def play(story: Callable[[Site], Awaitable[None]], seed: int = 1) -> None:
 @pytest.mark.nightly
 @pytest.mark.parametrize("is_sent_before_sharding", [True, False])
 def test_a_group_backlog_moves_in_its_own_size_from_a_full_cell(is_sent_before_sharding: bool) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: OfflineGroup) -> None:
         home, other = site.home, site.other
         if not is_sent_before_sharding:
             await site.add_cells()
@@ -167,7 +167,7 @@ def test_a_group_backlog_moves_in_its_own_size_from_a_full_cell(is_sent_before_s
 
 
 def test_the_outbox_delivers_one_copy_of_a_group_message_to_a_cell() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: OfflineGroup) -> None:
         site.create()
         await site.add_cells()
         await site.move([each for each in FIRST_SHARDS if each != first_shard(GROUP)], 1)
@@ -185,7 +185,7 @@ def test_references_survive_changes_during_the_copy(is_aborted: bool) -> None:
     user_id = MEMBERS[1]
     first = first_shard(user_id)
 
-    async def story(site: Site) -> None:
+    async def story(site: OfflineGroup) -> None:
         mover.CHUNK_ROWS, moves.SWEEP_WORK_MAX = 2, 4  # the simulator restores them
         site.create(MEMBERS[:3])
         site.send(PAYLOADS[:6])
@@ -221,7 +221,7 @@ def test_references_survive_changes_during_the_copy(is_aborted: bool) -> None:
 def test_bodies_with_the_same_id_stay_apart(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bodies, "_first_id", lambda _: (1 << 64) - 2)  # which also wraps around
 
-    async def story(site: Site) -> None:
+    async def story(site: OfflineGroup) -> None:
         site.create(MEMBERS[:3])
         await site.add_cells()
         firsts = [first_shard(each) for each in MEMBERS[1:3]]
@@ -241,7 +241,7 @@ def test_bodies_with_the_same_id_stay_apart(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_a_body_that_changes_on_its_way_fails_the_verification(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: OfflineGroup) -> None:
         site.create(MEMBERS[:2])
         site.send(PAYLOADS[:1])
         await site.add_cells()
@@ -261,7 +261,7 @@ def test_a_body_that_changes_on_its_way_fails_the_verification(monkeypatch: pyte
 
 @pytest.mark.parametrize("destination_level", [2, 3])
 def test_a_cell_below_level_3_localizes_its_bodies(destination_level: int) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: OfflineGroup) -> None:
         for node in (node for cell in site.world.cells for node in cell.nodes):
             node.feature_level = 2
         site.create(MEMBERS[:3])
@@ -283,7 +283,7 @@ def test_a_cell_below_level_3_localizes_its_bodies(destination_level: int) -> No
     [("none", False), ("completed", False), ("pending", True), ("during the copy", True)],
 )
 def test_the_destination_rewrites_its_files_only_for_an_erased_user(erasure: str, is_rewritten: bool) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: OfflineGroup) -> None:
         site.create(MEMBERS[:3])
         site.send(PAYLOADS[:3])
         await site.add_cells()
@@ -309,7 +309,7 @@ def test_the_destination_rewrites_its_files_only_for_an_erased_user(erasure: str
 def test_a_newly_declared_kind_of_row_moves_with_its_timer_and_index(monkeypatch: pytest.MonkeyPatch) -> None:
     declare_reminders(monkeypatch)
 
-    async def story(site: Site) -> None:
+    async def story(site: OfflineGroup) -> None:
         def held_by(cell: Cell) -> dict[bytes, bytes]:
             return {key: row for key in rows if (row := cell.state.get(key)) is not None}
 

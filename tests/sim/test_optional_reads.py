@@ -6,10 +6,10 @@ import asyncio
 
 from kvraft.api.shards import shard_of
 from kvraft.machine.users.core.rows import find_user
-from tests.sim.cells.site import CELLS, Site, on_three_cells
+from tests.sim.cells.site import CELLS, ThreeCells, on_three_cells
 
 
-async def users(site: Site) -> list[str]:
+async def users(site: ThreeCells) -> list[str]:
     """Reads one user of each cell through cell 0."""
 
     def status(state, unavailable, user_id: str) -> str:
@@ -22,7 +22,7 @@ async def users(site: Site) -> list[str]:
 
 
 def test_a_hanging_cell_is_skipped_within_a_second_and_then_at_once() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         site.hang(2, 10)
         for limit_s in (1, 0.1, 0.1):
             started_s = site.now_s()
@@ -36,7 +36,7 @@ def test_a_hanging_cell_is_skipped_within_a_second_and_then_at_once() -> None:
 
 
 def test_two_hanging_cells_are_waited_for_together() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         site.hang(1, 10)
         site.hang(2, 10)
         started_s = site.now_s()
@@ -47,7 +47,7 @@ def test_two_hanging_cells_are_waited_for_together() -> None:
 
 
 def test_a_move_and_a_short_election_mark_nothing() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: ThreeCells) -> None:
         site.world.cells[1].elect(0.3)
         moving = asyncio.create_task(site.move(site.user(2), 1))
         while not moving.done():

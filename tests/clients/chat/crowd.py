@@ -14,7 +14,7 @@ from tests.clients.chat.checks import agree
 from tests.clients.chat.device import Device
 from tests.clients.chat.network import Network
 from tests.clients.chat.users import Users
-from tests.cluster.cell_chat import DEVICES, Site
+from tests.cluster.cell_chat import DEVICES, ChatCells
 
 STEPS = 6
 
@@ -29,7 +29,7 @@ class Crowd:
     def call(self, work: Coroutine[Any, Any, Any]) -> Any:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
-    async def start(self, stack: AsyncExitStack, site: Site, directory: Path, ids: list[str]) -> None:
+    async def start(self, stack: AsyncExitStack, site: ChatCells, directory: Path, ids: list[str]) -> None:
         *user_ids, group_id = ids
         devices = []
         for user_id in user_ids:
@@ -77,7 +77,7 @@ class Crowd:
 
 
 @contextmanager
-def crowd_of(site: Site, directory: Path) -> Iterator[Crowd]:
+def crowd_of(site: ChatCells, directory: Path) -> Iterator[Crowd]:
     (directory / "chat.mjs").write_bytes(site.gateway.ask("GET", "/v1/chat.js").body)
     ids, loop, stack = (
         [site.new_id(each) for each in (0, 1, 2, 2)],

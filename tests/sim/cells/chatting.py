@@ -8,17 +8,17 @@ from kvraft.machine.users.core import outbox
 from kvraft.node.cells import holds
 from kvraft.v1 import group_pb2, history_pb2, media_pb2, message_pb2
 from tests.sim.cells import at_rest
-from tests.sim.cells.site import Site, on_three_cells
+from tests.sim.cells.site import ThreeCells, on_three_cells
 from tests.sim.differential.cluster import Client
 
-ANN, BOB, CY = Site.user(0), Site.user(1), Site.user(2)
+ANN, BOB, CY = ThreeCells.user(0), ThreeCells.user(1), ThreeCells.user(2)
 FORWARD = history_pb2.HISTORY_DIRECTION_FORWARD
 
 
 class Chat:
     """Users of the three cells."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: ThreeCells) -> None:
         self.site, self.client = site, Client(site.world)
 
     def request(

@@ -31,7 +31,7 @@ from kvraft.rpc.auth.jwt_cache import JwtCache
 from tests.sim.cells import at_rest
 from tests.sim.cells.cluster import Cell, World
 from tests.sim.cells.simulation import run
-from tests.sim.cells.site import CELLS, Site, send, succeeded
+from tests.sim.cells.site import CELLS, ThreeCells, send, succeeded
 from tests.sim.history import Violation
 from tests.unit.rpc.auth.test_end_users import AUDIENCE, ISSUER, PUBLIC, signed
 
@@ -94,7 +94,7 @@ class Clock:
 class Incident:
     """One jump in a cluster of three cells, and the checks of its healing."""
 
-    def __init__(self, site: Site, jump: Jump) -> None:
+    def __init__(self, site: ThreeCells, jump: Jump) -> None:
         self.site, self.world, self.jump = site, site.world, jump
         # The shards begin in cell 0, and none can move to a cell that is behind.
         self.cell = self.world.cells[0 if jump.error_ms < 0 else 1]
@@ -221,7 +221,7 @@ def check(jump: Jump) -> None:
 
     async def story(world: World, _: object) -> None:
         world.observers.clear()  # they know only the random workload
-        await Incident(Site(world), jump).run()
+        await Incident(ThreeCells(world), jump).run()
 
     if (failure := run(1, story=story).failure) is not None:
         raise failure

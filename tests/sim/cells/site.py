@@ -22,7 +22,7 @@ CELLS, USERS_PER_CELL = 3, 2
 STORY_S_MAX = 600
 
 
-class Site:
+class ThreeCells:
     """Each cell has `USERS_PER_CELL` users with a phone, each in a shard of its own."""
 
     def __init__(self, world: World) -> None:
@@ -105,12 +105,12 @@ def batch(*commands: Command, **fields: object) -> Command:
     return Command(list={"commands": commands}, **fields)
 
 
-def on_three_cells(story: Callable[[Site], Awaitable[None]]) -> None:
+def on_three_cells(story: Callable[[ThreeCells], Awaitable[None]]) -> None:
     """Runs a story, and raises what fails it."""
 
     async def whole(world: World, _: object) -> None:
         world.observers.clear()  # they know only the random workload
-        site = Site(world)
+        site = ThreeCells(world)
         await site.set_up()
         async with asyncio.timeout(STORY_S_MAX):
             await story(site)

@@ -22,7 +22,7 @@ RATE = 200
 """Requests per second that the cluster serves."""
 
 
-class Site:
+class LoadedGateway:
     """A gateway in front of a cluster with one healthy cell and one that is down."""
 
     def __init__(self) -> None:
@@ -69,9 +69,9 @@ class Site:
                 await asyncio.sleep(0.001)  # a round trip
 
 
-def run(story: Callable[[Site], Coroutine[Any, Any, None]]) -> Site:
+def run(story: Callable[[LoadedGateway], Coroutine[Any, Any, None]]) -> LoadedGateway:
     """Runs a story, cancels what is left of it, and checks that every slot was returned."""
-    site = Site()
+    site = LoadedGateway()
 
     async def whole() -> None:
         await story(site)
@@ -96,7 +96,7 @@ def test_at_three_times_the_capacity_admitted_calls_meet_their_deadline(timeout_
 
 
 def test_pages_that_retry_at_once_cause_few_refusals() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: LoadedGateway) -> None:
         for index in range(2_000):
             site.start(site.page(f"page{index}"))
         await asyncio.sleep(20)
@@ -108,7 +108,7 @@ def test_pages_that_retry_at_once_cause_few_refusals() -> None:
 
 
 def test_one_caller_cannot_take_the_slots_of_others() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: LoadedGateway) -> None:
         await asyncio.gather(site.offer("flood", 1, 5 * RATE, 6), site.offer("user", 100, RATE // 4, 6))
         await asyncio.sleep(3)
 
@@ -119,7 +119,7 @@ def test_one_caller_cannot_take_the_slots_of_others() -> None:
 
 @pytest.mark.parametrize("callers", [1, 1_000])
 def test_a_cell_that_is_down_does_not_block_the_others(callers: int) -> None:
-    async def story(site: Site) -> None:
+    async def story(site: LoadedGateway) -> None:
         await asyncio.gather(site.offer("down", callers, RATE, 8), site.offer("user", 100, RATE // 2, 8))
         await asyncio.sleep(0.5)
 
@@ -127,7 +127,7 @@ def test_a_cell_that_is_down_does_not_block_the_others(callers: int) -> None:
 
 
 def test_the_retries_of_many_users_of_a_cell_that_is_down_yield_to_others() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: LoadedGateway) -> None:
         for index in range(2_000):
             site.start(site.page(f"down{index}"))
         await asyncio.sleep(20)
@@ -138,7 +138,7 @@ def test_the_retries_of_many_users_of_a_cell_that_is_down_yield_to_others() -> N
 
 
 def test_a_request_whose_deadline_passes_in_the_queue_never_starts() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: LoadedGateway) -> None:
         await site.offer("user", 500, 3 * RATE, 1)
         assert await site.call("late", 0, timeout_s=0.1) == "refused"
 
@@ -146,7 +146,7 @@ def test_a_request_whose_deadline_passes_in_the_queue_never_starts() -> None:
 
 
 def test_held_clients_return_as_soon_as_the_overload_ends() -> None:
-    async def story(site: Site) -> None:
+    async def story(site: LoadedGateway) -> None:
         async def retry(token: str) -> None:
             while await site.call(token, 0) != "ok":  # noqa: ASYNC110
                 await asyncio.sleep(0.5)

@@ -45,7 +45,7 @@ class Node(cell_pb2_grpc.CellServiceServicer, message_pb2_grpc.MessageServiceSer
         return message_pb2.GetQueueResponse(queue={"device_id": self._name})
 
 
-class Site:
+class RoutedBackend:
     def __init__(self, token: str) -> None:
         self.map = cell_pb2.ShardMap(version=1, owners=[0] * 1_024)
         self.map.owners[shard_of("bob")] = 1
@@ -65,8 +65,8 @@ class Site:
 
 
 @asynccontextmanager
-async def serving(token: str = "") -> AsyncIterator[Site]:
-    site = Site(token)
+async def serving(token: str = "") -> AsyncIterator[RoutedBackend]:
+    site = RoutedBackend(token)
     async with AsyncExitStack() as stack:
         for node in site.nodes:
             await node.server.start()

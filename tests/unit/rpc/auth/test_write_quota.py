@@ -20,7 +20,7 @@ from kvraft.v1.message_pb2 import SendMessageRequest, SetReactionRequest
 MIB, DAY_S = 1 << 20, 86_400
 
 
-class Site:
+class ClockedQuota:
     def __init__(self, daily_bytes: int) -> None:
         self.now_s, self.rows = 0.0, {}
         self.quota = WriteQuota(SimpleNamespace(state=self.rows), lambda: self.now_s)
@@ -41,7 +41,7 @@ class Site:
 
 
 def test_a_day_holds_one_quota_and_unused_days_do_not_add_up() -> None:
-    site = Site(MIB)
+    site = ClockedQuota(MIB)
     assert (site.accepted(b"ann"), site.accepted(b"ann"), site.accepted(b"bob")) == (100, 0, 100)
     site.now_s += DAY_S / 4
     assert site.accepted(b"ann") == 25
@@ -50,7 +50,7 @@ def test_a_day_holds_one_quota_and_unused_days_do_not_add_up() -> None:
 
 
 def test_a_batch_is_admitted_as_a_whole_and_paid_for() -> None:
-    site = Site(MIB)
+    site = ClockedQuota(MIB)
     site.accepted(b"ann")
     site.now_s += DAY_S / 100
     for accepted in (8, 0):
@@ -61,7 +61,7 @@ def test_a_batch_is_admitted_as_a_whole_and_paid_for() -> None:
 
 
 def test_a_retry_after_the_stated_delay_is_accepted() -> None:
-    site = Site(MIB)
+    site = ClockedQuota(MIB)
     site.accepted(b"ann", payload_bytes=60_000)
     with pytest.raises(RequestError) as refused:
         site.quota.charge(b"ann", SendMessageRequest())
@@ -73,19 +73,19 @@ def test_a_retry_after_the_stated_delay_is_accepted() -> None:
 
 
 def test_empty_requests_count() -> None:
-    assert Site(MIB).accepted(b"ann", payload_bytes=0) == pytest.approx(2_048, rel=0.01)
+    assert ClockedQuota(MIB).accepted(b"ann", payload_bytes=0) == pytest.approx(2_048, rel=0.01)
 
 
 @pytest.mark.parametrize(("daily_bytes", "accepted"), [(2 * MIB, 200), (0, 5_000)])
 def test_a_new_quota_applies_at_once(daily_bytes: int, accepted: int) -> None:
-    site = Site(MIB)
+    site = ClockedQuota(MIB)
     site.accepted(b"ann")
     site.limit(daily_bytes)
     assert site.accepted(b"ann") == accepted
 
 
 def test_many_other_users_neither_refill_a_quota_nor_stay_in_memory() -> None:
-    site = Site(256 * MIB)
+    site = ClockedQuota(256 * MIB)
     site.accepted(b"ann", payload_bytes=MIB)
     for number in range(5_000):
         site.now_s += 0.01
@@ -95,7 +95,7 @@ def test_many_other_users_neither_refill_a_quota_nor_stay_in_memory() -> None:
 
 
 def test_each_new_group_member_counts() -> None:
-    quota, request = Site(MIB).quota, CreateGroupRequest(member_ids=map(str, range(700)))
+    quota, request = ClockedQuota(MIB).quota, CreateGroupRequest(member_ids=map(str, range(700)))
     for _ in range(3):
         quota.charge(b"ann", request)
     with pytest.raises(RequestError):
@@ -108,7 +108,7 @@ def test_a_user_over_the_quota_can_mute_and_clear_but_not_without_end() -> None:
             site.quota.charge(b"ann", ClearConversationRequest())
             site.quota.charge(b"ann", UpdateConversationSettingsRequest())
 
-    site = Site(MIB)
+    site = ClockedQuota(MIB)
     site.accepted(b"ann")
     protect()
     with pytest.raises(RequestError, match="daily write quota"):
@@ -118,7 +118,7 @@ def test_a_user_over_the_quota_can_mute_and_clear_but_not_without_end() -> None:
 def test_a_user_over_the_quota_can_remove_reactions_but_not_without_end() -> None:
     """A removal sends an effect to the peer's cell, even if there was no reaction."""
     (operation,) = (each for each in operations().values() if each.name == "SetReaction")
-    removal, site = SetReactionRequest(peer_id="bob"), Site(MIB)
+    removal, site = SetReactionRequest(peer_id="bob"), ClockedQuota(MIB)
     site.accepted(b"ann")
     with pytest.raises(RequestError, match="daily write quota"):
         site.quota.charge(b"ann", SetReactionRequest(peer_id="bob", value=b"+1"))

@@ -22,7 +22,7 @@ from tests.unit.machine.users.test_media import MediaStore
 MIB = 1 << 20
 
 
-class Site:
+class CountedUpload:
     """One upload, with the real state machine, a store that counts bytes and a clock that sleeping moves."""
 
     def __init__(self) -> None:
@@ -73,8 +73,8 @@ class Site:
 
 
 @pytest.fixture
-def site(monkeypatch: pytest.MonkeyPatch) -> Site:
-    site = Site()
+def site(monkeypatch: pytest.MonkeyPatch) -> CountedUpload:
+    site = CountedUpload()
     monkeypatch.setattr(media_upload, "update", site.update)
     monkeypatch.setattr(media_upload, "store_with_room", AsyncMock(return_value=b"store"))
     monkeypatch.setattr(media_resumable, "CALL", Mock())
@@ -84,7 +84,7 @@ def site(monkeypatch: pytest.MonkeyPatch) -> Site:
 
 
 @pytest.mark.parametrize("end", ["nothing", "deletion", "erasure"])
-def test_a_cut_call_stores_its_content_only_if_the_upload_exists(site: Site, end: str) -> None:
+def test_a_cut_call_stores_its_content_only_if_the_upload_exists(site: CountedUpload, end: str) -> None:
     def cut() -> None:
         if end == "deletion":
             site.machine.do("delete_media", media_pb2.DeleteMediaRequest(user_id="ada", media_id="f"))
@@ -103,7 +103,7 @@ def test_a_cut_call_stores_its_content_only_if_the_upload_exists(site: Site, end
 
 
 @pytest.mark.parametrize("size_bytes", [0, 1])
-def test_tiny_appends_copy_at_a_bounded_rate(site: Site, size_bytes: int) -> None:
+def test_tiny_appends_copy_at_a_bounded_rate(site: CountedUpload, size_bytes: int) -> None:
     async def story() -> None:
         await site.append(3 * MIB)
         for _ in range(60):
@@ -117,7 +117,9 @@ def test_tiny_appends_copy_at_a_bounded_rate(site: Site, size_bytes: int) -> Non
 
 
 @pytest.mark.parametrize(("size_bytes", "gap_s"), [(8_000, 2), (256 << 10, 0)], ids=["cut often", "chunks"])
-def test_a_slow_link_and_small_chunks_are_not_delayed(site: Site, size_bytes: int, gap_s: int) -> None:
+def test_a_slow_link_and_small_chunks_are_not_delayed(
+    site: CountedUpload, size_bytes: int, gap_s: int
+) -> None:
     async def story() -> None:
         await site.append(3 * MIB)
         for _ in range(60):
