@@ -19,6 +19,7 @@ from typing import Any
 
 import pytest
 
+from kvraft.client import SyncClient
 from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
 from tests.cluster.harness import PATIENCE_S, Cluster, tls_flags
@@ -73,6 +74,15 @@ class Front:
         with closing(self.connection()) as connection:
             connection.request(verb, path, data, {**bearer(self.token), **(headers or {})})
             return Answer(connection.getresponse())
+
+    @contextmanager
+    def stream(self, path: str, token: str) -> Iterator[http.client.HTTPResponse]:
+        """Opens an event stream, and disconnects afterwards."""
+        with closing(self.connection()) as connection:
+            connection.request("GET", path, headers=EVENTS | bearer(token))
+            opened = connection.sock
+            yield connection.getresponse()
+            opened.shutdown(socket.SHUT_RDWR)
 
     @contextmanager
     def events(self, path: str, last: str = "") -> Iterator[Queue[tuple[str, Any]]]:
@@ -135,6 +145,17 @@ def secured_front(cluster: LocalCluster | Cluster, *flags: str, **options: Any) 
     with front(cluster.endpoints, *flags, **options) as gateway:
         gateway.token = cluster.service_token
         yield gateway
+
+
+class SecuredGateway:
+    """A secured cluster, its gateway, and a client with the service token."""
+
+    def __init__(self, cluster: LocalCluster | Cluster, gateway: Front, service: SyncClient) -> None:
+        self.cluster, self.gateway, self.service = cluster, gateway, service
+
+    def login(self, user: str, **options: Any) -> str:
+        self.service.sessions.register_device(user, "phone")
+        return self.cluster.user_token(user, device_id="phone", **options)
 
 
 Reach = Callable[..., AbstractContextManager[str]]

@@ -5,11 +5,9 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import signal
-import socket
 import time
 from collections.abc import Coroutine, Iterator
-from contextlib import ExitStack, closing, contextmanager
-from http.client import HTTPResponse
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -18,7 +16,7 @@ import pytest
 from kvraft.client import SyncClient
 from tests.cli.served import run_at
 from tests.cluster.cells import Cells
-from tests.cluster.fronts import EVENTS, Answer, Front, bearer, front, secured_front
+from tests.cluster.fronts import Answer, Front, bearer, front, secured_front
 from tests.cluster.harness import PATIENCE_S, tls_flags, until
 from tests.cluster.test_gateway_end_users import inbox, next_event
 
@@ -50,14 +48,6 @@ class FailingCells:
         answer = self.ask(token, path)
         assert answer.status == 200, answer.body
         return answer.json
-
-    @contextmanager
-    def stream(self, token: str, path: str) -> Iterator[HTTPResponse]:
-        with closing(self.gateway.connection()) as connection:
-            connection.request("GET", path, headers=EVENTS | bearer(token))
-            opened = connection.sock
-            yield connection.getresponse()
-            opened.shutdown(socket.SHUT_RDWR)
 
     def kvctl(self, *words: str) -> Any:
         return run_at(self.cells[1].endpoints, *words, *tls_flags(self.cells[0].auth.admin_tls))
@@ -134,7 +124,7 @@ def test_lists_return_what_is_reachable_and_mark_the_rest(
     memberships = site.get(token, f"/v1/users/{ann}/groups")["groups"]
 
     with ExitStack() as streams:
-        earlier = streams.enter_context(site.stream(token, f"/v1/presence:watch?{users}"))
+        earlier = streams.enter_context(site.gateway.stream(f"/v1/presence:watch?{users}", token))
         assert presences(next_event(earlier)) == {bob: (True, False), cut: (True, False)}
         with site.fault(fault, 2):
             listed = site.get(token, f"/v1/users/{ann}/conversations")["conversations"]
@@ -149,7 +139,7 @@ def test_lists_return_what_is_reachable_and_mark_the_rest(
             assert found["readMarkersIncomplete"]
             expected = {bob: (True, False), cut: (False, True)}
             assert presences(site.get(token, f"/v1/presence?{users}")) == expected
-            later = streams.enter_context(site.stream(token, f"/v1/presence:watch?{users}"))
+            later = streams.enter_context(site.gateway.stream(f"/v1/presence:watch?{users}", token))
             assert presences(next_event(later)) == expected
             if fault == "dead":  # a hang is noticed only by the connection's keepalive
                 assert presences(next_event(earlier)) == {cut: (True, True)}
@@ -196,7 +186,7 @@ def test_a_logout_in_one_cell_ends_calls_and_streams_in_another(site: FailingCel
         watches = {}
         for user_id, token in tokens.items():
             watches[user_id] = streams.enter_context(
-                site.stream(token, f"/v1/presence:watch?userIds={friend}")
+                site.gateway.stream(f"/v1/presence:watch?userIds={friend}", token)
             )
             next_event(watches[user_id])
             assert send(user_id) == 200
@@ -324,7 +314,7 @@ def test_an_idle_reader_outside_cell_0_keeps_its_session_quietly(site: FailingCe
 
     with (
         SyncClient(site.cells.endpoints, tls=site.cells[0].auth.admin_tls) as home,
-        site.stream(site.token(ann), f"{inbox(ann)}?online=true") as messages,
+        site.gateway.stream(f"{inbox(ann)}?online=true", site.token(ann)) as messages,
     ):
         next_event(messages)
         site.run(site.cells.settled())

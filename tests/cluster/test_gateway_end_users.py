@@ -17,7 +17,7 @@ from websockets.sync.client import ClientConnection, connect
 from kvraft.client import SyncClient
 from kvraft.process import descriptors
 from kvraft.transport.limits import STREAMS_MAX
-from tests.cluster.fronts import EVENTS, Front, front
+from tests.cluster.fronts import EVENTS, Front, SecuredGateway, front
 from tests.cluster.harness import PATIENCE_S, Cluster, tls_flags, until
 
 pytestmark = pytest.mark.slow
@@ -25,6 +25,7 @@ FRIEND = "https://chat.example.org"
 
 
 def bearer(token: str) -> dict[str, str]:
+    """Unlike that of `fronts`, it sends an empty token too."""
     return {"Authorization": f"Bearer {token}"}
 
 
@@ -32,16 +33,12 @@ def inbox(user: str) -> str:
     return f"/v1/users/{user}/devices/phone/messages"
 
 
-class FollowerGateway:
-    """A secured cluster, and a gateway that knows only one follower."""
+class FollowerGateway(SecuredGateway):
+    """The gateway knows only one follower."""
 
-    def __init__(self, cluster: Cluster, gateway: Front, service: SyncClient) -> None:
-        self.cluster, self.gateway, self.service = cluster, gateway, service
-        self.socket_url = f"ws://127.0.0.1:{gateway.port}/v1/socket"
-
-    def login(self, user: str, **options: Any) -> str:
-        self.service.sessions.register_device(user, "phone")
-        return self.cluster.user_token(user, device_id="phone", **options)
+    @property
+    def socket_url(self) -> str:
+        return f"ws://127.0.0.1:{self.gateway.port}/v1/socket"
 
     def send(self, user: str) -> None:
         self.service.messages.send("sender", to=user, payload=b"hello")

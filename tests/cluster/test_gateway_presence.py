@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import json
 import signal
-import socket as sockets
 import time
 import uuid
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
-from http.client import HTTPResponse
+from contextlib import ExitStack
 from typing import Any
 
 import grpc
@@ -19,7 +17,7 @@ from websockets.sync.client import connect
 from kvraft.client import SessionEventKind, SyncClient
 from kvraft.testing import LocalCluster
 from kvraft.v1 import session_pb2, session_pb2_grpc
-from tests.cluster.fronts import EVENTS, Front, bearer, secured_front
+from tests.cluster.fronts import SecuredGateway, bearer, secured_front
 from tests.cluster.harness import PATIENCE_S, until
 from tests.cluster.test_gateway_end_users import authorize, inbox, next_event, receive
 
@@ -27,23 +25,7 @@ pytestmark = pytest.mark.slow
 _OPENINGS = (SessionEventKind.OPENED, SessionEventKind.REPLACED)
 
 
-class PresenceGateway:
-    """A secured cluster and its gateway."""
-
-    def __init__(self, cluster: LocalCluster, gateway: Front, service: SyncClient) -> None:
-        self.cluster, self.gateway, self.service = cluster, gateway, service
-
-    def login(self, user: str) -> str:
-        self.service.sessions.register_device(user, "phone")
-        return self.cluster.user_token(user, device_id="phone")
-
-    @contextmanager
-    def stream(self, path: str, token: str, gateway: Front | None = None) -> Iterator[HTTPResponse]:
-        with closing((gateway or self.gateway).connection()) as connection:
-            connection.request("GET", path, headers=EVENTS | bearer(token))
-            yield connection.getresponse()
-            connection.sock.shutdown(sockets.SHUT_RDWR)
-
+class PresenceGateway(SecuredGateway):
     def session(self, user: str) -> Any:
         return self.gateway.ask("GET", f"/v1/users/{user}/devices/phone/session").json.get("session", {})
 
@@ -87,9 +69,9 @@ def site() -> Iterator[PresenceGateway]:
 def test_a_reader_is_online_and_acknowledges_without_an_epoch(site: PresenceGateway) -> None:
     ann, bob = site.login("ann"), site.login("bob")
     site.service.messages.send("sender", to="ann", payload=b"hello")
-    with site.stream("/v1/presence:watch?userIds=ann", bob) as presence:
+    with site.gateway.stream("/v1/presence:watch?userIds=ann", bob) as presence:
         assert online(next_event(presence)) == {"ann": False}
-        with site.stream(f"{inbox('ann')}?online=true", ann) as messages:
+        with site.gateway.stream(f"{inbox('ann')}?online=true", ann) as messages:
             assert next_event(messages)["seq"] == "1"
             assert online(next_event(presence)) == {"ann": True}
             session, key = site.session("ann"), str(uuid.uuid4())
@@ -101,10 +83,10 @@ def test_a_reader_is_online_and_acknowledges_without_an_epoch(site: PresenceGate
 def test_a_reader_has_no_session_unless_it_asks(site: PresenceGateway) -> None:
     token = site.login("cid")
     site.service.messages.send("sender", to="cid", payload=b"hello")
-    with site.stream(inbox("cid"), token) as messages:
+    with site.gateway.stream(inbox("cid"), token) as messages:
         next_event(messages)
         assert site.session("cid") == {}
-    with site.stream(f"{inbox('cid')}?online=yes", token) as refused:
+    with site.gateway.stream(f"{inbox('cid')}?online=yes", token) as refused:
         assert (refused.status, b"online must be" in refused.read()) == (400, True)
 
 
@@ -112,7 +94,7 @@ def test_a_reader_yields_to_other_sessions(site: PresenceGateway) -> None:
     token = site.login("dan")
     site.service.messages.send("sender", to="dan", payload=b"hello")
     lease = site.open_session("dan")
-    with site.stream(f"{inbox('dan')}?online=true", token) as messages:
+    with site.gateway.stream(f"{inbox('dan')}?online=true", token) as messages:
         next_event(messages)
         for _ in range(2):  # a session from before the stream, then one that replaces the stream's
             assert site.session("dan")["leaseId"] == lease
@@ -138,19 +120,19 @@ def test_a_reader_stays_online_while_it_renews_its_token(
     path = f"{inbox(user)}?online=true"
     site.login(user)
     site.service.messages.send("sender", to=user, payload=b"hello")
-    with site.stream(path, site.cluster.user_token(user, lifetime_s=6)) as expiring:
+    with site.gateway.stream(path, site.cluster.user_token(user, lifetime_s=6)) as expiring:
         next_event(expiring)
         session = site.session(user)
         assert next_event(expiring)["reason"] == "CREDENTIALS_INVALID"
     time.sleep(1)  # the reader fetches a token
     assert site.session(user) == session != {}
     if user == "reconnects":
-        with site.stream(path, site.login(user)) as renewed:
+        with site.gateway.stream(path, site.login(user)) as renewed:
             next_event(renewed)
             assert site.session(user) == session
     with ExitStack() as stack:
         if user == "leaves-busy-gateway":
-            stack.enter_context(site.stream(f"{inbox('max')}?online=true", site.login("max")))
+            stack.enter_context(site.gateway.stream(f"{inbox('max')}?online=true", site.login("max")))
         assert site.end_of(session) is end
 
 
@@ -158,10 +140,10 @@ def test_a_reader_stays_online_while_it_renews_its_token(
 def test_a_reader_keeps_its_epoch_at_another_gateway(site: PresenceGateway) -> None:
     path, token = f"{inbox('kim')}?online=true", site.login("kim")
     site.service.messages.send("sender", to="kim", payload=b"hello")
-    with secured_front(site.cluster) as other, site.stream(path, token, other):
+    with secured_front(site.cluster) as other, other.stream(path, token):
         until(lambda: bool(site.session("kim")), "the reader's session")
         session = site.session("kim")
-        with site.stream(path, token):
+        with site.gateway.stream(path, token):
             other.process.send_signal(signal.SIGKILL)
             until(lambda: site.session("kim")["leaseId"] != session["leaseId"], "the other gateway's lease")
             request = {"epoch": session["epoch"], "throughSeq": 1}
@@ -190,7 +172,7 @@ def test_subscriptions_end_with_the_token(site: PresenceGateway) -> None:
     token = site.login("gus")
     with (
         grpc.insecure_channel(site.gateway.address, [("grpc.enable_http_proxy", 0)]) as channel,
-        site.stream("/v1/presence:watch?userIds=nobody", token) as events,
+        site.gateway.stream("/v1/presence:watch?userIds=nobody", token) as events,
     ):
         call = session_pb2_grpc.SessionServiceStub(channel).WatchPresence(
             session_pb2.WatchPresenceRequest(user_ids=["nobody"]),
@@ -210,7 +192,7 @@ def test_subscriptions_end_with_the_token(site: PresenceGateway) -> None:
 def test_sessions_by_default_end_with_a_crashed_gateway(site: PresenceGateway) -> None:
     token = site.login("hal")
     site.service.messages.send("sender", to="hal", payload=b"hello")
-    with secured_front(site.cluster, "--sse-online") as other, site.stream(inbox("hal"), token, other):
+    with secured_front(site.cluster, "--sse-online") as other, other.stream(inbox("hal"), token):
         until(lambda: bool(site.session("hal")), "the reader's session")
         assert site.acknowledge("hal", token)["acknowledged"] == 1  # at the first gateway
         session = site.session("hal")
@@ -222,8 +204,8 @@ def test_sessions_by_default_end_with_a_crashed_gateway(site: PresenceGateway) -
 def test_streams_survive_the_loss_of_each_node(site: PresenceGateway) -> None:
     ivy, jon = site.login("ivy"), site.login("jon")
     with (
-        site.stream(f"{inbox('ivy')}?online=true", ivy),
-        site.stream("/v1/presence:watch?userIds=ivy", jon) as presence,
+        site.gateway.stream(f"{inbox('ivy')}?online=true", ivy),
+        site.gateway.stream("/v1/presence:watch?userIds=ivy", jon) as presence,
     ):
         while not online(next_event(presence))["ivy"]:
             pass
