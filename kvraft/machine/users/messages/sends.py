@@ -1,9 +1,8 @@
 """Sending: to all devices of a user, or of every member of a group, as one change of the state.
 
-Whatever decides about a message is looked at here, at its own place in the log: who the members are and what
-devices they have, who has blocked whom, and which queues are full. A block comes last and changes nothing of
-what a sender is answered: whoever is blocked is refused for the same reasons as everybody else, and else gets
-an answer that looks the same and has a revision of its own.
+Members, devices, blocks and full queues are evaluated at the message's position in the log. Blocks come last,
+so a blocked sender is refused for the same reasons as any other, and otherwise gets a response that looks the
+same and has its own revision.
 """
 
 from __future__ import annotations
@@ -46,8 +45,7 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 FULL_RESULTS_MAX = 100
-"""Devices of a group whose full queues an answer names."""
-
+"""The maximum number of full queues that the response to a group message lists."""
 
 _QUEUED, _SCHEDULED = message_pb2.SEND_OUTCOME_QUEUED, message_pb2.SEND_OUTCOME_SCHEDULED
 _BLOCKED, _NO_RECIPIENTS = message_pb2.SEND_OUTCOME_BLOCKED, message_pb2.SEND_OUTCOME_NO_RECIPIENTS
@@ -117,14 +115,13 @@ def _awaits(state: StateReader, request: message_pb2.SendMessageRequest) -> list
     awaits=_awaits,
 )
 def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResult | Failed | Steps:
-    """Queues a message, or answers what it was answered before."""
+    """Queues a message, or returns its earlier result if it is a retry."""
     message = outgoing(request.message)
     message.keep_history, message.copy_to_sender = request.keep_history, request.copy_to_sender
     payloads = request.device_payloads
     record = SendRecord(space, device_payloads.combined(message, payloads) if payloads else message)
-    known = record.answer()
-    if known is not None:
-        return known
+    if (earlier := record.answer()) is not None:
+        return earlier
     if message.scope_group_id and (refusal := permissions.scope_refusal(space.foreign, message)) is not None:
         return refusal
     times = _times(request, space)
@@ -154,9 +151,8 @@ def _refusal(space: UserSpace, message: Outgoing) -> Failed | None:
 def send_plain(space: UserSpace, message: Outgoing) -> SendResult | Failed:
     """Like `send`, for a message to a user without times or collapse key."""
     record = SendRecord(space, message)
-    known = record.answer()
-    if known is not None:
-        return known
+    if (earlier := record.answer()) is not None:
+        return earlier
     return _send_to_user(space, message, record, disappearing.stamp(space, message, (0, 0)), "", None)
 
 
