@@ -490,7 +490,7 @@ class _Server:
     def _log_auth(self, *, is_enabled: bool) -> None:
         if is_enabled:
             logger.info("auth is enabled")
-        elif self._node.cells.is_new:
+        elif self._config.require_auth and self._node.cells.is_new:
             logger.warning("refusing clients until `kvctl cell add` adds this cell")
         elif self._config.require_auth:
             logger.warning(f"refusing clients: {Reason.AUTH_DISABLED.what}; {Reason.AUTH_DISABLED.advice}")

@@ -62,9 +62,10 @@ class Existing:
 
     def add_cell(self, hosts: Sequence[Address], cell: int | None) -> list[Node]:
         """Writes the founders of a cell. By default its ID follows all others, such as that of cell1.old."""
-        names = filter(None, (re.match(r"cell(\d+)", each.name) for each in self._directory.iterdir()))
-        cell = max([self.nodes[-1].cell, *(int(each[1]) for each in names)]) + 1 if cell is None else cell
-        if self._of_cell(cell) or not 0 < cell <= CELL_ID_MAX:
+        names = (re.match(r"cell(\d+)\b", each.name) for each in self._directory.iterdir() if each.is_dir())
+        used = {0, *(int(each[1]) for each in names if each), *(each.cell for each in self.nodes)}
+        cell = max(used) + 1 if cell is None else cell
+        if cell in used or not 0 < cell <= CELL_ID_MAX:
             raise ValueError(f"cell {cell} already exists or is out of range; choose another with --cell")
         nodes = [
             self._node(number, each, cell) for number, each in enumerate(self._ports.for_nodes(hosts), 1)

@@ -270,6 +270,8 @@ def test_the_id_of_a_cell_that_was_set_aside_is_not_reused(tmp_path: Path) -> No
     init(directory, "a")
     init(directory, "--add=cell", "b")
     (directory / "cell1").rename(directory / "cell1.old")
+    (directory / "cell20261229.tar").touch()
+    assert init(directory, "--add=cell", "--cell=1", "b").exit_code == exit_codes.USAGE
     assert "kvctl cell add 2 b:7002" in init(directory, "--add=cell", "b").output
 
 
