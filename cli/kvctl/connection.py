@@ -99,7 +99,7 @@ def _via(settings: Settings, endpoints: str | None) -> str:
 
 
 def _prepare(settings: Settings) -> None:
-    # gRPC would write about lost connections to stderr by itself.
+    # Otherwise gRPC logs lost connections to stderr.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     settings.is_connected = True
 

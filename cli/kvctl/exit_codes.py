@@ -1,4 +1,4 @@
-"""What the exit code tells a script. Part of the interface: numbers are never reused."""
+"""Exit codes for scripts. They are part of the interface: numbers are never reused."""
 
 from __future__ import annotations
 

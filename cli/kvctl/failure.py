@@ -36,7 +36,7 @@ class Failure(Copyable):
 
 
 def say_no(settings: Settings, message: str, *, reason: str) -> NoReturn:
-    """Ends a command whose answer is no with exit code 1. JSON has said so in the answer; people are told."""
+    """Exits with code 1 for a negative result. Prints the message, unless the JSON output has the result."""
     if settings.as_json:
         raise click.exceptions.Exit(ExitCode.NOT_FOUND)
     raise Failure(message, exit_code=ExitCode.NOT_FOUND, reason=reason)
@@ -69,7 +69,7 @@ def ending(settings: Settings) -> Iterator[None]:
 
 @contextmanager
 def _flushing() -> Iterator[None]:
-    """Here, where it can still be told, and not when Python exits."""
+    """Flushes here, where an error can still be reported, and not when Python exits."""
     try:
         yield
     except click.exceptions.Exit:
@@ -109,7 +109,7 @@ def _unexpected(error: Exception, settings: Settings) -> Failure:
 
 
 def report(error: Failure | click.ClickException, *, as_json: bool) -> None:
-    """To stderr, if somebody reads it."""
+    """Writes the error to stderr, unless that is closed."""
     if isinstance(error, Failure):
         message, fields = str(error), error.fields
     else:

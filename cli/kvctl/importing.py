@@ -1,6 +1,8 @@
 """Sends the lines of a file, many at a time, but to each user and group in the order of the file.
 
-Every destination belongs to a lane, and a lane has one call under way, which takes all that waits there.
+Every destination belongs to a lane, which has one call in flight and batches all that waits. Message IDs
+deduplicate sends, so resending a line is harmless. A mark in the cluster, updated periodically, records the
+line up to which everything is done; the next run resumes there.
 
 What was sent is known by the ids of the messages, so a line may be sent again without harm. A mark in the
 cluster, moved now and then, says up to which line everything is done; the next run goes on from there.
@@ -145,7 +147,7 @@ class Importer:
     """One run."""
 
     def __init__(self, client: Client, plan: Plan, tell: Callable[[str], None]) -> None:
-        """`tell` is given a line for people about each line that is skipped."""
+        """`tell` receives a human-readable message for each skipped line."""
         self._client = client
         self._plan = plan
         self._tell = tell
@@ -185,7 +187,7 @@ class Importer:
                     lane.close()
                 await asyncio.wait(sending)
             except BaseException:
-                # Interrupted, or the file is broken. What is under way is waited for: the mark must be true.
+                # Interrupted, or the file is broken. Wait for calls in flight: the mark must be accurate.
                 self._is_over = True
                 for lane in self._lanes:
                     lane.close()

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from kvraft.client import KvraftError
 
 ERROR_PAUSE_S = 0.1
-"""A caller that was refused waits this long if it was not told how long."""
+"""The backoff after a rejection without a retry delay."""
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 

@@ -17,8 +17,7 @@ Tell = Callable[[float, str], None]
 
 @contextmanager
 def bar(title: str, total: Callable[[], float | None], *, is_hidden: bool = False) -> Iterator[Tell]:
-    """Shows what the function that it yields is told. How much there is, is asked only if the bar is shown;
-    `None`: nobody knows."""
+    """Yields a function that updates the bar. `total` is called only if the bar is shown; None: unknown."""
     if is_hidden or not sys.stderr.isatty():
         yield lambda _done, _words: None
         return

@@ -1,4 +1,4 @@
-"""The root of the command line: global options, help, and where what went wrong is told."""
+"""The root command: global options, help and error reporting."""
 
 from __future__ import annotations
 

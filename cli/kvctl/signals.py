@@ -1,5 +1,5 @@
-"""SIGTERM and SIGHUP end kvctl as Ctrl-C does: what is held is released, what is under way is finished or
-given up in good order. The exit code is 128 and the number of the signal, as of a process that died of it."""
+"""SIGTERM and SIGHUP stop kvctl like Ctrl-C: it releases what it holds, and finishes or cancels calls in
+flight. The exit code is 128 plus the signal number, as if the signal had killed it."""
 
 from __future__ import annotations
 
@@ -147,8 +147,7 @@ def signal_of_cancellation(cancelled: BaseException) -> int:
 
 
 def is_the_terminals(signum: int) -> bool:
-    """Returns whether a signal came, as far as can be told, from the terminal, which sends it to children as
-    well."""
+    """Returns whether a signal probably came from the terminal, which also sends it to children."""
     if signum != signal.SIGINT:
         return False
     if not hasattr(os, "tcgetpgrp"):

@@ -64,7 +64,7 @@ def give_up_stdout() -> None:
 
 
 def flush() -> None:
-    """Before the process ends. Whoever does not read it any more was told already."""
+    """Flushes before the process exits. A closed pipe was already reported."""
     for stream in (sys.stdout, sys.stderr):
         with contextlib.suppress(OSError, ValueError):
             stream.flush()

@@ -115,7 +115,7 @@ class _Planner:
         self._settled: set[int] = set()
         """The shards that a balancing move has taken. Each is taken once, so planning ends."""
         self._full: set[int] = set()
-        """The cells for which the last search has passed over a move, for lack of space."""
+        """The cells for which the last search has skipped a move, for lack of space."""
         self.owners = list(shard_map.owners)
         self.totals = weights.totals(self.owners)
         self._measured = dict(self.totals)

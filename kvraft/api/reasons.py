@@ -385,7 +385,7 @@ class Reason(ReasonRow):
         "FAILED_PRECONDITION", "the node lacks the cluster's media store", "see docs/operating/media-store.md"
     )
 
-    # --- rights ---------------------------------------------------------------------------------
+    # --- auth -----------------------------------------------------------------------------------
 
     CREDENTIALS_MISSING = _row(
         "UNAUTHENTICATED",

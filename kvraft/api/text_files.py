@@ -1,8 +1,8 @@
 """Reads text that users supply: configuration, PEM, tokens, key sets and JSON lines.
 
 All readers accept the same forms: UTF-8, UTF-16 or UTF-32, with or without a byte order mark (BOM); LF, CRLF
-or CR line endings; plain or gzip. Legacy 8-bit encodings cannot be told apart, so they are rejected with the
-line number. Binary data (values, backups, binary keys) must not be read through this module.
+or CR line endings; plain or gzip. Legacy 8-bit encodings cannot be distinguished, so they are rejected with
+the line number. Binary data (values, backups, binary keys) must not be read through this module.
 """
 
 from __future__ import annotations

@@ -147,8 +147,7 @@ class FrameReader:
             number += 1
 
     def ends(self) -> tuple[bytes, bytes]:
-        """Returns the data of the first and the last frame, and passes over those in between. The file must
-        be one that can be searched."""
+        """Returns the data of the first and last frames, skipping the others. The file must be seekable."""
         places: list[tuple[int, int]] = []
         while length := self._length():
             places.append((self._file.tell(), length))

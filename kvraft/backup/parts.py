@@ -137,8 +137,7 @@ def read_parts(file: IO[bytes], key: bytes | None = None) -> Iterator[backup_pb2
 
 
 def verify(file: IO[bytes], key: bytes | None = None, tell: Callable[[int], None] = lambda _: None) -> Backup:
-    """Reads a whole backup, and returns what it is. `tell` hears the bytes of rows so far. Raises
-    BackupError."""
+    """Reads and describes a whole backup. `tell` receives the row bytes read so far. Raises BackupError."""
     contents = Contents()
     for data in FrameReader(file, key).frames():
         contents.take(_decoded(data))

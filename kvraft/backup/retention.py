@@ -58,10 +58,10 @@ class Retention:
         return sorted({*failed, *self.obsolete([time for time in there if time not in failed])})
 
     def overdue(self, times: Iterable[datetime], *, now: datetime, interval: timedelta) -> datetime | None:
-        """Returns the oldest one if it stays longer than `longest` tells; None: none does. So it is where a
-        node seldom makes one.
+        """Returns the oldest backup if it is older than `longest`, as when a node rarely makes one; else
+        None.
 
-        Let only one go for each that is made: should the clocks be wrong, no more is lost than is gained."""
+        Delete only one per new backup, so that wrong clocks cannot destroy more than is added."""
         oldest = min(times, default=now)
         return oldest if now - oldest > self.longest(interval) else None
 

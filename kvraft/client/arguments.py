@@ -85,8 +85,8 @@ def _checking(function: _Function, *, skip_first: bool, name: str | None = None)
 
 
 def _mark_as_coroutine_function(function: _Function) -> None:
-    """Tells `inspect` and `unittest.mock` that a plain function returns a coroutine. An `async def` wrapper
-    would delay the check, and the copying of mutable arguments, until the coroutine runs."""
+    """Marks a plain function as returning a coroutine, for `inspect` and `unittest.mock`. An `async def`
+    wrapper would delay the check, and the copying of mutable arguments, until the coroutine runs."""
     if sys.version_info >= (3, 12):
         inspect.markcoroutinefunction(function)
     else:

@@ -1,10 +1,10 @@
 """How a call can fail. The class says what kind of failure it was, `applied` whether a write
 may have happened, `reason` which one of the documented reasons it was.
 
-Only two classes can follow a write that was applied: `OutcomeUnknown` and `InternalError`. After
-any other it is safe to send the write again. (Two are refused and say `applied` "unknown": a call that may be
-repeated, such as the removal of a member, after an attempt that was not answered; and an acknowledgement that
-was under way when its session ended, where there is nothing to send again.)
+Only two classes can follow a write that was applied: `OutcomeUnknown` and `InternalError`. After any other it
+is safe to send the write again. (Two are refused and say `applied` "unknown": a call that may be repeated,
+such as the removal of a member, after an attempt that was not answered; and an acknowledgement that was in
+flight when its session ended, where there is nothing to send again.)
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""What a client has taken and gives back: leases, sessions, attachments.
+"""Releases what a client holds: leases, sessions and attachments.
 
-Whoever waits for a release may be cancelled; the release goes on, so that others need not wait until what was
-held ends by itself. It belongs to the client, which waits for it when it is closed.
+A release continues if its waiter is cancelled, so that others need not wait for an expiry. It belongs to the
+client, which waits for it on close.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ ResultT = TypeVar("ResultT")
 
 
 class Releases:
-    """The releases of a client that are under way, and what it holds."""
+    """A client's held resources and its releases in flight."""
 
     __slots__ = ("_held", "_is_closed", "_is_closing", "_timeout_s", "_under_way")
 
@@ -68,7 +68,7 @@ class Releases:
         return self._begin(release, asyncio.get_running_loop().time() + self._timeout_s)
 
     async def close(self) -> None:
-        """Gives back what is still held, and waits for what is under way, at most `timeout_s`."""
+        """Releases what is still held, and waits up to `timeout_s` for releases in flight."""
         self._is_closing = True
         for abandon in list(self._held.values()):
             abandon()
@@ -91,8 +91,7 @@ class Releases:
     async def _persist(
         self, release: Callable[[], Coroutine[Any, Any, ResultT]], ends_at_s: float
     ) -> ResultT:
-        """Begins a release again, until its time is up, if somebody cancels all tasks of the loop, as
-        `asyncio.run` does at its end."""
+        """Retries a release until its deadline if all tasks are cancelled, as at the end of `asyncio.run`."""
         while True:
             try:
                 return await release()

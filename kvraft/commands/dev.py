@@ -292,7 +292,7 @@ async def _join_cells(
 
 
 async def _watch(nodes: list[_Child], gateway: _Child | None, client: Client, stopping: asyncio.Event) -> int:
-    """Tells what happens, until a signal or until no node is left."""
+    """Reports events until a signal arrives or no node is left."""
     ends = [asyncio.create_task(_tell_end(node)) for node in nodes]
     all_gone = asyncio.gather(*ends)
     children = [*nodes]
@@ -323,7 +323,7 @@ async def _watch(nodes: list[_Child], gateway: _Child | None, client: Client, st
 
 
 async def _tell_gateway(gateway: _Child) -> None:
-    """Tells when it serves, and how it ends."""
+    """Reports when the gateway is ready, and how it exits."""
     while gateway.process.poll() is None and not gateway.answered:
         try:
             _, writer = await asyncio.open_connection(*gateway.address.split(":"))
@@ -356,7 +356,7 @@ async def _end_of(process: subprocess.Popen[bytes]) -> int:
 
 
 async def _tell_elections(nodes: list[_Child], client: Client) -> None:
-    """Asks the nodes, again and again, and tells who answers for the first time and who leads anew."""
+    """Polls the nodes, and reports each one's first response and each new leader."""
     led_terms = dict.fromkeys((node.cell for node in nodes), 0)
     while True:
         for node in nodes:
@@ -365,7 +365,7 @@ async def _tell_elections(nodes: list[_Child], client: Client) -> None:
             try:
                 status = await client.cluster.status(node.address)
             except KvraftError:
-                continue  # not up yet, or about to end; the process itself tells which
+                continue  # not up yet, or exiting, which is reported separately
             if not node.answered:
                 node.answered = True
                 node.say(f"started, serves clients at {node.address}, logs to {node.log_path}")

@@ -1,4 +1,4 @@
-"""What a node is told: a TOML file, then KVRAFT_* variables, then flags, the later one winning.
+"""A node's configuration: a TOML file, overridden by KVRAFT_* variables, and those by flags.
 
 Every value is checked where it enters, so that an error can say where it was found; what concerns
 several values is checked at the end. docs/reference/configuration.md lists every key.
@@ -37,12 +37,12 @@ _TRACING_PACKAGES = {
 RELOADABLE = frozenset(
     {"disk_reserve_bytes", "state_quota_bytes", "slow_call_ms", "tracing_ratio", "log_level"}
 )
-"""Keys that a node takes anew while it runs. (Certificates are read anew whenever their files change.)"""
+"""Keys that a running node reloads. Certificates are reloaded whenever their files change."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerConfig:
-    """Everything `kvraft serve` can be told."""
+    """All settings of `kvraft serve`."""
 
     node_id: int
     cluster_name: str
@@ -81,7 +81,7 @@ class ServerConfig:
     local_socket: Path | None = None
     """A Unix socket whose callers may do everything; None: there is none."""
     backup_directory: Path | None = None
-    """Where the cluster puts a backup by itself after every interval; None: nowhere."""
+    """The directory for scheduled backups; None disables them."""
     backup_interval_ms: int = 86_400_000
     backup_keep: Retention = field(default_factory=Retention)
     backup_key_file: Path | None = None
@@ -120,7 +120,7 @@ class ServerConfig:
     """What the client port shows; it then speaks TLS alone."""
     tls_key_file: Path | None = None
     tls_client_ca_file: Path | None = None
-    """Authorities of callers: who has no certificate of one is not let in."""
+    """The CAs of clients. A client without a certificate from one of them is rejected."""
     peer_tls_cert_file: Path | None = None
     """What this node shows to the other members, on its peer port and as a caller at theirs."""
     peer_tls_key_file: Path | None = None
@@ -134,7 +134,7 @@ class ServerConfig:
 
     @property
     def backups_kept(self) -> timedelta | None:
-        """How long the backups are kept at most that the cluster makes by itself; None: it makes none."""
+        """The longest time that a scheduled backup is kept; None if they are disabled."""
         kept = []
         if self.backup_directory is not None:
             kept.append(self.backup_keep.longest(timedelta(milliseconds=self.backup_interval_ms)))
@@ -369,7 +369,7 @@ class _Found:
                 )
 
     def _default(self, source: str, values: MemberAddresses | Invitation, *keys: str) -> None:
-        """What is not set by itself is what `source` says."""
+        """Takes the keys that are not set explicitly from `source`."""
         for key in keys:
             if key not in self._values:
                 self._values[key] = getattr(values, key)

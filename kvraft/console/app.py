@@ -1,5 +1,4 @@
-"""The ASGI application: a request becomes somebody who asks, a page or an action asks the cluster for them,
-and a template shows the answer."""
+"""The ASGI application: identifies the visitor, runs a page or action for them, and renders a template."""
 
 from __future__ import annotations
 
@@ -132,7 +131,7 @@ class Console:
         visitor = self._visitors.find(cookie, is_active=not is_live)
         me = await visitor.client.auth.who_am_i()
         if me.enabled and not visitor.is_logged_in:
-            # The console may have a certificate to reach the nodes with. Its rights are nobody's.
+            # The console may have a client certificate. No visitor may use its permissions.
             raise Unauthenticated("log in", reason="CREDENTIALS_MISSING")
         form = await _form(request, REQUEST_BYTES_MAX)
         request.state.asked = asked = Asked(visitor, me, cookie, _address(request), form, is_live=is_live)

@@ -25,8 +25,8 @@ class Asked:
         *,
         is_live: bool,
     ) -> None:
-        """`url`: path and query. What it says wins over the form. `is_live`: only those parts of the page are
-        wanted that change by themselves."""
+        """`url`: path and query, which override the form. `is_live`: render only the parts that
+        auto-refresh."""
         self.visitor = visitor
         self.me = me
         self.cookie = cookie
@@ -37,7 +37,7 @@ class Asked:
 
     @property
     def client(self) -> Client:
-        """Has the rights of the visitor."""
+        """A client with the visitor's permissions."""
         return self.visitor.client
 
     async def may(self, grant: Grant) -> bool:

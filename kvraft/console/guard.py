@@ -51,7 +51,7 @@ class Guard:
         if problem := self._problem(request):
             app = PlainTextResponse(f"{problem}\n", 403)
         elif request.headers.get("sec-fetch-site") == "cross-site":
-            # Somebody has followed a link from elsewhere, and the browser does not show it their cookie yet.
+            # After a cross-site link, the browser withholds the cookie until the page reloads.
             app = HTMLResponse('<!doctype html><meta http-equiv="refresh" content="0">')
         try:
             with Upload(self._budget, receive) as scope[UPLOAD]:

@@ -25,7 +25,7 @@ STATUS_TIMEOUT_S = 1.0
 
 
 class Visitor:
-    """Somebody, or everybody who is not logged in."""
+    """A logged-in user, or all anonymous ones."""
 
     def __init__(self, connect: Callable[[str], Client], endpoints: str, *, is_logged_in: bool) -> None:
         """`connect` returns a client with the visitor's credentials. Raises ValueError, TlsError."""

@@ -15,7 +15,7 @@ _INDENT = 3
 
 
 class Screen:
-    """Says what it is told, and counts the promises."""
+    """Prints the demo's output, and counts the checked guarantees."""
 
     def __init__(self) -> None:
         self._console = Console()

@@ -1,4 +1,4 @@
-"""What a device was given, compared with what the senders were told is accepted for it."""
+"""Compares what a device received with the sends that were accepted for it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A call of an etcd client, and how it asks the cluster: with its rights, and within its time."""
+"""An etcd client's call, which queries the cluster with the client's permissions and deadline."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _Stream = grpc.aio.UnaryStreamCall[Message, ResponseT] | grpc.aio.StreamStreamCa
 
 @dataclass(frozen=True, slots=True)
 class EtcdCall:
-    """A call under way."""
+    """A call in flight."""
 
     backend: Backend
     caller: Caller

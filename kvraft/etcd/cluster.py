@@ -17,8 +17,8 @@ _ALARMS = {
 
 
 async def member_list(call: EtcdCall, _: rpc_pb2.MemberListRequest) -> rpc_pb2.MemberListResponse:
-    """Answers MemberList. Each member is said to be where etcd's protocol is served, since clients go to the
-    addresses that they are told. Raises KvraftError."""
+    """Serves MemberList. Every member gets the address of the etcd endpoint, since clients connect to the
+    addresses that they receive. Raises KvraftError."""
     answer = await _status(call)
     members = [
         rpc_pb2.Member(
@@ -52,8 +52,7 @@ async def status(call: EtcdCall, _: rpc_pb2.StatusRequest) -> rpc_pb2.StatusResp
 
 
 async def alarm(call: EtcdCall, request: rpc_pb2.AlarmRequest) -> rpc_pb2.AlarmResponse:
-    """Answers Alarm. Those of kvraft begin and end by themselves: nobody can set or clear them. Raises
-    KvraftError."""
+    """Serves Alarm. kvraft's alarms are automatic and cannot be set or cleared. Raises KvraftError."""
     answer = await _status(call)
     alarms = [
         rpc_pb2.AlarmMember(memberID=each.member_id, alarm=_ALARMS[each.kind])

@@ -1,7 +1,7 @@
-"""The comparisons of transactions, and what of the state they rely on.
+"""Transaction comparisons, and the state that they depend on.
 
-kvraft's transactions cannot say everything that etcd's can. What they cannot is looked at before (`ReadSet`),
-and the transaction is done only if that is still so; else it is begun anew.
+kvraft's transactions cannot express all of etcd's. The rest is evaluated beforehand (`ReadSet`), and the
+transaction commits only if those reads still hold; otherwise it is retried.
 """
 
 from __future__ import annotations

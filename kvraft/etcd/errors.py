@@ -83,7 +83,7 @@ _OF_REASONS = {
 
 
 def etcd_error_of(error: KvraftError) -> EtcdError:
-    """Returns a failure of the cluster as etcd would tell it; in the words of kvraft where it has none."""
+    """Converts an error to etcd's equivalent, or keeps kvraft's text if there is none."""
     reason = Reason.__members__.get(error.reason)
     if isinstance(error, OutcomeUnknown):
         return EtcdError.of(Refusal.CONNECTION_LOST)

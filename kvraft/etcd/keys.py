@@ -12,7 +12,7 @@ from kvraft.etcd.values import header, key_range, key_value, to_unsigned
 from kvraft.v1 import kv_pb2
 
 _TOLD_KEYS_MAX = 1_000
-"""Of what is deleted at once, where it is to be told what was there."""
+"""The most keys that one transaction deletes when their previous values are requested."""
 
 
 async def put(call: EtcdCall, request: rpc_pb2.PutRequest) -> rpc_pb2.PutResponse:
@@ -50,8 +50,7 @@ async def delete_range(call: EtcdCall, request: rpc_pb2.DeleteRangeRequest) -> r
 
 
 async def compact(call: EtcdCall, request: rpc_pb2.CompactionRequest) -> rpc_pb2.CompactionResponse:
-    """Answers Compact, and does nothing: each node forgets by itself what is past. Raises KvraftError,
-    EtcdError."""
+    """Serves Compact as a no-op: each node compacts automatically. Raises KvraftError, EtcdError."""
     answer = await call.ask(kv_pb2.GetRequest(key=b"\0"), kv_pb2.GetResponse)
     if request.revision > answer.header.revision:
         raise EtcdError.of(Refusal.FUTURE_REVISION)

@@ -137,8 +137,8 @@ def _delete_range(request: rpc_pb2.DeleteRangeRequest, keys: kv_pb2.KeyRange) ->
 
 
 def _whole(keys: kv_pb2.KeyRange, reading: kv_pb2.TxnOperation) -> kv_pb2.TxnOperation:
-    """Returns a read that fails the transaction if there are more keys than it would tell: a comparison of so
-    many does, though this one always holds."""
+    """Returns a read that fails the transaction rather than truncate its result. The comparison always holds,
+    but fails on a range with that many keys."""
     always = kv_pb2.Compare(range=keys, relation=kv_pb2.Compare.RELATION_GREATER, version=0)
     return kv_pb2.TxnOperation(txn=kv_pb2.TxnRequest(compares=[always], success=[reading]))
 

@@ -23,7 +23,7 @@ from kvraft.proxy.changes import Changes
 from kvraft.v1 import kv_pb2
 
 _TTL_S = 60
-"""Of the lease of somebody who has none. Nobody renews it."""
+"""The TTL of the lease for a caller without one. It is never renewed."""
 
 
 async def lock(call: EtcdCall, request: lock_pb2.LockRequest) -> lock_pb2.LockResponse:

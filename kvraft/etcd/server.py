@@ -1,4 +1,4 @@
-"""The gRPC server: which function answers which RPC, for whom, and how a failure is told."""
+"""The gRPC server: dispatch, authentication and error conversion."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ _WAITING_MAX = 16
 """Responses of a stream that its client has not taken yet."""
 _NO_LIMIT = -1
 _STOP_GRACE_S = 2.0
-"""How long calls that are under way may take once the process is to end. Watches do not end by themselves."""
+"""The shutdown timeout for calls in flight. Watches never finish on their own."""
 _log = structlog.get_logger(__name__)
 
 _Context = grpc.aio.ServicerContext[Any, Any]
@@ -73,7 +73,7 @@ class EtcdServer:
     """Serves etcd's protocol in front of a cluster."""
 
     def __init__(self, backend: Backend, advertised: Sequence[str], *, connections_max: int = 1_000) -> None:
-        """`advertised`: where clients are told to go."""
+        """`advertised`: the addresses that clients should connect to."""
         self._backend = backend
         self._advertised = advertised
         self._server = grpc.aio.server(
@@ -139,7 +139,7 @@ class EtcdServer:
         return method_handler(method, answer)
 
     async def _call(self, context: _Context) -> EtcdCall:
-        """Returns a call with the rights of whoever makes it. Raises Unauthenticated."""
+        """Returns a call with its caller's permissions. Raises Unauthenticated."""
         metadata = dict(context.invocation_metadata() or ())
         token = metadata.get("token") or token_in(str(metadata.get("authorization", "")))
         left_s = context.time_remaining()
@@ -170,7 +170,7 @@ async def _send_all(serve: Callable[..., Awaitable[None]], context: _Context) ->
 
 
 def _refusal_of(error: Exception, operation: str) -> EtcdError:
-    """Returns what a caller is told. What nobody expected is logged."""
+    """Returns the error for the caller, and logs unexpected exceptions."""
     while isinstance(error, ExceptionGroup):
         error = error.exceptions[0]
     if isinstance(error, EtcdError):

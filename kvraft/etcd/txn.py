@@ -68,7 +68,7 @@ async def _branch(call: EtcdCall, done: Iterable[rpc_pb2.RequestOp], seen: ReadS
 async def _translated(
     call: EtcdCall, request: rpc_pb2.TxnRequest, seen: ReadSet, parts: _Translate = _parts
 ) -> tuple[kv_pb2.TxnRequest, _Answer]:
-    """Returns what to ask, and what makes the answer of what is told. Raises KvraftError, EtcdError."""
+    """Returns the request, and a function that converts its response. Raises KvraftError, EtcdError."""
     compares = [await compare(each, seen) for each in request.compare]
     success = await parts(call, request.success, seen)
     failure = await parts(call, request.failure, seen)

@@ -1,7 +1,6 @@
 """Watch: any number of watches on one stream of a client.
 
-Each follows the cluster by itself, from node to node, and goes on where it was when one fails. So a client's
-stream ends only with this process.
+Each watch fails over independently and resumes where it was, so the stream ends only with this process.
 """
 
 from __future__ import annotations
@@ -95,7 +94,7 @@ class _Stream:
             await self.send(rpc_pb2.WatchResponse(header=watch.header, watch_id=watch_id, canceled=True))
 
     def ask_progress(self) -> None:
-        """Has the client told up to which revision it was sent everything, by one answer for all watches."""
+        """Requests one progress notification for all watches: the revision up to which all was sent."""
         self._asked = set(self._watches)
         self._reached = 0
         for watch in self._watches.values():
@@ -147,8 +146,7 @@ class _Watch:
         return header(self.changes.header)
 
     async def run(self) -> None:
-        """Tells the client what happens. Raises EtcdError if there is no leader, and the client wants to know
-        that."""
+        """Sends events to the client. Raises EtcdError if the client requires a leader and there is none."""
         try:
             while True:
                 try:
@@ -178,7 +176,7 @@ class _Watch:
             await self._send(rpc_pb2.WatchResponse(header=self.header, events=part, fragment=is_fragment))
 
     async def _end(self, error: KvraftError) -> None:
-        """Tells the client why."""
+        """Sends the client the reason for the cancellation."""
         reason = etcd_error_of(error).text
         oldest_revision = error.oldest_revision if isinstance(error, Compacted) else 0
         if not self.has_begun.is_set():

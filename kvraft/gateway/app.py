@@ -78,7 +78,7 @@ class Gateway:
                 await self._streams.end_all()
 
     def let_go(self) -> None:
-        """Ends the streams that are open, whose callers come again."""
+        """Ends the open streams; their clients reconnect."""
         self._streams.end_present()
 
     async def close_sockets(self) -> None:
@@ -122,7 +122,7 @@ class Gateway:
             self._meters.note(rpc.method.name, code, time.perf_counter() - began_s)
 
     async def _pass(self, scope: Scope, receive: Receive, told: metrics.Told, *, is_call: bool) -> None:
-        """Has others answer a request, and counts it by what its caller was told."""
+        """Delegates a request, and counts it by its response status."""
         try:
             if not is_call:
                 await self._rest(scope, receive, told)

@@ -45,7 +45,7 @@ class Meters:
 
 
 class Told:
-    """Sends what a caller is told, and remembers how it went."""
+    """Sends a response, and records its status and latency."""
 
     __slots__ = ("_began_s", "_send", "after_s", "code")
 
@@ -63,7 +63,7 @@ class Told:
         if kind != "http.response.body":
             if kind == "http.response.start":
                 self.after_s = time.perf_counter() - self._began_s
-                if not event.get("trailers"):  # else they tell it, if the caller waits for them
+                if not event.get("trailers"):  # otherwise the status follows in the trailers
                     self.code = str(event["status"])
             for name, value in event["headers"]:
                 if name == b"grpc-status":

@@ -1,5 +1,4 @@
-"""Answers that go on until somebody ends them. A gateway that stops ends them all, and those who listened
-come back by themselves, to another one."""
+"""Long-lived response streams. A gateway that stops ends them all, and their clients fail over."""
 
 from __future__ import annotations
 
@@ -74,7 +73,7 @@ class OpenStreams:
             await asyncio.sleep(_POLL_S)
 
     async def end_all(self) -> None:
-        """Ends them, and those that are opened from now on, and waits until their callers were told."""
+        """Ends the open streams and any opened later, and waits until they have finished."""
         self.is_stopping = True
         self.end_present()
         while self._ends:

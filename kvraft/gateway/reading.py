@@ -1,8 +1,8 @@
-"""JSON that callers write, as messages of the contract.
+"""Parses JSON requests into API messages.
 
-protobuf's own parser takes an empty text or list for an object without fields, and passes over what is no
-base64. What is left is empty, and that may mean everything. So here an object has to stand wherever the
-contract has a message, each of its names has to be another field, and bytes are base64.
+protobuf's parser accepts an empty string or list as an empty object, and skips invalid base64. The resulting
+empty value may select everything. So here a message must be an object, its names must be distinct fields, and
+bytes must be base64.
 
 That parser is also slow. `_copy` handles the usual spelling of valid requests, and leaves everything else,
 including every error, to the parser.
@@ -87,8 +87,7 @@ def _check_and_parse(message: MessageT, found: object) -> MessageT:
 
 
 def read_revision(header: str, text: str) -> int:
-    """Returns the number in a header, which is one that a caller was told: of a revision, or of a message.
-    Raises InvalidArgument."""
+    """Parses a header that holds a revision or sequence number. Raises InvalidArgument."""
     if text.isdecimal() and len(text) <= len(str(NUMBER_MAX)) and int(text) <= NUMBER_MAX:
         return int(text)
     raise invalid(f"{header} must be a revision or sequence number, not {text[:50]!r}")

@@ -147,12 +147,12 @@ class _Relay:
         self._receive = receive
         self._send = send
         self._refusal: RequestError | None = None
-        """What the caller is told if it is not the node that ends the call."""
+        """The error to return if the gateway, not the node, ends the call."""
         self.is_lost = False
         """Whether the node did not serve to the end: it died, stops, or knows no leader."""
 
     def end(self, error: Exception) -> None:
-        """Ends the call: its caller is told this."""
+        """Ends the call with this error."""
         self._refusal = as_node(error, in_flight=self._writes and self._unanswered > 0)
         self._call.cancel()
 
@@ -200,7 +200,7 @@ class _Relay:
             while (await self._receive())["type"] != "http.disconnect":
                 pass
         except (grpc.aio.AioRpcError, grpc.aio.InternalError, asyncio.InvalidStateError):
-            return  # the call has ended, and the other direction tells how
+            return  # the call has ended; the other direction reports its status
         except (ClientDisconnect, OSError):
             pass
         except Exception as error:  # noqa: BLE001 - `as_node` hides and logs unexpected errors
@@ -230,7 +230,7 @@ class _Relay:
 
 
 def _told(status: grpc.aio.AioRpcError) -> Headers:
-    """Returns what the caller is told. A node that is lost ends the call, and not the caller's connection."""
+    """Returns the trailers for the caller. Losing a node ends the call, not the caller's connection."""
     metadata = tuple(status.trailing_metadata())
     if not any(name == _DETAILS for name, _ in metadata):
         if status.code() in _LOST:

@@ -214,7 +214,7 @@ async def _once(call: GatewayCall, route: Route, asked: Message, request: Reques
 
 
 async def _lines(caller: Caller, route: Route, asked: Message) -> Response:
-    """Answers with a line for each part. What fails after the first is told in the last line."""
+    """Streams one line per response. An error after the first response becomes the last line."""
     parts = caller.stream(route.method, asked)
     first = await anext(parts, None)
 
@@ -274,7 +274,7 @@ def _refuse_others(name: str, asked: Message) -> None:
 
 
 def let_in(origins: Sequence[str], app: ASGIApp) -> ASGIApp:
-    """Returns what tells browsers whose pages may call `app`."""
+    """Wraps `app` in CORS middleware that allows `origins`."""
     from starlette.middleware.cors import CORSMiddleware
 
     return CORSMiddleware(

@@ -33,7 +33,7 @@ class Route:
     body: str
     """The field that the body is; "*": the whole request; empty: there is none."""
     response_body: str
-    """The field of the answer that is told, or all of it."""
+    """The response field to return, or the whole response."""
 
     @property
     def variables(self) -> tuple[str, ...]:

@@ -1,7 +1,7 @@
-"""Answers that go on until the caller leaves: server-sent events, which browsers read with `EventSource`.
+"""Server-sent events, which browsers read with `EventSource`.
 
-Each event has the number by which a caller goes on after an interruption: browsers send it by themselves as
-`Last-Event-ID`. Nothing is kept here for it. Who follows keys is told it also where there is no event.
+An event's ID is the position to resume from, which browsers send as `Last-Event-ID`, so the gateway is
+stateless. A key watch also receives its position when there is no event.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ WAIT_S = (30.0, 55.0)
 """Range of a long poll's duration. It is random so that streams that opened together do not poll together."""
 _COMMENT = b":\n\n"
 _RETRY_MS = (1_000, 3_000)
-"""When browsers come again after an interruption: each at another time, as there may be thousands."""
+"""The range of reconnect delays, randomized because thousands of browsers may reconnect at once."""
 _RNG = random.Random()
 _HEADERS = [
     (b"content-type", EVENTS.encode()),

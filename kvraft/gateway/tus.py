@@ -3,8 +3,8 @@
     POST /v1/users/{user_id}/media                                   creates an upload
     HEAD, PATCH, DELETE /v1/users/{user_id}/media/{media_id}/content   query, continue and cancel it
 
-The header `Tus-Resumable` tells them from plain uploads and downloads. They share those paths and the method
-UploadMedia, so a reverse proxy or a policy that allows uploads needs no further rule.
+The header `Tus-Resumable` distinguishes them from plain uploads and downloads. They share those paths and the
+method UploadMedia, so a reverse proxy or a policy that allows uploads needs no further rule.
 """
 
 from __future__ import annotations

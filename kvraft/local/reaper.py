@@ -13,9 +13,9 @@ import time
 from pathlib import Path
 
 FAREWELL = b"."
-"""Told by an owner that ends in good order: its nodes are gone."""
+"""Sent by an owner that exits cleanly: its nodes are gone."""
 _PATIENCE_S = 5.0
-"""How long nodes that have just been started are waited for, as they make their directory anew."""
+"""How long to wait for nodes that have just started, since they recreate their directory."""
 _POLL_S = 0.1
 
 
@@ -45,7 +45,7 @@ def _kill_holder(lock: Path) -> None:
             except BlockingIOError:
                 os.kill(int(file.read()), signal.SIGKILL)
     except (OSError, ValueError):
-        return  # it has just gone, or has just begun and ends by itself
+        return  # it has just exited, or has just started and will exit on its own
 
 
 if __name__ == "__main__":

@@ -118,7 +118,7 @@ def _fill(stored: command_pb2.StoredAnswer, answer: Answer) -> None:
         case RevokeLeaseResult(deleted=count):
             stored.revoke_lease.deleted = count
         case DoneResult() | RenewLeasesResult():
-            stored.done.SetInParent()  # renewals have no number, and may come again by themselves
+            stored.done.SetInParent()  # renewals have no request ID, and are safe to repeat
         case Failed(reason=reason, subject=subject):
             assert reason.number, f"no command is refused for {reason.name}"
             stored.failed.reason = reason.number

@@ -1,4 +1,4 @@
-"""Who asks for a command, where rights count, and what of others' they may use."""
+"""The caller of a command when auth is enabled, and whose resources it may use."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ class Caller(NamedTuple):
     """A principal. Leases and registered clients are of who has asked for them."""
 
     name: str = ""
-    """Empty: nobody in particular, since rights did not count, or it is a node."""
+    """Empty if auth was disabled, or the caller is a node."""
     is_operator: bool = False
     """Whether they administer the cluster, and may use what is others'."""
     rights_revision: int = 0
-    """That by which they were let in; 0: it does not matter whether what they may do was changed since."""
+    """The permissions revision at authentication; 0: later permission changes do not matter."""
 
     def may_use(self, owner: str) -> bool:
         """Returns whether they may use what is `owner`'s; empty: what is nobody's in particular."""

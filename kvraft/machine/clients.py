@@ -1,10 +1,8 @@
-"""Registered clients and their answers: what makes a write safe to repeat (dissertation 6.3).
+"""Registered clients and their stored responses, which make writes safe to retry (dissertation 6.3).
 
-A client's numbered command is applied once. Its answer is kept as a row, in the same state, so it
-is wherever the effect of the command is: on every node, in every snapshot. The row begins with a
-fingerprint of the command, so that the answer is never taken for that of another one that is sent under
-the same number: such a one is refused. What this module remembers of clients stands in those rows too; a node
-that has just started reads them anew.
+A command with a request ID is applied once. Its response is a row of the same state, so it is on every node
+and in every snapshot that has the command's effect. The row begins with the command's fingerprint, so a
+different command with the same ID is rejected. The in-memory client state is reloaded from rows at startup.
 """
 
 from __future__ import annotations
@@ -194,9 +192,8 @@ def caller_of(command: command_pb2.Command) -> Caller:
 
 
 def fingerprint_of(data: bytes, client_id: int) -> bytes:
-    """Returns 8 bytes that tell a client's command, encoded as `data`, from others: of all but its number,
-    which is encoded last. (`first_unacknowledged`, a part of the number, differs from one attempt to the
-    next.)"""
+    """Returns an 8-byte hash of the encoded command without its request ID, which is encoded last and whose
+    `first_unacknowledged` differs between attempts."""
     number_at = data.rfind(_CLIENT_ID_TAG + client_id.to_bytes(8, "little"))
     return xxhash.xxh3_64_digest(data[:number_at])
 

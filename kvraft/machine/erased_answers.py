@@ -1,8 +1,8 @@
-"""Answers that are kept for those who ask again may tell of users who were erased since.
+"""Responses stored for deduplication may mention users who have since been erased.
 
-Before the nodes make their files anew (`kvraft.node.erasures`), the leader has all answers about users taken
-out that were given before the erasure, some at a time. Whoever asks again is told that the write was done,
-and no more: it is not done twice.
+Before the nodes rewrite their files (`kvraft.node.erasures`), the leader removes, in batches, all responses
+about users from before the erasure. A retry then learns only that the write was applied, and is not
+reapplied.
 """
 
 from __future__ import annotations

@@ -53,7 +53,7 @@ REMOVAL_REVOKES = 3
 MESSAGE_LIFETIME = 3
 """Deletion, expiry and retention reach every copy of a message, and later edits skip those who left."""
 QUOTAS = 3
-"""Queues and history have `Quotas`, and a device that misses an entry is told to synchronize."""
+"""Queues and history have `Quotas`, and a device that misses an entry receives a `synchronize` event."""
 CONVERSATION_CONTROLS = 3
 """Moderation, suspension, admins-only groups, muting, clearing and disappearing messages."""
 PUSH_OWNERSHIP = 3

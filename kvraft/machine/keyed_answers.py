@@ -31,8 +31,7 @@ _KEY_TAG = b"\xda\x01"
 
 
 def fingerprint_of(data: bytes, key: bytes) -> bytes:
-    """Returns 8 bytes that tell a command, encoded as `data`, from others: of all but its key and who asks,
-    which are encoded last."""
+    """Returns an 8-byte hash of the encoded command without its key and caller, which are encoded last."""
     return xxhash.xxh3_64_digest(data[: data.rfind(_KEY_TAG + bytes((len(key) & 0x7F,)) + key)])
 
 

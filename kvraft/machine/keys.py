@@ -46,7 +46,7 @@ _TWO = struct.Struct(">QQ")
 
 
 def sweep_key(name: str) -> bytes:
-    """Returns the row that tells where a walk over many rows goes on."""
+    """Returns the key of the row that stores where a sweep resumes."""
     return _SWEEP + name.encode()
 
 

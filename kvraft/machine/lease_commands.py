@@ -41,7 +41,7 @@ def grant(space: KvSpace, command: command_pb2.GrantLeaseCommand, clock_ms: int)
         return Failed(Reason.LEASE_EXISTS, lease_id)
     if not lease_id:
         lease_id = space.revision
-        while leases.find(state, lease_id) is not None:  # somebody chose this very number
+        while leases.find(state, lease_id) is not None:  # a client chose this ID explicitly
             lease_id += 1
     ttl_ms = command.ttl_ms
     leases.add(state, Lease(lease_id, ttl_ms, clock_ms + ttl_ms, space.revision, space.caller.name))

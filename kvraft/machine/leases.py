@@ -1,9 +1,8 @@
-"""Leases as rows: what ends by itself, with every key attached to it.
+"""Leases as rows. A lease expires automatically, with every key attached to it.
 
-A lease is in two places, under its id and under the time of its end; each of its keys has a row that says
-so. A lease with more keys than may be deleted at once ends in steps: from the first of them on it does
-not exist any more for anybody, its time of end is 0, which keeps it at the head of those that are to
-end, and its rows go with the last of its keys.
+A lease is stored under its ID and under its expiry time, and each attached key has a row. A lease with too
+many keys to delete at once is removed in steps. From the first step on it is invisible, and its expiry time
+is 0, which keeps it first in the expiry order. Its rows are deleted with its last key.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""A state as the beginning of another cluster, where what callers were told of the old one may be lost.
+"""Prepares a state to start a new cluster, in which changes that clients saw in the old one may be lost.
 
-Whoever remembers a revision of the old cluster may have seen a change that is not in here. So all that
-callers go on from is made to look old, and they begin anew where they would otherwise go on from something
-that never was:
+A client that remembers an old revision may have seen a change that this state lacks. So every position that
+clients resume from is made stale, and they resynchronize instead of resuming from lost history:
 
 - The revision jumps above every number of the old cluster, and with it session epochs, lease IDs and client
   IDs. Earlier watches end with COMPACTED; reads that ask for a minimum revision do not wait.
@@ -13,7 +12,7 @@ that never was:
 - One-time prekeys go: what is in here may have been taken since. Devices upload others.
 - Every device directory has a new version.
 - JWTs issued so far are refused: any of them may have been revoked since.
-- Leases end, with their keys and sessions: whoever held one may have lost it to somebody else.
+- Leases end, with their keys and sessions: whoever held one may have lost it to another client.
 - The media store is read-only until it is adopted: the old cluster may still be using it.
 - Every subscription of the change feed reports a gap.
 - Registered clients are forgotten with their answers: a number may have been answered that is not in here.

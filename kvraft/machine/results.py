@@ -19,7 +19,7 @@ class PutResult:
 
 
 PLAIN_PUT = PutResult(None)
-"""Of a put that has nothing to tell."""
+"""The result of a put that returns no previous value."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,8 +23,8 @@ class KvSpace:
         self.work = 1
         """What the command has cost so far (`kvraft.machine.work`)."""
         self.changes: list[Change] = []
-        """What watches are told, in the order in which it was done: by row key, whichever space it is of.
-        Rows of the key-value space are what `records.KvRecord` decodes."""
+        """The changes for watches, in order and by row key, from all spaces. Rows of the key-value space are
+        what `records.KvRecord` decodes."""
 
     def spend(self, work: int) -> None:
         """Counts work of the command. Raises TooMuchWorkError; the command then must be undone."""

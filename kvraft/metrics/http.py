@@ -24,7 +24,7 @@ REQUEST_BYTES_MAX = 16 << 10
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What somebody asks for."""
+    """An HTTP request."""
 
     method: str
     """GET or PUT; HEAD is answered as GET is."""

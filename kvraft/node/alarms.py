@@ -1,7 +1,7 @@
-"""What is wrong with a node or its cluster now, since when, and what to do about it.
+"""The active alarms of a node or its cluster, with their start times and remedies.
 
-An alarm ends by itself when its cause does: nobody acknowledges it. The leader alone sees how full the others
-are, who is silent, and whose state or clock differs; so who asks all nodes knows all.
+An alarm clears automatically with its cause; there is no acknowledgement. Only the leader sees the other
+members' disk usage, silence, divergence and clock skew, so a complete view requires querying all nodes.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from kvraft.raft.types import Fullness, NodeId
 from kvraft.v1 import cluster_pb2
 
 _PATIENCE_MS = {cluster_pb2.ALARM_KIND_MEMBER_DOWN: 5_000, cluster_pb2.ALARM_KIND_NO_LEADER: 5_000}
-"""What has to last: a node that is started anew and an election need no operator."""
+"""How long a condition must last: a restart or an election needs no operator."""
 
 ADVISORY = frozenset(
     {

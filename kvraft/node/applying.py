@@ -1,8 +1,7 @@
-"""Committed entries on their way into the state, as much of them in a turn as lets heartbeats not wait.
+"""Applies committed entries, limiting the work per turn so that heartbeats are not delayed.
 
-Whatever an entry has changed when a turn ends amid it is told to those who wait for it, and may be read. Only
-a command that is more than a turn's work by itself is not to be seen in pieces: until it is over, the state
-that is read is the one before it.
+When a turn ends within an entry, its changes so far are published and readable. Only a single command that
+exceeds a turn's work must not be seen partially: until it finishes, reads see the state before it.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from kvraft.storage.interfaces import ReadableState, StateView
 
 
 class Audience(Core, Protocol):
-    """A replica, as those see it who have to be told what was applied."""
+    """The parts of a replica that are notified of applied entries."""
 
     state: ReadableState
     proposals: Proposals

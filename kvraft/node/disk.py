@@ -61,7 +61,7 @@ class ThreadedDisk:
         self._node: Node | None = None
 
     def start(self, node: Node) -> None:
-        """`node` is told what is finished."""
+        """`node` is notified of completed jobs."""
         self._node = node
 
     def write_log(self, write: LogWrite) -> None:
@@ -79,7 +79,7 @@ class ThreadedDisk:
         try:
             self.flush_seconds.time(state.flush)
         except ExhaustedError as error:
-            if not state.lacks_room:  # else it was told before
+            if not state.lacks_room:  # otherwise it is already logged
                 _log.warning("not enough disk space for a flush; retrying", error=str(error))
 
     def compact_log(self, base_index: Index) -> None:

@@ -1,10 +1,9 @@
-"""Comparing states: nodes that have applied the same entries must hold the same rows, always.
+"""Divergence check: nodes that have applied the same entries must hold the same rows.
 
-The leader asks every member for the digest of its state at one index; the digests are comparable because
-the index is. What a majority of the voters holds is right, and whoever holds something else there is told,
-which may be the leader itself: it is fenced (`Replica`), and has to be reseeded. Where no majority agrees,
-as with two of two, nobody can say who is right: then the alarm is all there is. The check is always on: what
-is off is not there on the day it is needed.
+The leader asks every member for its state digest at one index. The digest of a majority of the voters is
+taken as correct. A member with another one, possibly the leader, is notified and fenced (`Replica`), and must
+be reseeded. Without a majority, as when two of two disagree, only the alarm is raised. The check is always
+on, so that it cannot be off when it is needed.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ class DigestAnswer:
 
 @dataclass(frozen=True, slots=True)
 class DivergenceFound:
-    """The leader tells a member: a majority of the voters has this digest at this index, and you have not."""
+    """From the leader: a majority of the voters has this digest at this index, and the recipient differs."""
 
     index: Index
     digest: int
@@ -78,8 +77,7 @@ class DigestComparison:
     def compare(
         self, node: NodeId, answer: DigestAnswer, leader: NodeId, configuration: Configuration
     ) -> dict[NodeId, DivergenceFound]:
-        """Returns who is to be told, after one more answer, that a majority differs. Answers of earlier
-        rounds tell nothing."""
+        """Records a digest. Returns the members to notify of divergence. Ignores earlier rounds."""
         if answer.index != self._asked or node not in configuration.members:
             return {}
         for gone in (self.wrong.keys() | self.undecided.keys()) - set(configuration.members):
@@ -110,7 +108,7 @@ class DigestComparison:
         return min(voter for voter in configuration.voters if self._answers.get(voter) == digest)
 
     def _majority(self, configuration: Configuration) -> int | None:
-        """Returns the digest that a majority of the voters has told."""
+        """Returns the digest that a majority of the voters has reported."""
         votes = self._votes(configuration)
         digest, count = votes.most_common(1)[0] if votes else (0, 0)
         return digest if count >= configuration.quorum else None

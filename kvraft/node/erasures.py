@@ -170,8 +170,8 @@ class Erasures:
 
 
 def cleanable_revision(state: StateReader, revision: int) -> int:
-    """Returns the revision up to which a copy of the state, which is at `revision`, holds nothing of what was
-    erased: answers from before a later erasure may tell of what it erased."""
+    """Returns the revision up to which a copy of the state at `revision` is free of erased data. Stored
+    responses from before a later erasure may still contain what it erased."""
     erased_before = erased_answers.erased_before(state)
     has_later = next(audit.erasures_after(state, erased_before), None) is not None
     return erased_before if has_later or rewrites.latest(state)[0] > erased_before else revision

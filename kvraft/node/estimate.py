@@ -1,7 +1,7 @@
-"""How much work a command will be, as far as it can be told before it is applied.
+"""Estimates the work of a command before it is applied.
 
-Only a guess, by this node's state as it is now: it decides when a command is given to the log and never what
-is done with it. It is rather too high than too low, and never more than what a command may cost.
+The estimate uses this node's current state, and affects only when a command is proposed, never its result. It
+errs on the high side, and is capped at the work limit of a command.
 """
 
 from __future__ import annotations

@@ -1,16 +1,13 @@
-"""Who ends what has outlived its time: the leader, by an entry of the log like any other.
+"""Expiry: the leader proposes it as an ordinary log entry.
 
-Twice a second the leader looks which leases are past their time and whether a message is due or expires, and
-once a minute which clients have been idle for too long, and proposes their end. After an erasure it also has
-answers taken out that tell of users. What it finds are only candidates: whether they really end is decided
-where the entry is applied, by the clock that is replicated with it. The entry names the term of its leader
-and does nothing in any other, because a leader that was deposed, and comes to itself much later, may know
-nothing of the latest renewals. For the same reason a new leader proposes nothing before it has applied the
-first entry of its own term, and with it everything that was committed before.
+The leader checks for expired leases and due or expired messages twice a second, and for idle clients once a
+minute. After an erasure it also proposes removing the stored responses about users. It only finds candidates:
+replicated time decides when the entry is applied. The entry names its leader's term and has no effect in any
+other, because a deposed leader that resumes much later may have missed renewals. For the same reason a new
+leader proposes nothing until it has applied the first entry of its term, and thus all earlier commits.
 
-Time is what the leaders stamp their batches with (`leader_clock`), and the machine's clock never goes back.
-So an election makes no lease longer or shorter by itself; what may make one shorter is that most
-clocks are ahead of the ones before.
+Time comes from the leaders' batch timestamps (`leader_clock`), and never goes back in the state machine. So
+an election alone does not change a lease's lifetime; a majority of clocks that is ahead may shorten it.
 
 The sessions of a sharded cluster keep working while cell 0 is down, but their leases cannot be renewed. After
 an outage, cell 0 therefore gives the holders of leases without keys `GRACE_MS` to renew them. Every
@@ -73,11 +70,11 @@ class Expiry:
         answers_before: int = 0,
         level: int = 0,
     ) -> None:
-        """Proposes the end of what is past its time, if this node leads and its last proposal was answered.
-        `stamp_ms` is what a leader would stamp a batch with now; if that `leaps`, an entry that may end
-        nothing tells the others, who say how long leases live. `answers_before`: the revision before which
-        answers about users are to go; 0: they may stay. `level`: the feature level of the next entry.
-        `corrects`: the next batch corrects calendar time, which tokens, moves and the archive need now."""
+        """Proposes expirations if this node leads and its last proposal has completed. `stamp_ms`: the
+        timestamp that a batch would get now; if it `leaps`, even an entry that expires nothing is proposed,
+        because followers report lease TTLs. `answers_before`: the revision before which stored responses
+        about users are removed; 0: none. `level`: the feature level of the next entry. `corrects`: the next
+        batch corrects calendar time, which tokens, moves and the archive need now."""
         self.due_ms = now_ms + LOOK_INTERVAL_MS
         if self._led_ms is None or now_ms - self._led_ms > STALL_MS:
             self._grace_until_ms = now_ms + GRACE_MS

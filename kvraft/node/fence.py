@@ -1,7 +1,7 @@
-"""The fence around a state that is wrong: its node neither leads nor answers until it has another one.
+"""Fences a diverged node: it neither leads nor serves until its state is replaced.
 
-The leader compares the digests of all members at one index (`divergence`) and tells who stands against a
-majority. Who is told keeps that in its log, so it holds after a restart too, until its node is reseeded.
+The leader compares all members' digests at one index (`divergence`) and notifies those that differ from the
+majority. They record it in their log, so the fence survives restarts until they are reseeded.
 """
 
 from __future__ import annotations

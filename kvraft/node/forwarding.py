@@ -30,7 +30,7 @@ class ForwardedGroup:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ForwardedRead:
-    """Tell me a read index that covers everything acknowledged until now."""
+    """Requests a read index that covers everything acknowledged so far."""
 
     read_id: int
 

@@ -1,12 +1,12 @@
-"""Whether writes are taken, by how much room the voters have.
+"""Admission of writes by the voters' free space.
 
-Everything that is committed goes to every member, so one leader judges for all of them: each follower tells
-it with the heartbeats how full it is. Nothing that grows the state is taken as long as one voter is full, so
-that the reserve of none is eaten up; deletes, acknowledgements and reads go on, and make room.
+Every member stores every commit, so the leader decides for all, from the fullness that followers report with
+heartbeats. While any voter is full, writes that grow the state are rejected, to protect its reserve. Deletes,
+acknowledgements and reads continue, and free space.
 
-A voter on whose disk something else takes the reserve as well is spared by nothing. It counts as one that is
-down: growth is taken if a majority has room without it, and if it leads, it hands over to one that has some.
-Where no majority has room for its log nothing can be committed, and whoever waits is told so.
+Rejecting writes cannot help a voter whose reserve is consumed by something else. It counts as down: growth is
+accepted if a majority has space without it, and if it leads, it transfers leadership to a voter with space.
+If no majority has space for its log, nothing can commit, and waiting callers receive an error.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class Growth:
         self._others[peer] = fullness
 
     def forget_others(self) -> None:
-        """Forgets what an earlier term's followers have told: this node does not lead."""
+        """Discards the followers' reports from an earlier term: this node does not lead."""
         self._others.clear()
 
     def voters(self) -> Mapping[NodeId, Fullness]:

@@ -13,9 +13,8 @@ from kvraft.raft.configuration import Configuration, Member, NodeId
 class AddressBook:
     """Where each member is reached: as the cluster knows it, unless this node's file was changed since.
 
-    A file lists the first members, with the addresses that the cluster began with. Where it says something
-    else today, somebody has moved that node, perhaps all of them at once, so that the cluster could not be
-    told."""
+    The file lists the initial members and their addresses. If an address has changed since, an operator has
+    moved that node, perhaps with all others at once, so that the cluster could not record it."""
 
     def __init__(self, founders: Configuration, file: Mapping[int, MemberAddresses]) -> None:
         self.moved = {
@@ -47,5 +46,5 @@ def first_members(addresses: Mapping[int, MemberAddresses]) -> Configuration:
 
 
 def new_incarnation() -> int:
-    """Returns what tells the data of a node from all that it had before: not 0."""
+    """Returns a nonzero ID that distinguishes a node's data from its earlier data."""
     return secrets.randbelow(NUMBER_MAX) + 1

@@ -1,18 +1,15 @@
-"""The clock that a leader stamps its batches with: what replicated time is made of.
+"""The clock that timestamps a leader's batches: the source of replicated time.
 
-It is set once, when the node begins to lead in a term, and runs on by the monotonic clock. So whatever
-somebody does to the machine's clock (a wrong date, a step of NTP) ends no lease and no message under a leader
-that serves. And it is never set back behind what earlier leaders stamped, nor behind what has passed since
-the last stamp: every node counts that by its own monotonic clock, from the moment it applied the stamp. So an
-election makes nothing live longer, even if the new leader's clock is behind and nobody has written for a
-while.
+It is set once per term and then follows the monotonic clock, so a change of the wall clock (a wrong date, an
+NTP step) expires no lease or message under a serving leader. It is never set behind the last timestamp plus
+the time since, which every node measures on its monotonic clock from applying that timestamp. So an election
+extends no lifetime, even if the new leader's clock is behind and the cluster has been idle.
 
-It is not set by the leader's own clock alone, which may be wrong by a month: the answers to heartbeats say
-what the other voters take for the time, and the clock of the middle one counts, of an even number the earlier
-of the two in the middle. So as long as most clocks are right, replicated time is; of two that disagree the
-earlier is believed, because what ended too early cannot be had back. Until a majority of the voters, this
-node included, is heard in the term, a leader stamps nothing, and what is to be proposed waits for the first
-answers. A cluster of one node has one clock, and most clocks together are believed whatever they say.
+The leader's own wall clock may be far off, so heartbeat responses carry the other voters' times, and the
+median counts. Replicated time is thus right as long as most clocks are. With an even number the lower median
+counts, because an early expiry cannot be undone. Until a majority of the voters, this node included, has
+reported in the term, the leader timestamps nothing and proposals wait. A single node's clock, like a majority
+of clocks, is trusted whatever it says.
 
 When such clocks are corrected, replicated time does not jump. The leader slews it toward them, as NTP would,
 and meanwhile records the difference with its batches (`machine.users.core.calendar_time`). It never runs
@@ -82,13 +79,12 @@ class LeaderClock:
         self._others[peer] = wall_ms - now_ms
 
     def forget_others(self) -> None:
-        """Forgets the clocks of the others: this node does not lead, and what it was told is of an earlier
-        term."""
+        """Discards the other voters' clocks, which are from an earlier term: this node does not lead."""
         self._others.clear()
 
     def read(self, term: Term, configuration: Configuration, *, now_ms: int, wall_ms: int) -> int | None:
-        """Milliseconds since the Unix epoch, of a node that leads in `term` and whose machine takes `wall_ms`
-        for the time; None: too few voters have told what they do."""
+        """Returns milliseconds since the Unix epoch for the leader of `term`, whose wall clock is `wall_ms`,
+        or None if too few voters have reported their clocks."""
         if term != self._term:
             voters = self._voters_ahead_ms(configuration, wall_ms - now_ms)
             if not configuration.has_quorum(voters):

@@ -105,7 +105,7 @@ class Members:
         self._parted = replica.store.applied.configuration
         """The members when it was last looked who has left."""
         self._is_changing = False
-        """Whether a change of the leader's own is under way."""
+        """Whether a change that the leader initiated is in flight."""
         self._heard: dict[NodeId, tuple[int, Build]] = {}
         """The data directories that members have come with, and the programs."""
         self._removed_by: set[NodeId] = set()
@@ -188,7 +188,7 @@ class Members:
             on_changed(changed.outcome)
 
     def _find_answers(self) -> None:
-        """Answers what was passed on and is applied here: whoever removes the leader is not told by it."""
+        """Completes forwarded changes that are applied here: a removed leader sends no response."""
         members = self._replica.store.applied.configuration
         for change_id, (request, _) in list(self._passed_on.items()):
             if _change(request, members) is None:
@@ -233,7 +233,7 @@ class Members:
         """Whether a change is to be tried again soon."""
         return bool(self._not_yet)
 
-    # --- what a leader does by itself ---------------------------------------------------------
+    # --- automatic changes by the leader ------------------------------------------------------
 
     def heard(self, member: NodeId, incarnation: int, build: Build) -> None:
         """Notes with which data directory and program a member has come, or one that may have just joined."""
@@ -243,8 +243,7 @@ class Members:
             self._heard[member] = incarnation, build
 
     def look(self, now_ms: int) -> None:
-        """Tries again what had to wait, and makes the next change that nobody has to ask for, if this node
-        leads and none is under way."""
+        """Retries deferred changes. On the leader, starts the next automatic change if none is in flight."""
         not_yet, self._not_yet = self._not_yet, []
         for asked in not_yet:
             self._try(asked)

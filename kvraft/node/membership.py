@@ -1,7 +1,7 @@
-"""Membership changes that somebody asked this node for, until it is known what became of them.
+"""Tracks the membership changes requested from this node until their outcome is known.
 
-Only a leader makes changes, and only the log tells their fate: the entry is applied, or another one is in its
-place. Until then it does not matter who leads.
+Only a leader proposes changes, and only the log decides them: the entry is either applied or replaced. Leader
+changes in between do not matter.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class MembershipRequests:
         self._asked[ticket] = on_changed
 
     def report(self, ready: Ready) -> None:
-        """Tells those whose changes were refused."""
+        """Notifies the callers whose changes were rejected."""
         if not self._asked:
             return
         for proposed in ready.proposed:
@@ -43,13 +43,13 @@ class MembershipRequests:
                 on_changed(refused.reason)
 
     def applied(self, entry: Entry, configuration: Configuration) -> None:
-        """Tells who proposed an entry at this index. `configuration` is in force since this one."""
+        """Notifies the proposer of this index. `configuration` is in force as of this entry."""
         if (waiting := self._proposed.pop(entry.index, None)) is not None:
             term, on_changed = waiting
             on_changed(configuration if entry.term == term else errors.not_applied())
 
     def give_up(self, why: str) -> None:
-        """Tells everybody that the outcome will not be learnt here."""
+        """Fails all waiting changes with an unknown outcome."""
         waiting = [*self._asked.values(), *(on_changed for _, on_changed in self._proposed.values())]
         self._asked.clear()
         self._proposed.clear()

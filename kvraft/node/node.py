@@ -56,8 +56,8 @@ callers prepare one while the cluster commits the other."""
 LONE_CALLERS = 2
 """Up to so many callers are not worth waiting for."""
 CROWD_HALF_LIFE_S = 0.2
-"""How soon a crowd that has gone is forgotten. Most of a crowd is always on its way, its answers or its
-next requests in some buffer, so the largest number seen waiting lately tells its size best."""
+"""How fast the estimate of concurrent clients decays. Most of their requests and responses are in buffers at
+any time, so the recent peak of waiting requests is the best estimate."""
 BUSY_SHARE, BUSY_WINDOW_S = 0.3, 0.5
 """A node is busy if turns have taken this share of the recent time. They are about half of its work. A node
 that mostly waits, as for distant followers, is better off with several entries in flight."""
@@ -276,7 +276,7 @@ class Node:
     async def change_members(self, request: ChangeRequest) -> Configuration:
         """Has the leader change who belongs to the cluster, and returns the members since. To hand over
         leadership only begins. Raises RequestError."""
-        await self.fresh()  # then somebody leads, and this node knows who
+        await self.fresh()  # ensures that a leader exists and is known here
         done: asyncio.Future[Configuration] = self._loop.create_future()
 
         def on_outcome(outcome: Configuration | RequestError) -> None:

@@ -32,7 +32,7 @@ class PeerRefusals:
         self._of: dict[NodeId, PeerRefusal] = {}
 
     def note(self, peer: NodeId, why: str, now_ms: int) -> int:
-        """Returns how many of this peer's are to be told now; 0: it was told of lately."""
+        """Returns how many of this peer's refusals to report now; 0 if one was reported recently."""
         known = self._of.get(peer)
         if known is None:
             self._of[peer] = PeerRefusal(why, 1, now_ms, now_ms)

@@ -17,7 +17,7 @@ from kvraft.storage.interfaces import InstalledSnapshot, LogWrite
 
 
 class PendingWrite:
-    """Collected while the write before it is under way."""
+    """The next log write, batched while the previous one is in flight."""
 
     __slots__ = ("entries", "hard_state", "messages", "snapshot")
 
@@ -38,8 +38,7 @@ class PendingWrite:
         return self.snapshot is None and self.hard_state is None and not self.entries
 
     def install(self, snapshot: InstalledSnapshot) -> None:
-        """Lets the log begin anew after the snapshot; entries collected so far are dropped with it, and so is
-        what was promised of them."""
+        """Restarts the log after the snapshot. Drops the batched entries and their acknowledgements."""
         self.snapshot = snapshot
         self.entries.clear()
         self.messages = [message for message in self.messages if not _promises_entries(message)]

@@ -1,6 +1,5 @@
-"""What the replica needs of the world. The node gives it asyncio, threads and gRPC; a simulator
-gives it queues. Nothing here waits: what takes time is begun, and its end is told to the replica.
-"""
+"""The replica's I/O interfaces: asyncio, threads and gRPC in a node, queues in the simulator. Nothing here
+blocks: a slow operation is started, and the replica is notified when it completes."""
 
 from __future__ import annotations
 
@@ -84,7 +83,7 @@ class Disk(Protocol):
         ...
 
     def abandon_rewrite(self) -> None:
-        """Lets go of the copy, and begins to delete it. Never while a flush is under way."""
+        """Abandons the copy and starts deleting it. Must not be called during a flush."""
         ...
 
     def rebase_log(self, snapshot: InstalledSnapshot) -> None:

@@ -1,7 +1,7 @@
-"""Reads of this node's own clients, until the state is fresh enough to answer them.
+"""Holds the reads of this node's clients until the state is fresh enough.
 
-Linearizable reads that wait together share one read index (dissertation 6.4): from this node if it
-leads, else from its leader. A lost question is asked anew under a new id; asking twice harms nobody.
+Linearizable reads that wait together share one read index (dissertation 6.4): from this node if it leads,
+else from its leader. A lost request is retried under a new ID; duplicates are harmless.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ class Reads:
             self._new = asked.readers + self._new
 
     def run(self, applied_index: Index, revision: int) -> None:
-        """Runs every read whose time has come: its callback is told that the state may be read now."""
+        """Calls back every read whose index or revision has been reached."""
         for heap, reached in ((self._by_index, applied_index), (self._by_revision, revision)):
             while heap and heap[0].until <= reached:
                 for reader in heapq.heappop(heap).readers:

@@ -1,4 +1,4 @@
-"""From what a command was refused for, on every node alike, to what its caller is told."""
+"""Converts a command's failure, which is the same on every node, to the error for its caller."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _LIMITED = {
 
 
 def request_error(failed: Failed) -> RequestError:
-    """Returns what the caller of a refused command is told."""
+    """Returns the error for the caller of a rejected command."""
     metadata = dict(failed.metadata)
     what = metadata.get("cause") or failed.reason.what.format(subject=failed.subject)
     if failed.reason is Reason.NO_LEADER and "cell_id" in metadata:

@@ -176,7 +176,7 @@ class Replica:
             self.reads.wait_for_revision(revision, Reader(now_ms, on_fresh))
 
     def _expect_requests(self, now_ms: int) -> None:
-        """Looks after time limits more often from now on: somebody waits."""
+        """Checks timeouts more often, because a request is waiting."""
         self._housekeeping_due_ms = min(self._housekeeping_due_ms, now_ms + 100)
 
     def receive(self, message: Message) -> None:
@@ -206,11 +206,11 @@ class Replica:
             self._peers.tell_refused(peer, why, count)
 
     def tell(self, event: Event) -> None:
-        """Tells the algorithm anything else it should know, such as `Unreachable`."""
+        """Queues any other event for Raft, such as `Unreachable`."""
         self._inbox.append(event)
 
     def tell_first(self, event: Event) -> None:
-        """Tells the algorithm an event before all that waits."""
+        """Queues an event for Raft ahead of all others."""
         self._inbox.appendleft(event)
 
     def change_membership(
@@ -236,8 +236,8 @@ class Replica:
         self.turn_away(errors.shutting_down(), "this node is stopping")
 
     def close(self) -> bool:
-        """Ends what is read, after the last turn. Returns whether the state can be flushed: not amid an
-        entry, which the next start applies anew."""
+        """Closes reads after the last turn. Returns whether the state can be flushed: not within an entry,
+        which the next start applies again."""
         is_whole = not self.is_amid_entry
         self.applying.forget()
         return is_whole
@@ -467,8 +467,8 @@ class Replica:
         self._next_write.add(ready)
 
     def _start_write(self) -> None:
-        """Begins the next write of the log, if none is under way. The state is not exchanged under a flush: a
-        snapshot then waits, and what depends on it."""
+        """Starts the next log write, if none is in flight. The state cannot be replaced during a flush, so a
+        snapshot and whatever depends on it then wait."""
         if self._current_write is not None or not self._next_write:
             return
         if self.upkeep.holds_back_snapshot and self._next_write.snapshot is not None:

@@ -36,7 +36,7 @@ class Serving(Protocol):
     cells: Cells
     """Ownership and the other cells. Writes are routed without the caller's help."""
     watches: WatchHub
-    """Tells streams what changes."""
+    """Sends changes to watch streams."""
     deliveries: DeliveryHub
     """Hands messages to the devices that are connected; at the leader."""
     queue_waiters: QueueWaiters
@@ -105,7 +105,7 @@ class Serving(Protocol):
         ...
 
     def time_ms(self) -> int:
-        """Tells replicated time, which runs on between two entries."""
+        """Returns replicated time, which keeps advancing between entries."""
         ...
 
     @property
@@ -149,7 +149,7 @@ class Serving(Protocol):
         ...
 
     def status(self) -> cluster_pb2.StatusResponse:
-        """Tells what this node knows of itself and of the others, without names and addresses."""
+        """Returns this node's view of itself and the others, without names and addresses."""
         ...
 
     def digest_at(self, index: Index) -> int | None:
@@ -157,7 +157,7 @@ class Serving(Protocol):
         ...
 
     def erasure(self, erasure_id: int) -> ErasureProgress:
-        """Tells how far this node has come with an erasure, which is named by its revision."""
+        """Returns this node's progress with an erasure, whose ID is its revision."""
         ...
 
     def wake(self) -> None:

@@ -18,7 +18,7 @@ class NodeSettings:
     leaderless_timeout_ms: int = 600
     """How long requests outlive the knowledge of a leader."""
     outcome_timeout_ms: int = 10_000
-    """How long a proposed write may take before its caller is told that its outcome is unknown."""
+    """The timeout after which a proposed write fails with an unknown outcome."""
     read_retry_ms: int = 500
     """After this a follower asks the leader for a read index again."""
     revision_timeout_ms: int = 10_000
@@ -29,8 +29,8 @@ class NodeSettings:
     batch_bytes_max: int = 1 << 20
     """Of the commands of one Raft entry; a single larger command still goes, alone."""
     heavy_work_max: int = 50_000
-    """Of the commands that are much work, as this node estimates it, and are under way for its clients, some
-    150 ms; a single larger one still goes, alone."""
+    """The limit on the estimated work of this node's expensive commands in flight, about 150 ms. A single
+    larger command is still proposed, alone."""
     turn_work_max: int = 3_000
     """Of what one turn applies (`kvraft.machine.work`), some 10 ms; the last command may exceed it."""
     flush_interval_ms: int = 2_000

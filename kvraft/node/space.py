@@ -1,10 +1,10 @@
-"""How much room a disk has, and what a node does with it.
+"""Free disk space, and how a node budgets it.
 
-The reserve is what the log, flushes and copies of the state live on when the disk is otherwise full, so
-that deletes, acknowledgements and whatever else makes room always can be done. Above it, history and log
-may each take a quarter of what the disk would have without them; so they shrink as the data grows, and are
-nearly nothing when growth is refused. Pages that deleted rows have left free in the state's file count as
-room for new rows, though no other program can have them: for that the files are made anew.
+The reserve serves the log, flushes and state copies when the disk is otherwise full, so that deletes,
+acknowledgements and anything else that frees space always work. Above it, history and log may each use a
+quarter of the space that would be free without them, so they shrink as the data grows and are nearly empty
+when growth is rejected. Free pages in the state's file count as space for new rows, but only a rewrite
+returns them to the file system.
 
 An operator may also set a quota for the state. LMDB's map acts as another one, which the state only
 approaches if the map cannot grow. All three say how full the node is (`Room.fullness`). Growth is accepted
@@ -19,7 +19,7 @@ from kvraft.raft.types import Fullness
 from kvraft.storage.interfaces import DiskSpace, StateUsage
 
 QUOTA_LOW, QUOTA_FULL, QUOTA_FREE_AGAIN = 0.80, 0.95, 0.90
-"""Of the quota: from when on it is told, growth is refused, and taken again."""
+"""Fractions of the quota at which to warn, to reject growth, and to accept it again."""
 
 WASTE_BYTES_MAX = 1 << 30
 """So many free pages are given back, ..."""

@@ -1,4 +1,4 @@
-"""Where the time of a request went: told to the task that has waited for it."""
+"""The latency of a request by stage, reported to the task that awaited it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where a node is and, if it leads, how far the others are. `alarms` tells what is wrong."""
+"""A node's progress and, on the leader, that of its followers. Problems are in `alarms`."""
 
 from __future__ import annotations
 

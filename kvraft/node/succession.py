@@ -1,10 +1,9 @@
-"""Who is to lead, where operators have a wish: the label `priority` of a member, a whole number, 1 where
-there is none.
+"""Leader preference by a member's `priority` label, an integer that defaults to 1.
 
-A leader hands over to a voter of a higher priority that has kept up for a while, and not twice in a minute,
-since writes wait for half a second each time. One of priority 0 is about to be serviced, or too far from the
-others, and hands over as soon as somebody can take over. Nobody refuses a vote for its sake: whoever is left
-can always be elected.
+A leader transfers leadership to a voter of higher priority that has kept up for a while, at most once a
+minute, since each transfer stalls writes for half a second. Priority 0 marks a node that is due for
+maintenance or too distant; it transfers as soon as another can take over. Priorities never affect votes, so
+any remaining voter can be elected.
 """
 
 from __future__ import annotations

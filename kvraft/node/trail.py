@@ -12,7 +12,7 @@ from kvraft.raft.types import Entry, Index, NodeId
 
 
 class Trail:
-    """Is told where entries are. This one follows none (`kvraft.server.tracing` has the other one)."""
+    """Receives the progress of entries. This one does nothing; see `kvraft.server.tracing`."""
 
     def follow(self, index: Index, traces: Iterable[str]) -> None:
         """This node has the entry now: it has proposed it, or was sent it."""

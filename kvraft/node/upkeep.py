@@ -1,10 +1,9 @@
 """What a replica does with its files beside the writes of the log: flushes, compaction, copies, snapshots.
 
-The state is in one phase at a time. A flush writes what was applied; after it the log may drop segments,
-or, when a complete copy of the state lies beside it (`kvraft.storage.state.rewrite`), begin anew. A
-snapshot that was received becomes the state when the log's record of it is durable, never under a flush. A
-full disk shows here as a flush that does not end: what is applied meanwhile stays in memory, up to a limit,
-and in the log.
+The state is in one phase at a time. A flush writes what was applied; after it the log may drop segments, or,
+when a complete copy of the state lies beside it (`kvraft.storage.state.rewrite`), restart. A snapshot that
+was received becomes the state when the log's record of it is durable, never under a flush. A full disk shows
+here as a flush that does not end: what is applied meanwhile stays in memory, up to a limit, and in the log.
 """
 
 from __future__ import annotations
@@ -222,8 +221,8 @@ class Upkeep:
         return 0 if self._is_rewrite_wanted else None
 
     def rewrite_if_due(self, now_ms: int) -> None:
-        """Begins to copy the state if something erased is to leave the files, free pages are to be given back
-        where room is scarce, or somebody wants it. Without room for a copy that waits."""
+        """Starts copying the state to purge erased data, to reclaim free pages when space is low, or on
+        request. Waits if there is no space for a copy."""
         replica = self._replica
         if self._phase is not Phase.IDLE:
             return
@@ -257,7 +256,7 @@ class Upkeep:
 
     @property
     def _may_rebase(self) -> bool:
-        """Whether the copy of the state may take its place, and the log begin anew after it."""
+        """Whether the copy may replace the state, and the log restart after it."""
         rewrite = self._replica.store.rewrite
         return (
             rewrite is not None
@@ -293,8 +292,8 @@ class Upkeep:
         self.take_up_erasures()
 
     def take_up_erasures(self) -> None:
-        """Begins counting erasures anew: the state is another one, or in other files. New ones hold nothing
-        that was erased before."""
+        """Restarts erasure tracking after the state or its files were replaced. New files hold nothing that
+        was erased before."""
         state, machine = self._replica.store, self._replica.machine
         revision = cleanable_revision(state, machine.revision)
         state.begin_cleaned(Cleaned(revision=revision, time_ms=machine.clock_ms))

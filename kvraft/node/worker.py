@@ -1,8 +1,8 @@
-"""A thread for what blocks: the log's fsync, the flush of the state. Jobs run in order, one at a time;
-each end is told in the event loop's thread.
+"""A thread for blocking jobs: the log's fsync and the state's flush. Jobs run in order, one at a time, and
+their callbacks run in the event loop's thread.
 
-A job that finds the disk full is tried again until it works, and so long those that must not overtake it
-wait; what tidies up runs meanwhile, since that is what makes room.
+A job that finds the disk full is retried until it succeeds, and jobs that must follow it wait. Cleanup jobs
+run meanwhile, since they free space.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class Worker:
     def __init__(
         self, name: str, loop: asyncio.AbstractEventLoop, on_failure: Callable[[BaseException], None]
     ) -> None:
-        """`on_failure` is told, in the loop, of a job that raised; the worker then takes no more."""
+        """`on_failure` is called in the loop if a job raises; the worker then accepts no more."""
         self._loop = loop
         self._on_failure = on_failure
         self._jobs: queue.SimpleQueue[_Job | None] = queue.SimpleQueue()

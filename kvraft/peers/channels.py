@@ -18,7 +18,7 @@ CONNECTIONS_MAX = 128
 LIMITS = Limits(message_bytes_max=MESSAGE_BYTES_MAX, connections_max=CONNECTIONS_MAX, window_bytes=8 << 20)
 """The window keeps replication streaming across links with a long round-trip time."""
 
-# A name that gRPC does not know is passed over in silence: a test looks for each of these in the library.
+# gRPC silently ignores unknown option names, so a test looks for each of these in the library.
 OPTIONS: ChannelOptions = [
     ("grpc.enable_http_proxy", 0),
     ("grpc.use_local_subchannel_pool", 1),

@@ -1,8 +1,9 @@
-"""Before a node makes its data directory: whether its cluster is there already.
+"""Checks whether the cluster already exists before a node creates its data directory.
 
-A node that begins a cluster votes as one that has never voted. One that has lost its data directory looks the
-same, and two such of three could elect each other beside the third, which has everything. So a cluster begins
-when all its initial members have met: whoever belongs to it refuses a node that it knows with other data.
+A founding node votes as if it had never voted. A node that has lost its data directory looks the same, and
+two such nodes of three could elect a leader without the third, which has all the data. So a cluster starts
+only when all initial members have met, and a member refuses a node that it knows with other data. If two new
+nodes are configured differently, neither knows which is wrong, so both log it and wait.
 
 Two new nodes that are configured differently cannot tell which of them is wrong, so both log it and wait.
 """
@@ -31,7 +32,7 @@ logger = structlog.get_logger(__name__)
 ANSWER_TIMEOUT_S = 1.0
 PAUSE_S = 0.05
 ROUNDS_PER_LINE = 10
-"""How often it is told who is waited for."""
+"""Rounds between log lines that name the missing members."""
 MISCONFIGURED = grpc.StatusCode.INVALID_ARGUMENT
 """The status of a node without data whose configuration differs from the caller's."""
 OTHER_CLUSTER = grpc.StatusCode.ALREADY_EXISTS

@@ -143,7 +143,7 @@ class PeerNetwork:
         return self._node
 
     def start(self, node: Node) -> None:
-        """Connects; `node` is told what arrives."""
+        """Connects, and passes incoming messages to `node`."""
         self._node = node
         self.follow(node.replica.raft.configuration)
         build = node.replica.settings.build

@@ -57,7 +57,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         self._new_receiver = new_receiver
         self._receiving: asyncio.Task[int] | None = None
         self._reception = asyncio.Lock()
-        """Held while a snapshot is received, until nothing of it is under way any more."""
+        """Held while a snapshot is received, until all work on it has finished."""
 
     async def RequestVote(  # noqa: N802 - the name of the RPC
         self, request: raft_pb2.RequestVoteRequest, context: Context
@@ -223,9 +223,9 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         sender: NodeId,
         on_frame: Callable[[T], None],
     ) -> None:
-        """Reads frames while a task writes the answers, until the peer opens another stream of the kind. A
-        stream has its place before the headers tell the peer that it was accepted, so that streams which
-        carry something follow each other here as they do there."""
+        """Reads frames while a task writes the responses, until the peer opens another stream of this kind. A
+        stream is registered before the headers confirm it, so both ends see streams with data in the same
+        order."""
 
         def receive(frame: T) -> None:
             if not stream.is_closed:

@@ -75,8 +75,8 @@ async def _parts(
     reader: Executor,
     failures: list[StorageError],
 ) -> AsyncIterator[raft_pb2.InstallSnapshotRequest]:
-    """Yields what is streamed. gRPC swallows what its request iterator raises, so a failure of the disk is
-    kept in `failures`, and the missing trailer tells the receiver."""
+    """Yields the snapshot's requests. gRPC swallows exceptions of its request iterator, so a disk failure is
+    kept in `failures`, and the receiver detects it by the missing trailer."""
     snapshot = order.snapshot
     yield raft_pb2.InstallSnapshotRequest(
         header=raft_pb2.InstallSnapshotRequest.Header(
@@ -146,7 +146,7 @@ async def send(
 
 
 def header_to_message(header: raft_pb2.InstallSnapshotRequest.Header) -> InstallSnapshot:
-    """Returns what the algorithm is told once the rows have arrived."""
+    """Returns the message for Raft once the rows have arrived."""
     return InstallSnapshot(
         sender=NodeId(header.envelope.sender_id),
         target=NodeId(header.envelope.target_id),

@@ -27,7 +27,7 @@ BACKOFF_S_MAX = 1.0
 STEADY_S = 1.0
 """A stream that was open for so long was no failed attempt."""
 SUMMARY_INTERVAL_S = 60.0
-"""How often a stream that stays closed is told of."""
+"""How often a stream that stays closed is logged."""
 ACCEPTED = ("kvraft-stream", "accepted")
 """Among the headers of a stream that the peer has accepted: gRPC hands out headers, empty ones, for a call
 that has failed too."""
@@ -93,7 +93,7 @@ class FrameQueue(Generic[Request]):
 
 
 class _StreamLog:
-    """Tells of a stream when it opens and when it closes, and of one that stays closed once a minute."""
+    """Logs when a stream opens and closes, and once a minute while it stays closed."""
 
     __slots__ = ("_attempts", "_name", "_told_at_s")
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 OK = 0
-"""It was told to stop, and did so in good order."""
+"""A clean shutdown on request."""
 UNEXPECTED = 1
 """A bug; the log says more."""
 USAGE = 2
@@ -19,7 +19,7 @@ CORRUPTION = 6
 UNKNOWN_COMMAND = 7
 """The log holds a command this version does not know."""
 REMOVED = 8
-"""The node was removed from its cluster, and ended by itself."""
+"""The node was removed from its cluster, and exited."""
 FEATURE_LEVEL = 9
 """The cluster is at a feature level that this version cannot do."""
 

@@ -1,8 +1,7 @@
-"""Where lines for people and for log collectors go: a bounded queue, and a thread that writes.
+"""Console and log output: a bounded queue and a writer thread.
 
-Nothing waits for whoever reads a pipe, for a terminal or a disk, and nothing fails with it. What the
-descriptor does not take in time is lost and counted; the number is told in front of the next line that gets
-through.
+A slow or broken pipe, terminal or disk never blocks or fails the caller. Lines that cannot be written in time
+are dropped, and their count is reported before the next line that gets through.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ class LogOutput(io.TextIOBase):
         self.lines_lost = 0
         """Since lines last got through."""
         self.lost_line: Callable[[int], str] = _lost_line
-        """What tells, in a line, how many were lost."""
+        """Formats the line that reports how many were dropped."""
         self._thread = threading.Thread(target=self._run, name="kvraft-output", daemon=True)
         self._thread.start()
 
@@ -119,7 +118,7 @@ class LogOutput(io.TextIOBase):
                 self.lines_lost += -lost if written else max(1, data.count(b"\n"))
 
     def _write(self, data: bytes, lost: int) -> bool:
-        """Writes what tells of lost lines, and then the line. Returns whether all of it was taken."""
+        """Writes the notice of dropped lines, then the line. Returns whether all of it was written."""
         if lost:
             data = self.lost_line(lost).encode() + data
         if self._is_torn:

@@ -65,7 +65,7 @@ _BROKEN_CALL = "calls ended before their responses were sent: the clients cancel
 
 
 def _is_broken_call(record: logging.LogRecord) -> bool:
-    """Returns whether gRPC, or a task of its own, tells that a call could not be gone on with."""
+    """Returns whether gRPC, or one of its tasks, reports that a call could not continue."""
     error = record.exc_info[1] if record.exc_info else None
     return type(error).__name__ == "ExecuteBatchError" and record.name in {"grpc._cython.cygrpc", "asyncio"}
 
@@ -155,7 +155,7 @@ def _renderers(log_format: LogFormat) -> list[Processor]:
 
 
 def _render(processors: list[Processor], lines_lost: int) -> str:
-    """Returns the line that tells of lost ones, in the format of the others."""
+    """Returns the notice of dropped lines, in the format of the other lines."""
     event: object = {
         "event": "log lines were lost: stderr was blocked or could not be written",
         "lines_lost": lines_lost,

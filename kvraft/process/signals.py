@@ -8,8 +8,8 @@ but of a node or gateway SIGHUP is what was asked for with `on_reload`, where no
 that comes before is remembered.
 
 The first process of a container has no defaults: a signal for which it has no handler yet is lost. So this
-stands before whatever takes long to import. Under `nohup`, SIGHUP stops no process, but still reloads.
-SIGPIPE is ignored by Python, and who writes is told.
+stands before whatever takes long to import. Under `nohup`, SIGHUP stops no process, but still reloads. Python
+ignores SIGPIPE, so the writer gets an exception.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What systemd is told of a node (sd_notify(3)): that it serves, that its loop turns, that it ends.
+"""Notifies systemd (sd_notify(3)) that a node is ready, alive or stopping. Does nothing without its socket.
 
 Without systemd there is no socket to tell it, and nothing is said.
 """

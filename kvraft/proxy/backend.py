@@ -96,7 +96,7 @@ class Backend:
             raise Unavailable(Reason.AUTH_DISABLED.what, reason=Reason.AUTH_DISABLED.name)
 
     async def is_auth_enabled(self) -> bool | None:
-        """Returns whether the cluster refuses an anonymous read, or None if no node can tell."""
+        """Returns whether the cluster refuses an anonymous read, or None if no node can answer."""
         pool = self._cells.default.calls
         for address in random.sample(pool.addresses, len(pool.addresses)):
             try:

@@ -63,7 +63,7 @@ class BatchCalls:
         return method.parse(await answer(outcome, timeout_s))
 
     async def close(self) -> None:
-        """Ends what is under way."""
+        """Ends the calls in flight."""
         if self._gathering is not None:
             self._gathering.cancel()
         _fail(self._waiting, _lost())

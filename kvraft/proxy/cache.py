@@ -99,7 +99,7 @@ class _Copy:
             await asyncio.wait((self._task,))
 
     async def _keep(self) -> None:
-        """Keeps the copy as long as it can be followed. The next read after a rest begins it anew."""
+        """Maintains the copy while its watch lasts. The next read after `RETRY_S` rebuilds it."""
         try:
             await self._follow(await self._read())
         except (KvraftError, _FullError) as error:
@@ -135,7 +135,7 @@ class _Copy:
                 for event in batch.events:
                     known = self.rows.get(event.kv.key)
                     if known is not None and known.mod_revision >= event.revision:
-                        continue  # it was read later than it is told
+                        continue  # the read was newer than this event
                     if event.kind is EventKind.PUT:
                         self._put(event.kv)
                     elif known is not None:

@@ -51,7 +51,7 @@ from kvraft.v1 import (
 )
 
 STATUS_S = 1.0
-"""For the leader to tell its status."""
+"""The timeout for the leader's status."""
 TOGETHER_BYTES_MAX = REQUEST_BYTES_MAX - 64
 """Of a write that travels with others: what it is wrapped in counts, too."""
 _WAIT_S_MAX = 3_600.0
@@ -357,7 +357,7 @@ class Service(Caller):
         return self._batch_calls[endpoint]
 
     async def close(self) -> None:
-        """Ends what is under way."""
+        """Ends the calls in flight."""
         for direct in list(self._direct.values()):
             await direct.close()
         await self._cache.close()
@@ -378,7 +378,7 @@ async def _long_poll(
 ) -> Message:
     """Pulls messages or leases from a feed. The wait adds to the gateway's timeout, but not to `deadline_s`,
     which a caller has set. After a failover only the rest of the wait remains. Entries that a lost attempt
-    has leased return to the feed by themselves. Raises KvraftError."""
+    has leased return to the feed automatically. Raises KvraftError."""
     is_deduplicated = isinstance(request, push_pb2.LeasePushEntriesRequest) and request.HasField("request_id")
     clock = asyncio.get_running_loop().time
     # The node rejects a wait that is out of range.

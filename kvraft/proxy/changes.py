@@ -1,5 +1,5 @@
-"""Changes of keys, and how far one has been told of them: from there a caller goes on, also where nothing has
-changed for so long that the history begins later. What EventSource and the clients of etcd follow."""
+"""Key changes with progress revisions, for EventSource and etcd clients. A caller can resume from such a
+revision even if its keys have not changed since before the history's start."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from kvraft.proxy.backend import Caller
 from kvraft.v1 import common_pb2, kv_pb2
 
 Told = tuple[int, tuple[Event, ...]]
-"""Everything up to a revision was told, and with this the latest part of it, which may be nothing."""
+"""The revision up to which all events were delivered, and the latest of them, if any."""
 
 
 class Changes:
@@ -46,7 +46,7 @@ class Changes:
 
     @property
     def header(self) -> common_pb2.ResponseHeader:
-        """Of the node, when it told something last."""
+        """The header of the node's latest response."""
         return self._feed.header
 
     @property
@@ -55,7 +55,7 @@ class Changes:
         return self._feed.begun_revision
 
     def ask(self) -> None:
-        """Asks the node how far it has told: something comes soon."""
+        """Requests a progress notification from the node."""
         self._feed.asked.set()
 
     async def follow(self) -> AsyncGenerator[Told, None]:
@@ -96,7 +96,7 @@ class _Feed(KeyFeed):
         return call
 
     async def _requests(self) -> AsyncIterator[kv_pb2.WatchRequest]:
-        """Asks for the watch, and at once how far it is: the answer tells that it has begun."""
+        """Requests the watch and then its progress, whose response confirms that the watch has started."""
         async for request in super()._requests():
             yield request
         while True:

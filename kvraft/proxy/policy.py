@@ -101,7 +101,7 @@ class Allowance:
                 raise _too_much(error.reason, "the gateway's request rate limit was exceeded") from None
 
     def check_streams(self, count: int) -> None:
-        """Lets in one more than `count` streams. Raises ResourceExhausted."""
+        """Admits a stream in addition to `count` open ones. Raises ResourceExhausted."""
         if self._policy.streams_max is not None and count >= self._policy.streams_max:
             raise _too_much(
                 Reason.OVERLOADED, f"the gateway's limit is reached: this caller has {count} streams open"

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 Command = Callable[..., Any]
 
 STOP_GRACE_S = 5
-"""How long answers that are under way may take once the process is to end."""
+"""The shutdown timeout for responses in flight."""
 
 
 class _Seconds(click.FloatRange):
@@ -163,7 +163,7 @@ def _with_tls_from_environment(command: Command) -> Command:
 
 
 def web_flags(listen: str) -> Callable[[Command], Command]:
-    """Returns what gives these flags to a command, which serves at `listen` unless it is told otherwise."""
+    """Returns a decorator that adds these flags to a command. `listen` is the default address."""
 
     def decorate(command: Command) -> Command:
         command = _with_tls_from_environment(command)
@@ -201,8 +201,7 @@ def begin(settings: WebSettings) -> None:
 
 
 def is_foreign(request: Request, origins: Collection[str] = ()) -> bool:
-    """Returns whether the page of somebody else asks for more than to look: browsers let it. `origins`: whose
-    pages may."""
+    """Returns whether this is a cross-origin write, which browsers send, from outside `origins`."""
     site, origin = request.headers.get("sec-fetch-site"), request.headers.get("origin")
     if request.method in ("GET", "HEAD", "OPTIONS") or "*" in origins or origin in origins:
         return False

@@ -51,7 +51,7 @@ _FLUSH_S = 1.0
 """For the last bytes of responses, after the HTTP server has stopped."""
 _FULL = PlainTextResponse("too many connections\n", 503, {"Retry-After": "5"})
 _GOAWAY_S = 0.5
-"""For callers to hear that a server takes nothing new, so that they come again to the next one."""
+"""Time for clients to receive GOAWAY, so that they reconnect to the next server."""
 _KEEPALIVE = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 2, "TCP_USER_TIMEOUT": 65_000}
 """End a connection whose network has vanished. Keepalive covers only idle ones; the user timeout, in
 milliseconds without progress, covers those with data in flight. It also ends those whose client has paused,
@@ -204,7 +204,9 @@ async def serving(
         stack.push_async_callback(connections.close, _FLUSH_S)
         tasks = await stack.enter_async_context(asyncio.TaskGroup())
         server = await start()
-        os.environ.pop("NOTIFY_SOCKET", None)  # or a draining h2corn tells systemd that the process stops
+        os.environ.pop(
+            "NOTIFY_SOCKET", None
+        )  # or a draining h2corn reports to systemd that the process stops
         port = await asyncio.get_running_loop().create_server(
             lambda: Connection(connections), sock=listening, backlog=_BACKLOG
         )
@@ -238,7 +240,7 @@ async def _until_client_cas_change(shown: WatchedFiles, connections: Connections
 
 @asynccontextmanager
 async def _living(app: ASGIApp) -> AsyncIterator[None]:
-    """Tells the application when it begins and ends: ASGI's lifespan."""
+    """Sends the application its ASGI lifespan events."""
     told, said = asyncio.Queue[Message](), asyncio.Queue[Message]()
 
     async def live() -> None:

@@ -1,15 +1,13 @@
 """What a message may claim: validated once, on arrival, before any rule uses it.
 
-A message of a correct node never contradicts what this node knows for certain: its own log, what is
-committed, who leads the term, what it has sent itself. One that does, or whose numbers no cluster
-reaches, comes from a node that is broken, or from somebody else in its name. It is refused: nothing of
-it is believed, nothing of it is stored, nothing answers it, and `Ready.wrong_claims` names the sender.
-It is never a reason to stop: what another node says proves nothing about this node's own data.
+A correct node never contradicts what this node knows for certain: its own log, what is committed, who leads
+the term, and what it has sent. A message that does, or whose numbers are implausibly large, comes from a
+faulty or impersonated node. It is dropped without a response, and `Ready.wrong_claims` names the sender. It
+never stops this node: a peer's claim proves nothing about local data.
 
-A term is stored the moment it is believed, and every node follows it. So a term may only be so far
-ahead of the own one (`TERM_JUMP_MAX`): whoever invents terms comes nowhere near the end of the numbers
-with one message or a million, and elections go on above what was invented. Only a node that has never
-known a term, which may have to join a cluster of any age, believes a higher one.
+An accepted term is persisted at once and spreads to every node. So a term may exceed the current one by at
+most `TERM_JUMP_MAX`: even a million forged messages cannot exhaust the range, and elections continue above
+the forged term. Only a node without a term, which may join a cluster of any age, accepts a higher one.
 """
 
 from __future__ import annotations
@@ -138,7 +136,7 @@ def _no_configuration(message: AppendEntries) -> str | None:
 
 
 def _counts_what_is_not_here(state: State, commit_index: Index) -> str | None:
-    """A leader tells a follower of no commit that it does not know to be on the follower's disk."""
+    """A leader never sends a commit index beyond what it knows to be durable on the follower."""
     if commit_index <= state.log.last_index:
         return None
     return (
@@ -149,8 +147,8 @@ def _counts_what_is_not_here(state: State, commit_index: Index) -> str | None:
 
 
 def _no_successor(state: State, term: Term, snapshot: SnapshotMetadata) -> str | None:
-    """Terms only rise along a log, and a leader's is never higher than its own. Somebody always votes, and
-    whoever was once a member is never forgotten."""
+    """Terms never decrease along a log or exceed the leader's. A configuration always has a voter, and its
+    highest member ID never decreases."""
     if not snapshot.configuration.voters:
         return f"sent a snapshot of entry {snapshot.index} with no voters"
     last_id = state.log.configurations.at(state.commit_index).last_id

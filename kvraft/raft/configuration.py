@@ -43,14 +43,14 @@ class Member:
     is_voter: bool
     """Learners receive everything and count for nothing (dissertation 4.2.1: "non-voting members")."""
     is_standby: bool = False
-    """Of a learner: whether it stays one until somebody promotes it."""
+    """Whether a learner stays one until it is explicitly promoted."""
     incarnation: int = 0
     """Names the data directory that this id belongs to; 0: the node has not been heard yet."""
     build: Build = UNKNOWN_BUILD
     """With which a leader has last heard it."""
     client_address: str = ""
     peer_address: str = ""
-    """host:port; empty where the cluster was not told."""
+    """host:port; empty if unknown to the cluster."""
     labels: tuple[tuple[str, str], ...] = ()
     """(name, value), sorted, each name once."""
 

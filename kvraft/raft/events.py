@@ -86,8 +86,8 @@ class Unreachable:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CommitWanted:
-    """This peer waits for what is in the log now to commit (its clients' commands, or a read): tell
-    it as soon as that happens, not with the next entries or heartbeat."""
+    """This peer waits for the current log to commit, for its clients' commands or a read. Send it the commit
+    index at once, not with the next entries or heartbeat."""
 
     peer: NodeId
 

@@ -181,7 +181,7 @@ class RaftLog:
         self.configurations.truncate(index)
 
     def reset(self, index: Index, term: Term, configuration: Configuration) -> None:
-        """Forgets everything: the log begins anew after a snapshot of (index, term)."""
+        """Discards all entries: the log restarts after a snapshot of (index, term)."""
         self.configurations = ConfigurationsHeld(index, configuration)
         self.base_index = self.last_index = self.persisted_index = self._handed_index = index
         self.base_term = term

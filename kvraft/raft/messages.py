@@ -104,7 +104,7 @@ class HeartbeatResponse:
     """What the sender's machine takes for the time, milliseconds since the Unix epoch: not the algorithm's,
     and put in where the message leaves."""
     follows_commits: bool = False
-    """Whether each commit is to be told to the sender at once; put in likewise."""
+    """Whether the sender wants each new commit index at once; put in likewise."""
     fullness: Fullness = Fullness.ROOMY
     """Put in likewise."""
 

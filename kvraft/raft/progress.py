@@ -61,7 +61,7 @@ class Progress:
         """It has claimed what cannot be: it does not count until a probe shows where its log meets the
         leader's."""
         self.standing = Standing.MEMBER
-        """As it told last."""
+        """As last reported by the follower."""
         self.probe_sent = False
         self.last_heard_ms = LONG_AGO_MS
         self.moved_ms = 0
@@ -69,15 +69,15 @@ class Progress:
         self.acknowledged_round = 0
         """The last heartbeat round this follower answered."""
         self.commit_sent = Index(0)
-        """The highest commit index this follower was told."""
+        """The highest commit index sent to this follower."""
         self.commit_wanted = Index(0)
-        """Up to here the follower waits for commits and is told at once."""
+        """Commits up to this index are sent to the follower at once."""
         self.follows_commits = False
-        """Whether it is told each commit at once where no entries are on their way that will tell it."""
+        """Whether each commit is sent at once, unless entries in flight will lead to sending it."""
         self.snapshot_index = Index(0)
         """While in SNAPSHOT mode: what is being sent; the log after it is kept."""
         self.snapshot_retry_ms: int | None = None
-        """When to try again after a failed transfer; None while one is under way."""
+        """When to retry a failed transfer; None during a transfer."""
         self._inflight: deque[tuple[Index, int]] = deque()
         self._inflight_bytes = 0
 
@@ -131,8 +131,7 @@ class Progress:
         return is_news
 
     def refused(self, rejected_index: Index, next_index: Index) -> None:
-        """Notes that the follower does not hold the leader's entry at `rejected_index`. An answer to an older
-        message than the last one tells nothing and is ignored."""
+        """Notes that the follower lacks the leader's entry at `rejected_index`. Ignores stale rejections."""
         if rejected_index <= self.match_index:
             return
         if self.mode is ProgressMode.REPLICATE:
@@ -147,7 +146,7 @@ class Progress:
         self._inflight_bytes -= size_bytes
 
     def set_aside(self) -> None:
-        """What it says is not to be trusted: it is asked anew."""
+        """Distrusts the follower's claims, and probes it again."""
         self.is_set_aside = True
         if self.mode is not ProgressMode.SNAPSHOT:
             self.become_probe(Index(self.match_index + 1))

@@ -332,8 +332,8 @@ class Raft:
         return claims.wrong_claim(self._state, message)
 
     def _refuse(self, peer: NodeId, claim: str) -> None:
-        """Believes nothing of a message. Of a follower that claims what cannot be, nothing counts any more
-        until it has proven anew what it holds."""
+        """Drops an invalid message. A follower that sent one does not count until it confirms its log
+        again."""
         state = self._state
         state.outbox.wrong_claims.append(WrongClaim(peer=peer, claim=claim))
         if isinstance(state.role, Leader) and peer in state.role.progress:

@@ -19,10 +19,10 @@ def on_request_read(state: State, ticket: int) -> None:
 def start_pending_round(state: State, leader: Leader) -> None:
     """Sends a round of heartbeats for the reads that came since the last one.
 
-    "If the leader has not yet marked an entry from its current term committed, it waits until it
-    has done so", since only then its commit index is known to include everything that was ever
-    acknowledged. One round is under way at a time: reads that come meanwhile share the next, and
-    each is confirmed only by a round *sent after* it came.
+    "If the leader has not yet marked an entry from its current term committed, it waits until it has done
+    so", since only then its commit index is known to include everything that was ever acknowledged. One round
+    is in flight at a time: reads that arrive meanwhile share the next, and each is confirmed only by a round
+    *sent after* it arrived.
     """
     if not leader.new_reads or leader.pending_rounds or state.commit_index < leader.term_start:
         return
@@ -35,7 +35,7 @@ def start_pending_round(state: State, leader: Leader) -> None:
 
 
 def _ask(state: State, leader: Leader) -> None:
-    """Begins a round. If it spares somebody, one for everybody follows soon, whose answers count as well."""
+    """Starts a round. If it skips followers, a full round follows soon, whose responses also count."""
     thrift = leader.rounds_thrift
     thrift.ask(leader.round + 1, state.now_ms)
     asked = [peer for peer in leader.progress if not thrift.spares(peer)]

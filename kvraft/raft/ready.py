@@ -1,4 +1,4 @@
-"""What is owed to the world after some steps, and in which order.
+"""The effects that some steps have produced, and their order.
 
 The order of effects is written here and nowhere else:
 
@@ -7,7 +7,7 @@ The order of effects is written here and nowhere else:
    snapshot has to wait, hard state and the messages that promise only it may go ahead.)
 3. When that write is durable, `messages_after_persist` may leave, and `Persisted` (or
    `SnapshotInstalled`) is stepped. Writes complete in the order they were made; what was
-   handed out while one is under way is the next one.
+   handed out while one is in flight is the next one.
 4. `committed` is applied at once, in order; it never holds an entry that is not durable here.
 5. `confirmed_reads` are served as soon as their index is applied, after `committed`.
 6. `send_snapshots` start from the state as it is after `committed`.

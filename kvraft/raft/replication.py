@@ -108,8 +108,8 @@ def on_heartbeat_response(state: State, leader: Leader, message: HeartbeatRespon
 
 
 def _ask_for_inflight(state: State, peer: NodeId, progress: Progress) -> None:
-    """Sends an AppendEntries without entries behind what is in flight. If some of that was lost, it is
-    refused, and the refusal tells where to resume."""
+    """Sends an empty AppendEntries after the entries in flight. If any were lost, the follower rejects it
+    with the index to resume from."""
     prev_index = Index(progress.next_index - 1)
     prev_term = state.log.term(prev_index)
     if prev_term is not None:

@@ -49,15 +49,14 @@ def on_reported(state: State, leader: Leader, peer: NodeId, *, succeeded: bool) 
 
 
 def retry_due(state: State, leader: Leader) -> None:
-    """Begins failed transfers anew, from the state as it is now."""
+    """Restarts failed transfers from the current state."""
     for progress in leader.progress.values():
         if progress.snapshot_retry_ms is not None and progress.snapshot_retry_ms <= state.now_ms:
             progress.become_probe(Index(progress.match_index + 1))
 
 
 def compactable_index(state: State) -> Index:
-    """Returns up to where the log may go: what is applied, and not what the receiver of a snapshot under way
-    will need next."""
+    """Returns how far the log may be compacted: applied entries that no snapshot receiver will need."""
     index = state.applied_index
     if isinstance(state.role, Leader):
         for progress in state.role.progress.values():

@@ -191,8 +191,8 @@ class State:
             self.send_heartbeat(leader, peer, progress)
 
     def send_heartbeat(self, leader: Leader, peer: NodeId, progress: Progress) -> None:
-        """Tells one follower who leads and how far it may commit: never beyond what it is known to
-        hold, since entries past that may differ from the leader's."""
+        """Sends one follower a heartbeat. Its commit index never exceeds the follower's match index, since
+        later entries may differ from the leader's."""
         commit_index = min(progress.match_index, self.commit_index)
         progress.commit_sent = max(progress.commit_sent, commit_index)
         self.send(

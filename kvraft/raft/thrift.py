@@ -1,11 +1,11 @@
-"""Whom a busy leader asks at once: a majority, and the others now and then ("thrifty", Moraru et al. 2013).
+"""A busy leader sends to a majority at once, and to the others periodically ("thrifty", Moraru et al. 2013).
 
-A message costs about the same with one small entry as with ten, and the leader waits for a majority alone. So
-what follows closely on something that went to everybody goes only to the followers who made the last
-majority. The others have all of it in one message within `Settings.thrift_ms`; that is also what it costs,
-once, if one of the quickest stops answering. Whatever goes to everybody is a race that decides anew.
+A message costs about the same with one small entry as with ten, and the leader waits only for a majority. So
+shortly after a broadcast, it sends only to the followers that formed the last majority. The others receive
+one batch within `Settings.thrift_ms`, which is also the one-time delay if a fast follower stops responding.
+Each broadcast selects the fastest followers again.
 
-No rule of safety knows of this: a message that is held back is one that the network has delayed.
+Safety is unaffected: a deferred message is equivalent to one that the network has delayed.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ from kvraft.raft.types import NodeId
 
 NEVER_MS = -LONG_AGO_MS
 BYTES_MAX = 4 << 10
-"""With more under way nobody is spared: the work is in the entries, and the quickest is busy applying."""
+"""With more in flight, no follower is skipped: entries dominate the cost, and the fastest is busy
+applying."""
 
 
 class Thrift:

@@ -1,7 +1,7 @@
 """What lies in a data directory, read without a node and without changing a byte.
 
-The log tells who the node is and how far it came; the state tells up to where the log was applied and
-written. How much of the log was committed nobody wrote down: at least what is applied.
+The log holds the node's identity and last index; the state holds the applied index. The commit index is not
+stored, but is at least the applied index.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class Found:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Unreadable:
-    """A data directory of which nothing can be told, or nothing that may be relied on."""
+    """A data directory that cannot be read, or not reliably."""
 
     path: Path
     problem: str
@@ -75,7 +75,8 @@ class Unreadable:
 
     @property
     def may_live(self) -> bool:
-        """Returns whether its node may have what others lack: it runs, or somebody else can read it."""
+        """Returns whether its node may have data that others lack: it is running, or another user can read
+        it."""
         return self.exit_code != exit_codes.CORRUPTION
 
 

@@ -93,7 +93,7 @@ def _logouts(state: StateReader, later: StateReader, user_id: str) -> Iterator[U
 
 
 def _access_changes(state: StateReader, later: StateReader) -> Iterator[UserDataCommand]:
-    """A new role is copied too, because a changed principal may have it. It grants nothing by itself."""
+    """A new role is copied too, because a changed principal may have it. It grants nothing on its own."""
     for role in rbac.rows(later, keys.ROLES, auth_pb2.AuthRole):
         if later.get(keys.role_key(role.name)) != state.get(keys.role_key(role.name)):
             yield UserDataCommand(update_role={"role": role})

@@ -40,7 +40,7 @@ from kvraft.storage.log import SegmentedLog
 from kvraft.storage.state import FIRST_GENERATION, LayeredState, open_received, open_state, receive_state
 
 _SEGMENT_BYTES = 1 << 16
-"""Of the first files of the new log; the node makes the next ones as large as it is told."""
+"""The size of the new log's first segments; the node uses its configured size for later ones."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -176,8 +176,8 @@ def begin(
 
 
 def rehearse(file: Path, key: bytes | None, scratch: Path) -> None:
-    """Loads a backup as a restore would, into files that are thrown away, and checks every law of the
-    state. `scratch` names a directory that is made for it, and deleted. Raises BackupError, OSError."""
+    """Restores a backup into temporary files and checks every invariant of the state. The directory `scratch`
+    is created and deleted. Raises BackupError, OSError."""
     with file.open("rb") as opened:
         backup = verify(opened, key)
     check_supported(backup)

@@ -29,7 +29,7 @@ from kvraft.rescue.restoring import Restored
 from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageError
 
 WORDS = "acknowledged writes may be lost"
-"""What somebody has to type before a new cluster is made out of a survivor."""
+"""The confirmation that an operator must type to create a new cluster from a survivor."""
 _SHARDED_WARNING = """
 In a sharded cluster below feature level 3, lost changes can also stop delivery between this cell and the
 others. Prefer to restore all cells from a backup (docs/operating/recovery.md).
@@ -158,8 +158,7 @@ def _print_table(rows: Iterable[Mapping[str, str]]) -> None:
 
 
 def recover(path: Path, words: str | None) -> int:
-    """Makes a cluster of its own out of a survivor, once somebody has said what that may cost. Returns the
-    exit code."""
+    """Creates a new cluster from a survivor, once the operator confirms the risk. Returns the exit code."""
     node = inspect(path)
     if isinstance(node, Unreadable):
         return _refused(node.problem, node.exit_code)

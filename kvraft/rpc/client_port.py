@@ -136,6 +136,6 @@ class ClientPort:
             await self._health.set(service, status)
 
     async def stop_serving(self) -> None:
-        """Lets the health service say NOT_SERVING from now on, whatever it is told."""
+        """Makes the health service report NOT_SERVING from now on, ignoring later updates."""
         self._router.proxy.shut_down()
         await self._health.enter_graceful_shutdown()

@@ -78,12 +78,12 @@ REMOVED = (
     "empty data directory and an invitation from `kvctl member add`"
 )
 STOP_GRACE_S = 2.0
-"""How long calls that are under way may take to end once the ports close."""
+"""The timeout for calls in flight once the ports close."""
 
 
 async def run(config: ServerConfig, load: Callable[[], ServerConfig]) -> int:
-    """Runs a node until it is asked to stop or cannot go on; the exit code. `load` reads the configuration
-    anew."""
+    """Runs a node until it is stopped or fails, and returns the exit code. `load` rereads the
+    configuration."""
     collect_rarely()
     stop_requested = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -172,7 +172,7 @@ async def _serve(
 
 
 def _tracing(config: ServerConfig) -> Tracing | None:
-    """Returns what makes spans, if somebody takes them."""
+    """Returns the tracer, if a tracing endpoint is configured."""
     if config.tracing_endpoint is None:
         return None
     from kvraft.server.tracing.spans import Tracing
@@ -342,8 +342,8 @@ class _Server:
         )
 
     def reload(self, load: Callable[[], ServerConfig]) -> None:
-        """Takes anew what may change while a node runs. If anything is wrong, or something else was changed,
-        all stays as it is."""
+        """Reloads the settings that may change at run time. On an error or any other change, applies
+        nothing."""
         try:
             changed = reloaded(self._config, within_limits(load()))
         except ConfigError as error:
@@ -397,7 +397,7 @@ class _Server:
         return exit_codes.REMOVED if self._node.replica.members.is_removed else exit_codes.OK
 
     async def _back_up(self) -> None:
-        """Looks after the backups that the cluster makes by itself, if it is to."""
+        """Runs scheduled backups, if they are configured."""
         if self._config.backup_directory is not None:
             # Packs and encrypts, which takes memory, for those who want it.
             from kvraft.server.scheduled_backups import BackupSettings, ScheduledBackups

@@ -1,12 +1,11 @@
-"""Backups that a cluster makes by itself.
+"""Scheduled backups.
 
-Each node that has a directory for them looks now and then whether one is due. Leases settle who makes it,
-and when (`kvraft.backup.schedule`): one is held by whoever is at work, another tells when the last backup had
-passed every step. So it does not matter which node dies, and a backup that failed is made again by whoever
-comes first. The leader comes last, as it has most to do.
+Each node with a backup directory periodically checks whether one is due. Two leases coordinate them
+(`kvraft.backup.schedule`): the node at work holds one, and the other records the last complete backup. So any
+node may fail, and the first to notice retries a failed backup. The leader goes last, as it is busiest.
 
-Nodes may share the directory, or have one each. So every one of them deletes what is old in its own, and
-keeps the list of erased users there. All times are the cluster's: the clock of a node may be wrong.
+Nodes may share the directory or have one each, so each deletes old backups and keeps the list of erased users
+in its own. All times are cluster time, because a node's clock may be wrong.
 
 In a sharded cluster, the nodes of cell 0 back up all cells together. Each cell keeps its own erasure list.
 While a cell is unavailable, `partial_backups` covers the others.
@@ -60,7 +59,7 @@ LEADER_LOOKS = 3
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupSettings:
-    """What a node is told of them."""
+    """A node's settings for scheduled backups."""
 
     directory: Path
     interval: timedelta
@@ -98,7 +97,7 @@ class ScheduledBackups:
     def __init__(
         self, node: Serving, identity: Identity, settings: BackupSettings, fits_copy: Callable[[], bool]
     ) -> None:
-        """`fits_copy` tells whether the disk of the node has room for another state."""
+        """`fits_copy` returns whether the disk of the node has room for another state."""
         self._node = node
         self._fits_copy = fits_copy
         self._identity = identity
@@ -119,7 +118,7 @@ class ScheduledBackups:
         self._last: datetime | None = None
         """When `done` was last time, by which one that is overdue may go for each that is made."""
         self._ahead: set[Path] = set()
-        """Backups of a time to come, which were told of."""
+        """Backups dated in the future that were already logged."""
         self.failures = 0
         self.partial = PartialBackups(
             node,
@@ -138,8 +137,8 @@ class ScheduledBackups:
             await asyncio.sleep(self._look_s)
 
     async def look(self) -> None:
-        """Does what is due. What fails is told and tried again, and hinders nothing else; only a broken disk
-        of the node stops the node."""
+        """Does what is due. A failure is logged and retried, and blocks nothing else; only a failure of the
+        node's disk stops the node."""
         # An empty or outdated cell must not replace good backups with its own.
         if not self._node.leader_id or self._node.cells.identity.refusal is not None:
             return
@@ -174,7 +173,7 @@ class ScheduledBackups:
         self._looked_away = 0
         if not await self._grant(AT_WORK, self._work_ttl_s):
             return
-        if not self._is_new_enough:  # or somebody has just finished one
+        if not self._is_new_enough:  # another node may have just finished one
             async with self._at_work():
                 await self._make()
             await self._renew(DONE, LEASE_TTL_MS_MAX / 1_000)
@@ -284,7 +283,7 @@ class ScheduledBackups:
 
     @contextlib.asynccontextmanager
     async def _at_work(self) -> AsyncIterator[None]:
-        """Keeps the lease of who is at work. If the work fails it ends by itself: somebody tries again."""
+        """Keeps the work lease alive. If the work fails, the lease expires and some node retries."""
 
         async def keep() -> None:
             while True:

@@ -284,8 +284,8 @@ def _move(source: Path, target: Path) -> None:
 
 
 def _check_access(path: Path, mode: int) -> None:
-    """Raises DataDirectoryError if this user may not do with the files of a node what they are for, as when
-    somebody else has restored them. It is no fault of the disk."""
+    """Raises DataDirectoryError if this user lacks access to the node's files, as when another user has
+    restored them. That is not a disk failure."""
     for part in _PARTS:
         for parent, directories, names in os.walk(path / part, onerror=_raise):
             for name in (*directories, *names):

@@ -1,13 +1,12 @@
-"""What can go wrong with a disk, told apart in this one place.
+"""Disk errors, classified in one place.
 
 *Fatal*: what is on the disk is unknown, or is not what was written (EIO, a failed fsync, a wrong checksum).
 The node that meets it logs the message, stops serving and exits; the other nodes go on.
 
-*Retriable* (`ExhaustedError`): something has run out, room, quota or file descriptors, and nothing that
-anybody was promised depends on the call that failed. It is made again until it works; the node lives on
-meanwhile. It is raised only where the whole of what failed is written again, never for an fsync alone:
-after a failed one the kernel calls pages clean that never reached the disk, and the next one succeeds and
-means nothing.
+*Retriable* (`ExhaustedError`): space, quota or file descriptors have run out, and nothing acknowledged
+depends on the failed call. The node keeps running and retries it. It is raised only where the whole failed
+write is repeated, never for an fsync alone: after a failed fsync the kernel marks unwritten pages clean, so
+the next one succeeds and means nothing.
 """
 
 from __future__ import annotations

@@ -40,7 +40,7 @@ class LogWrite:
     """What one write makes durable, in this order, all of it or (after a crash) none of it."""
 
     installed_snapshot: InstalledSnapshot | None = None
-    """Drop every entry: the log begins anew after the snapshot's index."""
+    """Drop every entry: the log restarts after the snapshot's index."""
     hard_state: HardState | None = None
     entries: tuple[Entry, ...] = ()
     """Contiguous. Where the log holds an entry at the first index, it and all after it are
@@ -99,8 +99,8 @@ class LogStorage(Protocol):
         ...
 
     def rebase(self, snapshot: InstalledSnapshot) -> None:
-        """Begins the log anew after a snapshot of this node's own, which is at an index that the log holds:
-        the entries after it are kept, the bytes of all others go. One synchronous write, from the thread of
+        """Restarts the log after a snapshot of this node's own, which is at an index that the log holds: the
+        entries after it are kept, the bytes of all others go. One synchronous write, from the thread of
         `append`. Entries up to it must not be asked for any more. Raises StorageError as `append` does."""
         ...
 
@@ -311,7 +311,7 @@ class StateView(StateReader, Protocol):
     def applied(self) -> Applied: ...
 
     def view(self) -> StateView:
-        """The same moment once more, to be closed by itself. Raises StorageError."""
+        """Returns another view of this snapshot, to be closed separately. Raises StorageError."""
         ...
 
     def close(self) -> None: ...

@@ -223,7 +223,7 @@ def _sign(
         .not_valid_after(now + life)
         .add_extension(x509.BasicConstraints(ca=authority is None, path_length=None), critical=True)
         .add_extension(_key_usage(is_authority=authority is None), critical=True)
-        # Of two authorities of one name, the old one and the new one, these tell which has signed.
+        # These identify the signer when the old and the new CA have the same name.
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .add_extension(
             x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False

@@ -8,8 +8,8 @@ from kvraft.tls.files import AS_CLIENT, AS_SERVER, Inspector, Pem, TlsFiles, Wat
 
 
 class PortCredentials:
-    """The certificate that a port shows, and whom it lets in: with authorities, only who has a certificate of
-    one of them. Connections that are there outlive a renewal; new ones get what is new."""
+    """A port's certificate, and the CAs, if any, whose client certificates it requires. A renewal affects
+    only new connections."""
 
     def __init__(self, files: TlsFiles, inspect: Inspector = AS_SERVER) -> None:
         """Raises TlsError."""

@@ -10,7 +10,7 @@ ALTERNATIVE_NAMES = "x509_subject_alternative_name"
 
 
 def is_of(address: str, authentication: Mapping[str, Iterable[bytes]]) -> bool:
-    """Returns whether the certificate of a connection, as gRPC tells it, is for the host of `address`
+    """Returns whether a connection's certificate, as gRPC reports it, is for the host of `address`
     (host:port)."""
     host, _ = parse_address(address)
     names = {name.decode(errors="replace").lower() for name in authentication.get(ALTERNATIVE_NAMES, ())}

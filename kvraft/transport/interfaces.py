@@ -36,7 +36,7 @@ class UnaryCalls(Protocol):
 
     @property
     def requests(self) -> Sequence[tuple[Stream, bytes]]:
-        """The stream and the serialized request of each call. `Stream.is_finished` tells that the call was
+        """The stream and the serialized request of each call. `Stream.is_finished` means that the call was
         cancelled or has expired."""
         ...
 

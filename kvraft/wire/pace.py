@@ -1,6 +1,6 @@
-"""How many operations a caller may ask for: a bucket that fills by so many a second, and holds those of one.
+"""A caller's rate limit: a token bucket that holds one second of operations.
 
-What is asked for together is let in together, and paid for afterwards: a batch may be larger than the bucket.
+A batch is admitted as a whole and charged afterwards, so it may be larger than the bucket.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ class Pace:
         self._left -= count
 
     def charge(self, count: int) -> None:
-        """Pays for operations whose number was unknown when they were let in."""
+        """Charges for operations whose number was unknown at admission."""
         self._left -= count
 
     def wait_ms(self) -> int:
-        """Returns how long after a refusal the next operation is let in."""
+        """Returns the time from a rejection until the next operation is admitted."""
         return int(-self._left * 1_000 / self.per_second) + 1

@@ -35,7 +35,7 @@ _DEFAULTS = Limits(message_bytes_max=0)
 
 ChannelOptions = list[tuple[str, int]]
 
-# A name that gRPC does not know is passed over in silence: a test looks for each of these in the library.
+# gRPC silently ignores unknown option names, so a test looks for each of these in the library.
 KEEPALIVE: ChannelOptions = [
     # A half-open connection is found by pings.
     ("grpc.keepalive_time_ms", int(1_000 * _DEFAULTS.keepalive_interval_s)),

@@ -87,7 +87,7 @@ class _Recipient:
         await self._client.sessions.register_device(self._user_id, DEVICE)
 
     async def exchange(self, payload: bytes) -> None:
-        """Sends a message and receives it. Raises KvraftError; the next one is received anew then."""
+        """Sends a message and receives it. Raises KvraftError; the next call then reopens the receiver."""
         from kvraft.client import KvraftError
 
         try:

@@ -28,7 +28,7 @@ from kvraft.version import __version__
 OPS_PATHS = ("readyz", "metrics", "debug/stacks", "debug/tasks", "debug/profile?seconds=3", "debug/logs")
 TIMEOUT_S = 20.0
 APART_S = 1.0
-"""Between two looks at the nodes, which tell what happens."""
+"""The interval between two samples of the nodes, which are compared."""
 
 
 def _checked(_: click.Context, __: click.Parameter, addresses: tuple[str, ...]) -> tuple[str, ...]:

@@ -71,7 +71,7 @@ async def _run(lock: Lock, command: tuple[str, ...]) -> int:
         try:
             await asyncio.wait((ended, lost), return_when=asyncio.FIRST_COMPLETED)
         except asyncio.CancelledError as cancelled:
-            # And its exit code tells what came of it.
+            # The child's exit code reports the outcome.
             pass_on(process, signal_of_cancellation(cancelled))
     lost.cancel()
     if not ended.done():

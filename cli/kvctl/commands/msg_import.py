@@ -124,7 +124,7 @@ async def _import(settings: Settings, plan: Plan, file: str, *, from_start: bool
     async with connect_async(settings) as client:
         importer = Importer(client, plan, print_note)
         first = 0 if from_start else await importer.find_mark()
-        # Interrupted it stops in good order: what is under way ends, and the mark is set.
+        # An interrupt stops it cleanly: calls in flight finish, and the mark is set.
         try:
             with open_lines(file) as (lines, raw):
                 counts = importer.counts

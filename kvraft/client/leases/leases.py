@@ -1,9 +1,9 @@
-"""Leases: promises that end by themselves, and take their keys with them.
+"""Leases, which expire automatically and delete their keys.
 
 `HeldLease` keeps one for as long as a block of code runs:
 
-    the clock    tells whether a held lease is lost: `until`, the moment up to which it is certain to live
-    a timer      looks when it is to be renewed, and tells `lost` when the time is over
+    the clock    decides whether a held lease is lost: `until`, the moment up to which it is certain to live
+    a timer      starts renewals, and sets `lost` at that moment
     a task       is one attempt to renew it; another follows however it ends, also if it was cancelled, and
                  begins beside it, at another endpoint, when it takes long: whichever is answered counts
 
@@ -159,7 +159,7 @@ def elapsed_s() -> float:
 
 
 def loss_of(lease_id: int) -> LeaseLost:
-    """Returns the error that tells of the loss."""
+    """Returns the error for a lost lease."""
     return LeaseLost(f"lease {lease_id} was not renewed in time and may have expired")
 
 
@@ -226,7 +226,7 @@ class HeldLease:
         """When the next attempt begins, unless one is answered before."""
         self._timer: asyncio.TimerHandle | None = None
         self._renewals: set[asyncio.Task[None]] = set()
-        """The attempts that are under way."""
+        """The renewals in flight."""
         self._confirm: Callable[[], Awaitable[bool]] | None = None
         """Set by a gateway: checks that the lease is still in effect, without renewing it."""
         self._confirming: asyncio.Task[None] | None = None
@@ -298,7 +298,7 @@ class HeldLease:
         try:
             granted = await self._leases.grant(self.ttl_s)
         except OutcomeUnknown:
-            # If it was granted it ends by itself; another one takes its place.
+            # If it was granted, it will expire; another one replaces it.
             sent_s = self._clock()
             granted = await self._leases.grant(self.ttl_s)
         return sent_s, granted.lease_id
@@ -312,7 +312,7 @@ class HeldLease:
         """Revokes the lease, even if canceled. Never fails; does nothing if it was lost or released."""
         if self._stop():
             if self._is_lost:
-                self._lose()  # the clock knew it before the event loop came to tell it
+                self._lose()  # the clock showed the loss before the timer fired
             else:
                 await self._releases.run(self._revoke)
         if self._failure is not None:
@@ -332,7 +332,7 @@ class HeldLease:
         self._renew_at_s = max(self._renew_at_s, sent_s + self.ttl_s / _RENEWALS_PER_TTL)
 
     def _look(self) -> None:
-        """Does what is due, and comes again when the next thing is."""
+        """Does what is due, and schedules the next check."""
         if self._timer is not None:
             self._timer.cancel()
         if not self._is_held:
@@ -370,7 +370,7 @@ class HeldLease:
             await _renew_once(self._failover, self._lease_id, self.ttl_s)
         finally:
             leaving.cancel()
-        if not self._is_lost:  # what somebody was told stays so
+        if not self._is_lost:  # a reported loss is final
             self._lives_since(sent_s)
 
     async def _extend(self, confirm: Callable[[], Awaitable[bool]]) -> None:
@@ -410,7 +410,7 @@ class HeldLease:
         return was_held
 
     def _lose(self) -> None:
-        """Tells that it is lost."""
+        """Marks the lease as lost, and reports it."""
         self._is_lost = True
         self._releases.let_go(self)
         if self._timer is not None:
@@ -419,13 +419,13 @@ class HeldLease:
         self.lost.set()
 
     def _tell(self) -> None:
-        """Has the event loop call who wants to know of the loss, each by itself. For any thread."""
+        """Schedules each loss callback separately in the event loop. Thread-safe."""
         assert self._loop is not None
         with contextlib.suppress(IndexError):
             while True:
                 self._loop.call_soon_threadsafe(self._on_lost.popleft())
 
     async def _revoke(self) -> None:
-        # It ends by itself if this fails.
+        # If this fails, the lease expires.
         with contextlib.suppress(KvraftError, ClientClosed):
             await self._leases.revoke(self._lease_id)

@@ -1,4 +1,4 @@
-"""The session under which a receiver is attached: one that somebody else keeps, or its own."""
+"""The session under which a receiver attaches: the application's, or its own."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class DeviceSession(Protocol):
 
 
 class GivenSession:
-    """A session that somebody else keeps."""
+    """A session that the application maintains."""
 
     __slots__ = ("_epoch",)
 

@@ -1,12 +1,12 @@
-"""The one stream over which a client receives, for all its devices.
+"""The one stream over which a client receives for all its devices.
 
-    Receiver          one device: what was handed out, and what was said of it (`receiver`)
-      -> commands     attach, acknowledge, detach: gathered while the frame before is under way
+    Receiver          one device: its delivered and acknowledged messages (`receiver`)
+      -> commands     attach, acknowledge, detach: batched while the previous frame is in flight
       -> the stream   to the leader, wherever it is; opened again when it breaks or the leader changes
       -> events       each goes to the device it is for
 
-Whatever was under way when the stream breaks is not said again here: each device attaches anew, and says what
-it has to say when it sees what comes again.
+Commands in flight when the stream breaks are not resent here: each device reattaches, and acknowledges the
+redelivered messages again.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Attachable(Protocol):
         ...
 
     def attach(self, attachment_id: int) -> Command:
-        """Notes that the device is attached anew: nothing that was said before is on its way any more."""
+        """Notes that the device reattaches: no earlier command is in flight any more."""
         ...
 
     def take_commands(self) -> list[Command]:
@@ -64,8 +64,7 @@ class Attachable(Protocol):
         ...
 
     def leave(self, why: KvraftError) -> asyncio.Future[None]:
-        """Ends receiving: says what is still to be said, and then detaches. Returns what tells when that is
-        done."""
+        """Sends the pending acknowledgements, then detaches. Returns a future for the completion."""
         ...
 
     def interrupted(self) -> None:

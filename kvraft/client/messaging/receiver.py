@@ -1,8 +1,8 @@
-"""Receiving the messages of one device, across whatever becomes of the nodes.
+"""Receives the messages of one device across failovers.
 
-The node delivers a message again to every new attachment until its acknowledgement is applied. A receiver
-remembers what it has handed out, so that the application gets each message once in one iteration: what comes
-again is passed over, and if it was acknowledged meanwhile, that is said once more.
+The node redelivers a message to every new attachment until its acknowledgement is applied. A receiver
+remembers what it has yielded, so the application gets each message once per iteration: a redelivery is
+skipped, and acknowledged again if the application has acknowledged it.
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ class _Acks:
         self.unsaid: dict[int, None] = {}
         """Of these: those that are to be said at the next occasion."""
         self.refused: dict[int, message_pb2.Nack | None] = {}
-        """Messages it has refused, until they come again; None: that is said."""
+        """Rejected messages, until they are redelivered; None: the rejection was sent."""
         self.floor = 0
         self.delivered_seq = 0
         """The highest number that came in this attachment: no later one can be acknowledged."""
@@ -148,8 +148,8 @@ class _Acks:
         return nacks
 
     def passed(self, seq: int) -> None:
-        """Notes that the attachment has come to `seq`: what was acknowledged up to there, and did not come
-        again, is gone."""
+        """Notes that the attachment has reached `seq`: acknowledged messages before it that were not
+        redelivered are gone."""
         for before in [each for each in self.confirming if self.delivered_seq < each < seq]:
             self._gone(before)
         self.delivered_seq = max(self.delivered_seq, seq)
@@ -302,7 +302,7 @@ class Reception:
         )
         try:
             if self._stream.is_attached(self._attachment_id):
-                # Otherwise it breaks off, and what was not confirmed comes again.
+                # Otherwise it breaks off, and unconfirmed messages are redelivered.
                 await asyncio.wait((self.leave(ended),), timeout=DETACH_S)
         finally:
             self._stream.remove(self._attachment_id)
@@ -323,7 +323,7 @@ class Reception:
                 self._ack_waiters -= 1
 
     def acknowledge_soon(self, seq: int) -> asyncio.Future[None] | None:
-        """Returns what tells when it is confirmed; None: it is, or there is nothing to confirm."""
+        """Returns a future for the confirmation; None if there is nothing left to confirm."""
         acks = self._acks
         if seq in acks.handed:
             confirmed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -353,7 +353,7 @@ class Reception:
         self._stream, self._attachment_id = stream, stream.add(self)
 
     def attach(self, attachment_id: int) -> Command:
-        # What was refused comes again in any case.
+        # Rejected messages are redelivered in any case.
         self._acks.refused.clear()
         self._acks.delivered_seq = 0  # until the node says where it begins, nothing can be acknowledged
         self._acks.unsaid = dict.fromkeys(self._acks.confirming)
@@ -408,7 +408,7 @@ class Reception:
         """Ends receiving, for the client or for who iterates, whoever is first."""
         if self._detach is None:
             self._failure = self._failure or why
-            self._messages.clear()  # they come again
+            self._messages.clear()  # they will be redelivered
             self._ready.set()
             self._detach = asyncio.get_running_loop().create_future()
             self._stream.say(self._attachment_id)
@@ -444,7 +444,8 @@ class Reception:
         if self._device_revision:
             self._note_lost_events()
         if attached.device_revision != self._device_revision:
-            # Another life of the device: its numbers began anew, and what was there before is gone.
+            # The device was registered again: its sequence numbers restarted, and its earlier messages are
+            # gone.
             self._device_revision = attached.device_revision
             self._acks.confirm(1 << 64)
             self._acks = _Acks()

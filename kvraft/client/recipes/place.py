@@ -133,7 +133,7 @@ class Held:
 
     async def _leave(self, error: BaseException | None) -> None:
         """Gives up the place at the end of the block. Raises LeaseLost if it was lost and no other error is
-        under way."""
+        propagating."""
         await self._place.leave()
         if error is None and self._place.lease.is_lost:
             raise loss_of(self.lease_id)

@@ -25,5 +25,5 @@ async def until_gone(kv: Kv, key: bytes, create_revision: int | None = None) -> 
                 async for _ in batches:
                     return
         except Compacted:
-            # So much has happened meanwhile that only another look can tell.
+            # The history was compacted, so read the keys again.
             continue

@@ -187,7 +187,7 @@ class LoopThread:
             call.start()
 
     async def _end_all(self) -> None:
-        """Cancels whatever is still under way."""
+        """Cancels all remaining tasks."""
         tasks = asyncio.all_tasks() - {asyncio.current_task()}
         for task in tasks:
             task.cancel()

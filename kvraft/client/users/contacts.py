@@ -260,7 +260,7 @@ class Contacts:
         latest: dict[str, Contact | None] = {}
         while True:
             response = await self._failover.call(_LIST, request)
-            # A contact that changed since the page before comes again; what comes last holds.
+            # A contact that changed since the previous page is listed again; the last version wins.
             for message in response.contacts:
                 latest.pop(message.contact_id, None)
                 latest[message.contact_id] = Contact.of(message)

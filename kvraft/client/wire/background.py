@@ -11,8 +11,7 @@ from kvraft.client.errors import InternalError
 
 
 class BackgroundTask:
-    """Work that is under way while it is wanted. One that has ended, by whatever end, is replaced when it
-    is wanted again, and its owner hears of it."""
+    """A task that runs on demand. However it ends, its owner is notified, and the next demand restarts it."""
 
     __slots__ = ("_ended", "_name", "_task", "_work")
 
@@ -22,7 +21,7 @@ class BackgroundTask:
         work: Callable[[], Coroutine[Any, Any, None]],
         ended: Callable[[BaseException | None], None],
     ) -> None:
-        """`ended` is told each end: what it failed with, CancelledError if it was cancelled, else None."""
+        """`ended` receives each outcome: the exception, CancelledError if cancelled, or None."""
         self._name = name
         self._work = work
         self._ended = ended
@@ -33,13 +32,13 @@ class BackgroundTask:
         return self._task is not None and not self._task.done()
 
     def want(self) -> None:
-        """Begins it, unless it is under way."""
+        """Starts the task, unless it is running."""
         if self._task is None or self._task.done():
             self._task = asyncio.get_running_loop().create_task(self._work(), name=self._name)
             self._task.add_done_callback(self._done)
 
     def cancel(self) -> None:
-        """Ends it soon; `ended` is not told, since who cancels knows."""
+        """Cancels the task without calling `ended`."""
         if self._task is not None:
             self._task.remove_done_callback(self._done)
             self._task.cancel()

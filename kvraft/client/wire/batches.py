@@ -24,11 +24,11 @@ class BatchedCall(Generic[ResultT]):
 
     def __init__(self, name: str, loop: asyncio.AbstractEventLoop, now_s: float, timeout_s: float) -> None:
         self.name = name
-        """Of the RPC it would be by itself."""
+        """The name of the equivalent unbatched RPC."""
         self.timeout_s = timeout_s
         self.ends_at_s = now_s + timeout_s
         self.batch: Batch | None = None
-        """In which it is under way."""
+        """The batch in which it is in flight."""
         self.done: asyncio.Future[tuple[Header, ResultT]] = loop.create_future()
         self.span = tracing.begin(name)
 
@@ -44,7 +44,7 @@ class BatchedCall(Generic[ResultT]):
 
 
 class WriteCall(BatchedCall[pipeline_pb2.WriteResult]):
-    """A command that somebody waits for."""
+    """A command whose caller is waiting."""
 
     __slots__ = ("command", "size_bytes")
 
@@ -80,7 +80,7 @@ class ReadCall(BatchedCall[pipeline_pb2.ReadResult]):
 
 
 class Batch(ABC):
-    """Calls under way together."""
+    """Calls that are sent together."""
 
     writes: bool
     calls: Sequence[Any]
@@ -173,7 +173,7 @@ class WriteBatch(Batch):
                     left.append(call)
                     continue
                 error = error_of_batch(result.error, call=call.name, writes=True, endpoint=endpoint)
-                # An unavailable cell could not tell whether it had applied an earlier attempt.
+                # An unavailable cell could not report whether it had applied an earlier attempt.
                 call.fail(
                     in_doubt(
                         error, maybe_applied=self._earlier_maybe_applied and isinstance(error, Unavailable)

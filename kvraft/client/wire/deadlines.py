@@ -31,8 +31,8 @@ class Deadlines(Generic[TimedT]):
     __slots__ = ("_due_s", "_expire", "_gave_grace", "_look_after", "_loop", "_timer", "waiting")
 
     def __init__(self, expire: Callable[[TimedT], None], look_after: Callable[[float], bool]) -> None:
-        """`expire` ends a call whose time is up; `look_after` is told the loop's time at each look, and
-        says whether another one is wanted although nobody waits."""
+        """`expire` ends a call that has timed out. `look_after` receives the loop's time at each check, and
+        returns whether to check again although no call waits."""
         self.waiting: set[TimedT] = set()
         self._expire = expire
         self._look_after = look_after

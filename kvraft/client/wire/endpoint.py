@@ -67,8 +67,8 @@ def is_local(endpoint: str) -> bool:
 
 
 class Endpoint:
-    """Calls one node. The channel is made with the first call, in the event loop of the caller, and another
-    one when the certificates are others; streams that are under way stay where they are."""
+    """Calls one node. The first call creates the channel in the caller's event loop. New certificates get a
+    new channel; open streams stay on the old one."""
 
     __slots__ = (
         "_channel",
@@ -89,9 +89,9 @@ class Endpoint:
         """Those of the channel."""
         self._channel: grpc.aio.Channel | None = None
         self._earlier = weakref.WeakSet[grpc.aio.Channel]()
-        """Each is there for as long as a call is under way on it."""
+        """Each lives as long as it has a call in flight."""
         self._streams = weakref.WeakSet[grpc.aio.Call]()
-        """Those that may be under way."""
+        """The streams that may be open."""
         self._handshake: asyncio.Task[bool] | None = None
         """Shared by all calls that wait for the connection, so that they resume in order."""
 
@@ -152,7 +152,7 @@ class Endpoint:
 
     async def settle(self, timeout_s: float) -> None:
         """Connects, and waits until a call would be sent or rejected at once. A request that timed out during
-        the handshake could not be told from one that was sent. Raises Unavailable."""
+        the handshake could not be distinguished from one that was sent. Raises Unavailable."""
         if self._handshake is None or self._handshake.done():  # else this call would overtake those that wait
             if self.connect() in (_READY, _FAILED):
                 return
@@ -192,7 +192,7 @@ class Endpoint:
         return call
 
     async def close(self) -> None:
-        """Ends the calls under way."""
+        """Ends the calls in flight."""
         if self._channel is None:
             return
         for stream in list(self._streams):
@@ -221,9 +221,9 @@ def _let_go(_channel: grpc.aio.Channel, _call: object) -> None:
 
 
 async def _hear_out(channel: grpc.aio.Channel) -> None:
-    """Waits until gRPC has told this event loop how the calls ended that were cancelled: otherwise it tells
-    the next loop of the process, which complains. A call that has no time ends at once, and behind them. (Of
-    a thousand, one or two still come later: gRPC ends calls in several threads.)"""
+    """Waits until gRPC has delivered the status of cancelled calls to this event loop; otherwise the
+    process's next loop gets them, and complains. A call with a zero timeout ends at once, after them. (One or
+    two in 1,000 still arrive later, because gRPC ends calls in several threads.)"""
     last: Callable[..., Awaitable[object]] = channel.unary_unary("/grpc.health.v1.Health/Check")
     with contextlib.suppress(grpc.aio.AioRpcError):
         await last(b"", timeout=0)
@@ -231,8 +231,8 @@ async def _hear_out(channel: grpc.aio.Channel) -> None:
 
 async def answer(call: Awaitable[AnswerT], timeout_s: float) -> AnswerT:
     """Returns what a call, or a read of a stream, brings. Raises AioRpcError, also for what has nothing to do
-    with the node: DEADLINE_EXCEEDED after `timeout_s` by the loop's own clock, UNAVAILABLE when somebody
-    cancelled gRPC's own tasks. Raises CancelledError if the caller is cancelled."""
+    with the node: DEADLINE_EXCEEDED after `timeout_s` by the loop's own clock, UNAVAILABLE when gRPC's own
+    tasks were cancelled. Raises CancelledError if the caller is cancelled."""
     task = asyncio.current_task()
     assert task is not None
     cancellations = task.cancelling()

@@ -1,7 +1,7 @@
-"""Where the leader serves. Any node passes calls on to it, but a detour costs, and some things only it does.
+"""Tracks the leader. Any node forwards calls to it, but that costs a hop, and some calls need the leader
+itself.
 
-For the first it is enough what answers tell by the way (`heard`); for the second the endpoints are asked
-(`find`).
+Hints in responses suffice to avoid the hop (`heard`); for the latter, the endpoints are queried (`find`).
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class LeaderTracker:
         self._asking = BackgroundTask("kvraft-find-leader", self._ask_who_named_it, self._ended)
 
     async def close(self) -> None:
-        """Asks no more, and disconnects from those it has found by itself."""
+        """Stops querying, and disconnects from discovered endpoints."""
         self._asking.cancel()
         if self._search is not None:
             self._search.cancel()
@@ -159,7 +159,7 @@ class LeaderTracker:
         """An endpoint that leads, as soon as one is known to; else where the leader says that it is."""
         given = self._failover.endpoints
         asked = [asyncio.create_task(self._ask_one(endpoint)) for endpoint in given]
-        elsewhere: tuple[int, str] | None = None  # the latest term that was told of, and its leader's address
+        elsewhere: tuple[int, str] | None = None  # the latest reported term, and its leader's address
         rejection: KvraftError | None = None
         try:
             for answered in asyncio.as_completed(asked):
@@ -222,7 +222,7 @@ def is_rejection(error: KvraftError) -> bool:
 
 
 async def _status(endpoint: Endpoint) -> cluster_pb2.StatusResponse | None:
-    """How it is, if it tells and knows a leader."""
+    """Returns the node's status, if it responds and knows a leader."""
     try:
         status = await endpoint.unary(_STATUS, cluster_pb2.StatusRequest(), ASK_S)
     except grpc.aio.AioRpcError:

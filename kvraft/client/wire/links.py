@@ -23,7 +23,7 @@ _LOOK_INTERVAL_S = 2.0
 """How often the files are looked at, if there are calls."""
 
 CHANNEL_OPTIONS: tuple[tuple[str, int | str], ...] = (
-    # Tells nodes which enum values this library can decode.
+    # Lets nodes know which enum values this library can decode.
     ("grpc.primary_user_agent", f"kvraft-python/{__version__}"),
     # A proxy named in the environment would be asked even for 127.0.0.1.
     ("grpc.enable_http_proxy", 0),
@@ -82,8 +82,7 @@ class Links:
 
     @property
     def credentials(self) -> grpc.ChannelCredentials | None:
-        """What a channel needs now. New files that cannot be used are passed over: perhaps they are half
-        written."""
+        """The current channel credentials. Unusable new files are ignored: they may be half written."""
         if self._credentials is None:
             return None
         if time.monotonic() >= self._next_look_s:

@@ -1,7 +1,7 @@
-"""Nodes in the zone of a client, for reads that any node answers by itself.
+"""The nodes in a client's zone, for reads that any node serves locally.
 
-A read that may be old, or that has to see only a certain revision, needs no leader. Where nodes lie in
-several zones or regions it need not even leave its own: the label `zone` of the members tells where each is.
+A stale read, or one with a minimum revision, needs no leader, so it can stay in the client's zone. The
+members' `zone` label gives their location.
 """
 
 from __future__ import annotations

@@ -62,7 +62,7 @@ class Pacing:
     async def pause(self, error: KvraftError) -> None:
         """Waits, once per round over the endpoints. Raises if no time is left to try again, or all of them
         are no kvraft nodes: `error`, or what went wrong before it."""
-        # An attempt that the deadline cut short says less than one that failed by itself.
+        # An attempt that the deadline cut short is less informative than any other failure.
         if self._failed is None or error.reason != "DEADLINE_EXCEEDED":
             self._failed = error
         self._strangers = self._strangers + 1 if error.reason == UNIMPLEMENTED else 0

@@ -1,7 +1,7 @@
-"""Calls that wait together travel together: every write, and every read of a single key.
+"""Batches concurrent calls: every write, and every read of a single key.
 
     write(), read()      a call waits in a queue
-      -> Batch           as many as wait, at most two batches of writes and two of reads under way
+      -> Batch           as many as wait, at most two batches of writes and two of reads in flight
       -> the stream      one at a time, to the leader if that is one of the endpoints (`batch_stream`)
       -> response        each call gets its part
 
@@ -95,7 +95,7 @@ class Pipeline:
                 call.span.end()
 
     async def close(self) -> None:
-        """Ends what is under way, and gives the client's number back."""
+        """Ends the calls in flight, and releases the client ID."""
         if self.router is not None:
             await self.router.close()
         await self._stream.close()

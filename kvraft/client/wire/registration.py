@@ -34,7 +34,7 @@ class Registration:
     )
 
     def __init__(self, failover: Failover, on_registered: Callable[[KvraftError | None], None]) -> None:
-        """`on_registered` is told the end of each registration: None, or what it failed with."""
+        """`on_registered` receives the outcome of each registration: None, or the error."""
         self._failover = failover
         self._on_registered = on_registered
         self._failure: KvraftError | None = None
@@ -49,7 +49,7 @@ class Registration:
         return min(self._waiting, default=self._next_sequence)
 
     def register(self) -> None:
-        """Begins to register, unless it is under way."""
+        """Starts a registration, unless one is in flight."""
         self._registering.want()
 
     def number(self) -> tuple[int, int]:
@@ -86,7 +86,7 @@ class Registration:
             self._failure = error
 
     def _ended(self, failure: BaseException | None) -> None:
-        """Lets whoever has a write to send begin anew, if the registration failed or was cancelled."""
+        """Reports the outcome, so that waiting writes can register again after a failure or cancellation."""
         if failure is not None and not isinstance(failure, asyncio.CancelledError):
             self._failure = broken("RegisterClient", failure, writes=False)
         self._on_registered(self._failure)

@@ -83,7 +83,7 @@ _IN_DOUBT = {
 
 
 _SAID = "nothing was applied"
-"""What nodes say by themselves."""
+"""A phrase that nodes may already have put in their message."""
 
 
 @dataclass(frozen=True, slots=True)

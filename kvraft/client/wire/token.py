@@ -31,7 +31,7 @@ class ShownToken:
 
     @property
     def headers(self) -> Headers:
-        """What a call shows now. A file that cannot be read is passed over: perhaps it is half written."""
+        """The current call metadata. An unreadable file is ignored: it may be half written."""
         if self._file is not None:
             with contextlib.suppress(OSError, ValueError):
                 # On every call: the previous token may expire right after it is replaced.

@@ -39,7 +39,7 @@ def begin(name: str) -> Span | None:
 
 @contextmanager
 def passing_on(parent: str) -> Iterator[None]:
-    """Makes the calls of this task belong to the span of somebody else, if it is one that is recorded."""
+    """Makes this task's calls children of the span `parent`, if that is sampled."""
     passed = [parent] if _RECORDED.fullmatch(parent) else []
     before = _PASSED_ON.set(passed)
     try:

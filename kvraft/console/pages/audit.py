@@ -1,4 +1,4 @@
-"""Who has done what: rights, users as a whole, and the cluster."""
+"""The audit log: operations on permissions, whole users and the cluster."""
 
 from __future__ import annotations
 

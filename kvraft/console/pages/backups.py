@@ -13,7 +13,7 @@ from kvraft.console.table import page
 
 @page("/backups", "Backups")
 async def backups(asked: Asked) -> Mapping[str, object]:
-    """Those of which the cluster tells."""
+    """Lists the backups in the audit log."""
     try:
         made, _ = await search(asked.client, lambda entry: entry.subject.startswith("Backup"))
     except PermissionDenied:

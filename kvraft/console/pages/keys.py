@@ -33,8 +33,8 @@ class Entry:
 async def entries_of(
     client: Client, prefix: bytes, delimiter: bytes, start: bytes
 ) -> tuple[list[Entry], bytes]:
-    """Returns what there is from `start` on among the keys with a prefix, and where the next page starts.
-    Keys that have a delimiter behind the prefix are in a folder, passed over however many they are."""
+    """Returns the entries with a prefix from `start` on, and the next page's start. Keys with a delimiter
+    after the prefix form one folder, and are skipped however many they are."""
     found: list[Entry] = []
     rest = KeyRange(max(start, prefix), KeyRange.prefix(prefix).end)
     while len(found) <= ROWS and not rest.is_empty:

@@ -1,4 +1,4 @@
-"""What goes on by itself and takes its time: nodes that catch up, erasures, files that become smaller."""
+"""Background tasks: nodes that catch up, erasures and file compaction."""
 
 from __future__ import annotations
 

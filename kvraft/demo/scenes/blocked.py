@@ -7,7 +7,7 @@ from kvraft.demo.stage import Stage
 
 
 def told(result: SendResult) -> str:
-    """Returns what a sender is told, but for the moment and the name of the message."""
+    """Describes a send's result without its time and message ID."""
     devices = (
         "hidden"
         if result.device_results is None

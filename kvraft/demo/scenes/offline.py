@@ -1,4 +1,4 @@
-"""A thousand messages wait for somebody who is not there."""
+"""A thousand messages wait for an offline user."""
 
 from __future__ import annotations
 

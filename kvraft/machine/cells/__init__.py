@@ -4,7 +4,7 @@ Ownership is checked when a command is applied, so a node with a stale shard map
 
     routing         the shard that a command belongs to
     shard_answers   deduplication records that move with their shard
-    earlier_keys    tells which idempotency keys may predate sharding
+    earlier_keys    determines which idempotency keys may predate sharding
     foreign         rows of other shards that travel with a command
     inbox           applies the effects of `users.core.outbox`: exactly once, and in order
     commands        dispatch of the commands that nodes propose

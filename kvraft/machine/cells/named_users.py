@@ -138,7 +138,7 @@ def _encoded(data: bytes, named: set[str]) -> None:
     try:
         _message(message_pb2.Message.FromString(data), named)
     except DecodeError:
-        return  # the command fails by itself
+        return  # applying the command rejects it
 
 
 def _feed_entry(row: bytes, named: set[str]) -> None:

@@ -16,7 +16,7 @@ from kvraft.machine.users.queues.queue_rows import QueueRow
 
 
 def advance_shard(space: UserSpace, shard: int, restore: RestoreRow) -> Iterator[int]:
-    """Advances the channels, queues and group histories of a shard, and tells its devices to synchronize."""
+    """Advances a shard's channels, queues and group histories, and makes its devices synchronize."""
     outbox.renumber(space, shard, restore.incarnation)
     lost = ShardRestoreRow(
         lost_after=restore.state_revision, incarnation=restore.incarnation, restore_ms=restore.restore_ms

@@ -1,7 +1,7 @@
 """The rows of a shard that must agree with rows of other shards, which only a restore of one cell can break.
 
 `compare` reads both ends without a common revision, so an effect in flight also looks like a difference.
-`kvraft.node.cells.references` tells the two apart. A repair is safe either way.
+`kvraft.node.cells.references` distinguishes the two. A repair is safe either way.
 """
 
 from __future__ import annotations

@@ -63,7 +63,7 @@ def refusal(table: bytes, shard: int, has_request_id: bool) -> Failed | None:
     """Returns why this cell does not apply a command of a shard.
 
     A result under a client's request ID would stay behind when the shard moves. Such a command is refused
-    even by the owner, and comes again with a `shard_key`."""
+    even by the owner, and is retried with a `shard_key`."""
     if has_request_id and shard != HOME:
         return MOVED
     status = table[shard]

@@ -84,7 +84,7 @@ def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
     user_incarnations.end(space, user_id)
     for _, erase in sorted(kind.on_erase for kind in row_kinds.of_users() if kind.on_erase):
         yield from erase(space, user_id)
-    # Not across the queues: to pass over so many rows that were deleted just now is a long step by itself.
+    # Skips the queues: scanning past so many freshly deleted rows would be a long step.
     queues_start, queues_end = keys.of_user_range(user_id, b"q")
     for left in ((start, queues_start), (queues_end, end)):
         for row_key, row in queues.rows_in_steps(space.state, *left):

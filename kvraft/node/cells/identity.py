@@ -1,7 +1,7 @@
 """Notices that a node does not hold the cell that its cluster expects. Such a node serves no client.
 
-A node cannot tell by its own data: an empty cell looks like a new one, and a replaced cell like a healthy
-one. It learns from the calls of other cells, and every node makes such calls regularly.
+Local data cannot reveal this: an empty cell looks like a new one, and a replaced cell like a healthy one. A
+node learns it from the calls of other cells, and every node makes such calls regularly.
 """
 
 from __future__ import annotations
@@ -125,7 +125,7 @@ class CellIdentity:
         return [cell.cell_id for cell in cells if cell.cell_id != self._cells.cell_id and cell.members]
 
     async def _call(self, cell_id: int) -> None:
-        """The envelope and the reply tell both ends what the other expects."""
+        """The envelope and the reply carry each end's expectation of the other."""
         with suppress(RequestError):
             await self._cells.read_rows(cell_id, ReadRowsRequest())
 

@@ -220,7 +220,7 @@ class _Copy:
                 raise RequestError.of(Reason.CELL_CHANGE_REFUSED, cause)
             entry = bodies.shared_entry(key, row) if row else None
             if entry and self._level < features.MOVED_BODIES:
-                chunk.localized.append(StateRow(key=key))  # it then comes again as changed
+                chunk.localized.append(StateRow(key=key))  # it is then sent again as a changed row
                 chunk.size_bytes += entry.size_bytes
             else:
                 chunk.rows.append(StateRow(key=key, value=row))

@@ -56,7 +56,7 @@ class Peer(NamedTuple):
 
 
 class Announcement:
-    """Tells one cell of this cell's incarnation. It may have been down at the rejoin, or be added later."""
+    """Announces this cell's incarnation to one cell, which may have missed the rejoin or be newer."""
 
     def __init__(self, host: RoutingHost, cell_id: int) -> None:
         self._host, self._cell_id = host, cell_id

@@ -1,8 +1,7 @@
-"""Acknowledgements of all receivers of a node, gathered: one entry of the log every few milliseconds.
+"""Batches the acknowledgements of a node's receivers into one log entry every few milliseconds.
 
-While a proposal is under way they wait for the next entry that is made anyway, for 10 ms at most, or until
-they are 256 messages; then each queue's are one command, and all commands one proposal. A lone receiver does
-not wait.
+While a proposal is in flight, they wait for the next entry, for at most 10 ms, or until they cover 256
+messages. Each queue's then form one command, and all commands one proposal. A lone receiver does not wait.
 """
 
 from __future__ import annotations

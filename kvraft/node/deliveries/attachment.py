@@ -149,7 +149,7 @@ class Attachment:
         self.delivered_seq = max(self.delivered_seq, seq)
 
     def ended(self, seq: int) -> None:
-        """Notes that a message is gone, or has to come again."""
+        """Notes that a message is gone, or must be redelivered."""
         self.in_flight_bytes -= self.in_flight.pop(seq).size_bytes
 
     def deliver_again(self, seq: int) -> None:
@@ -254,8 +254,8 @@ class Attachment:
         return True
 
     def _pass_over(self, row: QueueRow, last_seq: int) -> None:
-        """Tells that the last messages of the queue are gone. Where a later one comes its receiver sees that
-        by itself; but it may have acknowledged these to an earlier attachment, and wait for word of it."""
+        """Reports that the queue's last messages are gone. A later message would reveal the gap, but the
+        receiver may have acknowledged these on an earlier attachment and be waiting for confirmation."""
         if self.position < last_seq and (gone := _issued_after(row, self.position)):
             self.stream.queue(AckConfirmed(self.order.attachment_id, row.ack_floor, gone))
         self.position = last_seq

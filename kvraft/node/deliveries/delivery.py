@@ -1,17 +1,16 @@
-"""How messages get to the devices that are connected: the leader's memory of who receives.
+"""Delivery to connected devices: the leader's in-memory state of receivers.
 
     attach       a device that has a session begins to receive, behind the ack floor of its queue
     publish      an entry was applied: attachments are looked up by the queues and sessions that it touched
     take         a stream has room (`delivery_stream`): its attachments read the next messages, as far as
-                 their windows let (`attachment`)
-    acknowledge  what receivers say is gathered (`acknowledgements`) and proposed; when it is applied,
-                 messages leave the window, and the receiver is told
-    look         time passes: what was gathered is proposed, what was refused comes again, and who does not
-                 read is closed
+                 their windows allow (`attachment`)
+    acknowledge  acknowledgements are batched (`acknowledgements`) and proposed; once they are applied,
+                 messages leave the window, and the receiver gets a confirmation
+    look         on a timer: proposes batches, redelivers rejected messages, and closes stalled streams
 
-What is in flight is known here and nowhere else. A message leaves its queue when its acknowledgement is
-applied, never because it was sent; so whatever happens to the receiver, the stream or the leader, the next
-attachment begins again after the ack floor. A negative acknowledgement counts as a failed delivery. With
+Only this module tracks messages in flight. A message leaves its queue when its acknowledgement is applied,
+never because it was sent; so whatever happens to the receiver, the stream or the leader, the next attachment
+begins again after the ack floor. A negative acknowledgement counts as a failed delivery. With
 `fail_on_disconnect`, so does an attachment that breaks off, for the oldest message that its receiver had not
 answered. A change of leader or a shutdown never counts.
 
@@ -117,7 +116,7 @@ class DeliveryHub:
         self._streams: dict[DeliveryStream, None] = {}
         self._gathering = Gathering()
         self._delays: list[tuple[int, int, Attachment, int]] = []
-        """A heap: when, the number of the delay, whose, and which message is to come again."""
+        """A heap of redeliveries: due time, delay number, attachment and sequence number."""
         self._delays_counted = 0
         self._stalled = Stalled()
         self._delivered: dict[tuple[str, str, int], int] = {}

@@ -51,7 +51,7 @@ class WatchOrder:
     puts: bool = True
     deletes: bool = True
     progress: bool = False
-    """Whether to be told now and then how far the watch has come."""
+    """Whether to send periodic progress notifications."""
 
     @property
     def ranges(self) -> tuple[RowRange, ...]:

@@ -1,4 +1,4 @@
-"""AuthService: what is read of rights. To change them is a command of the log, which needs no code here."""
+"""AuthService: the reads of RBAC data. Changes are log commands, which need no code here."""
 
 # ruff: noqa: N802 - gRPC names the methods
 
@@ -18,7 +18,7 @@ from kvraft.v1 import auth_pb2
 
 
 class AuthServicer:
-    """Tells what one node knows of rights."""
+    """Serves RBAC data from this node's state."""
 
     def __init__(self, node: Serving, headers: ResponseHeaders, authority: Authority) -> None:
         self._node = node

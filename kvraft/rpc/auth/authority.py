@@ -77,7 +77,7 @@ class Authority:
         self._paces: dict[str, Pace] = {}
         """By principal."""
         self._revision = 0
-        """At which rights had changed last."""
+        """The revision of the last permission change."""
         self._auth_changes = 0
         self._anonymous = Caller(rights_revision=1)
         self.write_quota = WriteQuota(node)
@@ -301,9 +301,8 @@ class Authority:
         return affected
 
     async def _catch_up(self) -> None:
-        """Waits until this node has applied what it missed: its files may be from before rights were enabled,
-        or a token was deleted. Without a majority nothing can be written, and what is read is as old as the
-        rights that are asked."""
+        """Waits until this node has applied what it missed: its files may predate enabling auth or deleting a
+        token. Without a quorum nothing can be written, and reads are as stale as the permissions."""
         with contextlib.suppress(RequestError):
             await self._node.fresh()
             self.is_current = True

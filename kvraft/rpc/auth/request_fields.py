@@ -1,5 +1,5 @@
-"""The fields of a request that say whose data it is about, and who does it, as its row in the table of
-operations names them. What their names end with tells what they hold."""
+"""The request fields that name the data's owner and the actor, as listed in the table of operations. A
+field's suffix determines what it holds."""
 
 from __future__ import annotations
 

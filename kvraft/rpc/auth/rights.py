@@ -58,8 +58,8 @@ class Rights:
         expire_ms: int = 0,
         pace: Pace | None = None,
     ) -> None:
-        """`revision`: at which rights had changed last when these were read. `expire_ms`: when the token ends
-        that was shown; 0: never."""
+        """`revision`: of the last permission change when these were read. `expire_ms`: when the caller's
+        token expires; 0: never."""
         self.expire_ms = expire_ms
         self.pace = pace
         self.principal = principal

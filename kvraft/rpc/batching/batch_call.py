@@ -1,7 +1,7 @@
-"""BatchCall: unary calls that come together, and are served apart.
+"""BatchCall: unary calls that arrive in one batch and are served independently.
 
-Each has a task of its own and enters by the gate, which cannot tell it from one that gRPC has brought. So
-there is nothing here of rights, limits or errors.
+Each runs in its own task and passes the gate like a plain gRPC call, so permissions, limits and errors need
+no handling here.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""What a pipeline's stream has under way: batches, and their answers until they are sent.
+"""The batches in flight on a pipeline stream, and their unsent responses.
 
-Two windows bound it. While `BATCHES_MAX` are under way, nothing more is read of the stream, and HTTP/2 holds
-the caller back. While `ANSWER_BYTES` wait to be sent, no batch is begun: an answer may be a hundred thousand
-times as large as its question.
+Two windows bound it. With `BATCHES_MAX` in flight, the stream is not read, and HTTP/2 applies backpressure.
+With `ANSWER_BYTES` unsent, no batch starts: a response may be 100,000 times as large as its request.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from collections import deque
 
 BATCHES_MAX = 64
 ANSWER_BYTES = 4 << 20
-"""Answers of batches that were under way by then may exceed it."""
+"""Responses of batches that are already in flight may exceed it."""
 
 
 class Outbox:

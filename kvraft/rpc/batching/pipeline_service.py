@@ -1,7 +1,7 @@
-"""PipelineService: batches of commands and reads on one stream, many of them under way at a time.
+"""PipelineService: concurrent batches of commands and reads on one stream.
 
-Each batch is a task of its own, so that answers leave as they are ready; one task writes them
-(`kvraft.rpc.batching.outbox` holds them until then).
+Each batch runs in its own task, so responses are sent as they become ready. `kvraft.rpc.batching.outbox`
+buffers them for the one task that writes.
 """
 
 # ruff: noqa: N802 - gRPC names the methods

@@ -1,4 +1,4 @@
-"""ClusterService: what one node knows, told at once, and who belongs to the cluster."""
+"""ClusterService: a node's local status, and cluster membership."""
 
 # ruff: noqa: N802 - gRPC names the methods
 
@@ -45,7 +45,7 @@ LARGEST_OWNERS_DEFAULT = 10
 
 
 class ClusterServicer:
-    """Tells the state of one node, and passes on what is to change in the cluster."""
+    """Reports one node's status, and forwards requests to change the cluster."""
 
     def __init__(
         self,

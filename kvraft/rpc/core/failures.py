@@ -13,8 +13,7 @@ from kvraft.wire.status import unexpected
 def request_error_of(
     error: Exception, on_storage_error: Callable[[StorageError], None], operation: str
 ) -> RequestError:
-    """Returns what a client may know of an exception; what nobody expected is logged, a broken disk told
-    on."""
+    """Converts an exception to an error for the client. Logs unexpected ones, and reports disk failures."""
     if isinstance(error, RequestError):
         return error
     if isinstance(error, StorageError):

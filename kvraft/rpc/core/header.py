@@ -11,7 +11,7 @@ AS_THE_CLUSTER_KNOWS = AddressBook(Configuration(), {})
 
 
 class ResponseHeaders:
-    """Makes the headers of one node, and tells whom to ask where the answer is that another one leads."""
+    """Builds a node's response headers, and looks up the client addresses of members."""
 
     __slots__ = ("_address_book", "_cluster_id", "_encoded", "_encoded_for", "_node")
 

@@ -70,8 +70,8 @@ class LeaseServicer:
     async def KeepAliveLeases(
         self, requests: AsyncIterator[lease_pb2.KeepAliveLeasesRequest], context: Context
     ) -> None:
-        # One at a time: the next request waits in HTTP/2's window, which bounds what a caller can
-        # have under way, and its answers come in order.
+        # One at a time: the next request waits in HTTP/2's window, which bounds a caller's requests in flight
+        # and keeps the responses in order.
         async for request in requests:
             gate.admit_part(request)
             check_renewals(request.lease_ids)

@@ -1,7 +1,7 @@
 """Requests of Txn: checked against the limits, and turned into the command of the log.
 
-What holds for a put, a delete or a deleted range by itself holds inside a transaction, so
-`kv_requests` validates those. A refusal names the field by its whole path, such as `success[2].put.key`.
+A put, delete or range delete has the same rules inside a transaction, so `kv_requests` validates those. An
+error names the field by its full path, such as `success[2].put.key`.
 """
 
 from __future__ import annotations

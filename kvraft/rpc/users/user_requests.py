@@ -87,7 +87,7 @@ def fill_batched_send(command: command_pb2.Command, request: message_pb2.SendMes
 
 
 def check_command(command: user_data_pb2.UserDataCommand) -> None:
-    """Raises RequestError unless it may be in the log; those that nodes make by themselves are, too."""
+    """Raises RequestError unless the command is valid for the log. Includes commands that nodes generate."""
     kind = command.WhichOneof("command")
     match kind:
         case None:

@@ -12,7 +12,7 @@ from kvraft.rpc.core.rules import invalid
 
 MESSAGE_ID_BYTES_MAX = 36
 IS_STORED = ContextVar[Callable[[str, str], bool]]("is_stored", default=lambda _field, _value: False)
-"""Tells `check_new_id`, by field and value, which IDs are not new."""
+"""Returns whether an ID is already stored, given its field and value. Used by `check_new_id`."""
 _CONTROLS = frozenset(map(chr, (*range(0x20), 0x7F)))
 
 
@@ -53,9 +53,9 @@ def check_id(field: str, value: str, bytes_max: int) -> None:
 
 
 def check_new_id(field: str, value: str) -> None:
-    """Raises RequestError unless an id may come into being with the request. What cannot be seen, or changes
-    how the text around it is shown, would let two ids look alike and write on terminals. (The joiners are the
-    business of letters in many scripts, and of emoji.) An id that is stored already stays usable."""
+    """Raises RequestError unless a request may create this ID. Invisible and formatting characters would
+    allow look-alike IDs and terminal injection. Joiners are allowed, because many scripts and emoji need
+    them. An ID that is already stored stays usable."""
     if value.isprintable() or IS_STORED.get()(field, value):
         return
     for letter in value:

@@ -1,4 +1,4 @@
-"""What a node is doing just now, as far as its code tells: no key, value or argument is in it."""
+"""What code a node is running now. The output contains no key, value or argument."""
 
 from __future__ import annotations
 

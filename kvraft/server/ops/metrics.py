@@ -145,7 +145,7 @@ def _seconds_since(seen: NodeSample, time_ms: int | None) -> Value:
 def _backups(
     read: Callable[[ScheduledBackups], Value | Labelled],
 ) -> Callable[[NodeSample], Value | Labelled]:
-    """Reads something of the backups that the cluster makes by itself, if it does."""
+    """Reads a metric of scheduled backups, if they are configured."""
 
     def value(seen: NodeSample) -> Value | Labelled:
         backups = seen.subject.backups()

@@ -51,7 +51,7 @@ class Tracing:
         self._provider.add_span_processor(BatchSpanProcessor(exporter))
         self._tracer = self._provider.get_tracer("kvraft", __version__)
         self.trail = EntrySpans(self._add)
-        """To be told where entries are."""
+        """Receives the progress of entries."""
         self.ratio = 0.0
         """Of calls that say nothing of traces, so many are traced."""
 
@@ -88,7 +88,7 @@ class Tracing:
 
 
 class TracedCall:
-    """A call that is under way. Whatever its task asks of the node is traced with it."""
+    """A call in flight. Its task's requests to the node are traced with it."""
 
     __slots__ = ("_spans",)
 

@@ -50,11 +50,11 @@ class MalformedContentsError(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SegmentStart:
-    """Everything that the segments before would have told, so that they can be dropped."""
+    """The state that earlier segments established, so that they can be dropped."""
 
     identity: Identity
     seed: int
-    """What the checksums of headers begin with: made up at random with the log, and told to nobody."""
+    """The seed of header checksums: chosen at random with the log, and never disclosed."""
     segment_bytes: int
     """Size of the file: a copy that was cut short is noticed."""
     last_index: Index

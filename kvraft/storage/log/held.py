@@ -1,7 +1,7 @@
 """What the records of a log, read in order, amount to: which entries are held and where, the hard
 state, the installed snapshot.
 
-The same rules serve recovery, which tells it old records, and appending, which tells it new ones.
+The same rules serve recovery, with old records, and appending, with new ones.
 """
 
 from __future__ import annotations
@@ -183,7 +183,7 @@ class HeldLog:
         self.base_index = index
 
     def _restart_after(self, index: Index, term: Term) -> None:
-        """Forgets every entry: the log begins anew after (index, term)."""
+        """Discards every entry: the log restarts after (index, term)."""
         for segment in self.segments:
             del segment.first_indexes[:]
             del segment.offsets[:]

@@ -1,11 +1,11 @@
 """Reading a log back after a stop, orderly or not, and deciding what its end means.
 
-Every record of every segment is checked: its checksums, its sequence number, its chain to the record
-before. One append is one record in one synchronous write, and the next one starts after that.
-So a power cut can leave at most one record unfinished, the last, and only as zeros where bytes should
-be. That is a *torn tail*: nobody was told that this write is durable, so it is cut off, and
-reported. Whatever else is not as it was written is *corruption*: acknowledged data may be lost, and
-the log refuses to open. In the order of the tests:
+Every record of every segment is checked: its checksums, its sequence number, its chain to the record before.
+One append is one record in one synchronous write, and the next one starts after that. So a power cut can
+leave at most one record unfinished, the last, and only as zeros where bytes should be. That is a *torn tail*:
+this write was never reported as durable, so it is cut off, and reported. Whatever else is not as it was
+written is *corruption*: acknowledged data may be lost, and the log refuses to open. In the order of the
+tests:
 
 1. A segment that is not the last one: its records must lead to the next segment's first one, and
    zeros must follow them. A segment gets its name only after its first record is durable, so a
@@ -16,11 +16,11 @@ the log refuses to open. In the order of the tests:
 4. The next header is intact, its body is not: corruption if anything but zeros follows the record;
    torn if its last byte or a sector is zero that was not zero when it was written; else corruption.
 
-What cannot be told from a torn tail: bytes of the very last record that were written and later became
-zeros, namely its header's last byte, its own last byte, or a sector. Nor can the loss of the last
-record as a whole, or of the newest segments, be told from never having been written. A flipped
-bit is not among these; it is always noticed. (A byte that appears in the unused zeros after the last record
-looks like the start of a write and is cut as torn, which loses nothing.)
+What cannot be distinguished from a torn tail: bytes of the very last record that were written and later
+became zeros, namely its header's last byte, its own last byte, or a sector. Nor can the loss of the last
+record as a whole, or of the newest segments, be distinguished from never having been written. A flipped bit
+is not among these; it is always noticed. (A byte that appears in the unused zeros after the last record looks
+like the start of a write and is cut as torn, which loses nothing.)
 """
 
 from __future__ import annotations
@@ -82,8 +82,7 @@ def recover(directory: Path, decoders: Decoders = DECODERS) -> Recovery:
 
 
 def read_identity(directory: Path) -> Identity | None:
-    """Returns whose log lies in a directory, by its first segment; None if there is none, or none that tells.
-    Raises OSError."""
+    """Returns the identity in a log's first segment; None if it is missing or corrupt. Raises OSError."""
     for _, path in segment_paths(directory)[:1]:
         with path.open("rb") as file:
             data = memoryview(file.read(_START_BYTES_MAX))

@@ -150,8 +150,8 @@ class History:
         return _slice(chain(_decoded(reader, first), recent.changes()))
 
     def freeze(self, *, keeps: bool = True) -> HistoryFlush | None:
-        """Returns what is to be flushed; None if the history never began. Without `keeps` nothing is written
-        and nothing kept, for want of room: who watches from further back is told that it is compacted."""
+        """Returns what to flush; None if the history never started. Without `keeps`, for lack of space,
+        nothing is written or kept, and watches from earlier revisions fail as compacted."""
         if self._limits is None:
             return None
         assert self._extent is not None

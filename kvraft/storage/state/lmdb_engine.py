@@ -10,10 +10,10 @@ deleted, and hardly ever read, they would only take LMDB's pages through the pag
 ones. The table has for each block where it is, its checksum and its label. A file of blocks is deleted by the
 write after the one that let go of its last block: by then nobody reads what was before.
 
-A write that finds the disk full is taken back as a whole, and may come again: all pages of a transaction
-are new to it and are written by its commit, so nothing rests on what a failed one left behind. Only after a
-failed write of a meta page, which says where the newest pages are, LMDB refuses all further transactions,
-and the node has to stop.
+A write that finds the disk full is taken back as a whole, and may be retried: all pages of a transaction are
+new to it and are written by its commit, so nothing rests on what a failed one left behind. Only after a
+failed write of a meta page, which says where the newest pages are, LMDB refuses all further transactions, and
+the node has to stop.
 
 Rows are read through a transaction that is renewed after each write, which makes a read about as
 cheap as a dictionary of Python's; long reads have a transaction of their own.

@@ -277,7 +277,7 @@ class LayeredState(RowAccess):
 
     def exchange(self, revision: int, time_ms: int) -> None:
         """The complete copy becomes what lies below the tables; views stay good. The history of what was
-        flushed stays behind: it begins anew. `revision` is the state's, `time_ms` since the Unix epoch."""
+        flushed stays behind: it restarts. `revision` is the state's, `time_ms` since the Unix epoch."""
         rewrite = self._rewrite
         assert rewrite is not None, "there is no copy"
         assert rewrite.is_complete, "the copy is not complete"

@@ -15,7 +15,7 @@ ROW_OVERHEAD_BYTES = _OVERHEAD_BYTES = 120
 """What a row costs in memory beyond its key and value."""
 _BLOCK_KEYS = 64
 _ABSENT: Any = object()
-"""Tells a key that is not in a table from a tombstone."""
+"""Distinguishes a key that is not in a table from a tombstone."""
 
 
 class ScanCost:

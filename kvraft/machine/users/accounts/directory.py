@@ -48,7 +48,7 @@ def version(state: StateReader, user_id: str, peer_id: str, group_id: str) -> st
 
 
 def _keys_revision(state: StateReader, user_id: str) -> int:
-    """Before the first change, the oldest device tells a user from earlier owners of the ID."""
+    """Before the first change, the oldest device distinguishes a user from earlier owners of the ID."""
     found = find_user(state, user_id)
     return 0 if found is None else found[0].keys_revision or found[0].devices[0].create_revision
 
@@ -132,7 +132,7 @@ def _announce(space: UserSpace, user_ids: Sequence[str], change: _Change) -> Ite
 
 @effects.handler("directory_changed", for_users=True)
 def _notify(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
-    """Tells the keyed devices that accept ephemeral events. Blocks do not apply within a group."""
+    """Notifies the keyed devices that accept ephemeral events. Blocks do not apply within a group."""
     changed_id, group_id = effect.body.user_id, effect.body.group_id
     for user_id in user_ids:
         accepting = unqueued_receipt_devices(space.get(keys.user_key(user_id)) or b"")

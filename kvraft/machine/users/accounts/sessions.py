@@ -73,7 +73,7 @@ def indexed(
 
 
 def index_of(state: StateReader, lease_id: int, user_id: str, device_id: str) -> keys.SessionIndex:
-    """Returns the index that lists a session, which tells the kind of its lease."""
+    """Returns the index that lists a session, which shows the kind of its lease."""
     is_of_gateway = state.get(keys.BY_GATEWAY.session_key(lease_id, user_id, device_id)) is not None
     return keys.BY_GATEWAY if is_of_gateway else keys.BY_LEASE
 

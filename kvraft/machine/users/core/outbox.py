@@ -44,7 +44,7 @@ _CHANNEL_KEY_BYTES = 6
 _GAP = struct.Struct(">QQ")
 _CONFIRMED_AT_ONCE_MAX = 2_000
 _COUNT_MODULUS, _REVISIONS_PER_STEP = 1 << 24, 1 << 13
-"""A restore adds a multiple of the modulus to a sequence number, so two numbers still tell how many entries
+"""A restore adds a multiple of the modulus to a sequence number, so two numbers still show how many entries
 lie between them. With revisions below 2**53, the result fits 64 bits."""
 
 

@@ -1,4 +1,4 @@
-"""Tells the successive owners of a user ID apart, so that a delayed effect reaches only the right one.
+"""Distinguishes the successive owners of a user ID, so that a delayed effect reaches only the right one.
 
     04 <S> 06 fffe <digest 16>      when the ID was last erased or registered again, in replicated time
 

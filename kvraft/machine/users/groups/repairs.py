@@ -52,7 +52,7 @@ def skip_numbers(space: UserSpace, group_id: str) -> None:
 
 
 def repair(space: UserSpace, reference: cell_pb2.Reference.Member) -> None:
-    """In the group's cell: takes over a join that the group has lost, and tells the user the outcome."""
+    """In the group's cell: restores a join that the group has lost, and sends the user the outcome."""
     group_id, user_id = reference.group_id, reference.user_id
     _rejoin(space, reference)
     member = group_rows.member(space.state, group_id, user_id)

@@ -145,7 +145,7 @@ def _expire(space: UserSpace, row_key: bytes) -> None:
     due_ms = trim(space, place, thread, _limits_of(space, place), _ROWS_AT_ONCE)
     if thread.encode() != previous:
         threads.note_removal(space, place)
-    packing.adopt(space, place, thread)  # `log_sweep` passes over timers that are due
+    packing.adopt(space, place, thread)  # `log_sweep` skips timers that are due
     has_quota = sizes.quota_of(space.state, place) > 0
     if due_ms and has_quota and thread.sized_from != COUNTED:
         sizes.count_older(space, place, thread)

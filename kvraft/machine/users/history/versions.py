@@ -45,7 +45,7 @@ class Version(NamedTuple):
     write_ms: int
     size_bytes: int = 0
     is_needed: bool = False
-    """Whether it is likely to be the last one that somebody saw."""
+    """Whether it is probably the last version that some user saw."""
 
 
 def listed(state: StateReader, log: Place, revision: int) -> list[Version]:

@@ -82,7 +82,7 @@ def digest_of(message: Named) -> bytes:
 
 
 def message_of(message: Named, accept_ms: int) -> bytes:
-    """Returns a <message>. The time tells apart the messages that reuse an ID."""
+    """Returns a <message>. The time distinguishes messages that reuse an ID."""
     return digest_of(message) + accept_ms.to_bytes(_TIME_BYTES)
 
 
@@ -150,7 +150,7 @@ def sweep_key(group_id: str, revision: int) -> bytes:
 
 
 def is_sweep(row_key: bytes) -> bool:
-    """Tells a sweep from a link."""
+    """Returns whether the row is a sweep rather than a link."""
     return len(row_key) == _SWEEP_KEY_BYTES
 
 

@@ -197,7 +197,7 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
         media_grants.attach(space, message, to)
     recording.sent(space, message, to[0][2], times[1])
     if queued_times is not times:
-        # With an expiry, the record tells an edit that the message had history, even once that is gone.
+        # With an expiry, the record shows an edit that the message had history, even once that is gone.
         times = times[0], times[1] or space.clock_ms + DEFAULT_TTL_MS
     record.remember(result, times)
     return result
@@ -239,7 +239,7 @@ def _queue(
 
 
 def _blocked(space: UserSpace, message: Outgoing, to: Recipient, full: list[OpenQueue]) -> SendResult:
-    """Names the full queues only for a silent message, whose sender is always told of them."""
+    """Names the full queues only for a silent message, whose response always lists them."""
     devices = [(to[0], each) for each in to[1]]
     outcomes.add_blocked_direct(space, devices, message)
     result = accepted(_BLOCKED, space.revision, space.clock_ms, 0)

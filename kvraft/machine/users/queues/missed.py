@@ -1,4 +1,4 @@
-"""The `synchronize` event, which tells a device to read history for what its queue did not deliver.
+"""The `synchronize` event, which prompts a device to read history for what its queue did not deliver.
 
 A queue holds one such event per conversation, even when it is full, and the event does not expire. A later
 one replaces it, because the device may have acted on it already.

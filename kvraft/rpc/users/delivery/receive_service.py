@@ -52,7 +52,7 @@ class ReceiveService:
 
         async def send_one(response: message_pb2.ReceiveMessagesResponse) -> None:
             async with writing:
-                # The hub closes who does not read; for as long again they may take what tells them so.
+                # The hub closes a stalled receiver, which has as long again to read the notice.
                 await send(context, response, 2 * READER_TIMEOUT_MS / 1000)
 
         relay = Relay(self._node, self._proxy, stream, send_one)
@@ -143,7 +143,7 @@ class ReceiveService:
         relay: Relay,
         unready: RequestError | None,
     ) -> None:
-        """Raises RequestError if it breaks a rule: it is answered by itself, and the others go on."""
+        """Raises RequestError for an invalid command, which fails alone; the others continue."""
         deliveries = self._node.deliveries
         kind = command.WhichOneof("command")
         if kind is None:

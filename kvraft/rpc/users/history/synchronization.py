@@ -164,7 +164,7 @@ def _has_changed(page: _Page, query: Query, records: Records, since: Position) -
 
 def _floor(state: StateReader, user_id: str, now: Position) -> Position:
     """Returns the oldest usable position. A restore registers every device again. A cluster that is created
-    again repeats its ID and revisions, so only the time tells it from the earlier one."""
+    again repeats its ID and revisions, so only the time distinguishes the two."""
     devices = user_of(state, user_id).devices
     created = min(device.create_revision for device in devices)
     created_ms = min(device.create_time.ToMilliseconds() for device in devices)
