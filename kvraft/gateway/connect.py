@@ -1,6 +1,6 @@
 """Connect (connectrpc.com), which clients speak that are generated for browsers.
 
-A unary call is a POST of its message, as JSON or as it is, over any HTTP, and what fails is told in JSON.
+A unary call is a POST of its message, as JSON or binary, over any HTTP version. Errors are returned as JSON.
 """
 
 from __future__ import annotations

@@ -164,8 +164,8 @@ def loss_of(lease_id: int) -> LeaseLost:
 
 
 class Lost(asyncio.Event):
-    """Set when the lease has ended, or may have. `is_set` looks at the clock, so it tells the truth also
-    before the event loop has come to set it."""
+    """Set when the lease has expired or may have. `is_set` reads the clock, so it is accurate even
+    before the event loop sets it."""
 
     def __init__(self, lease: HeldLease) -> None:
         super().__init__()
