@@ -164,7 +164,7 @@ def loss_of(lease_id: int) -> LeaseLost:
 
 
 class Lost(asyncio.Event):
-    """Set when the lease has expired or may have. `is_set` reads the clock, so it is accurate even
+    """Set when the lease is gone, or may be. `is_set` reads the clock, so it is accurate even
     before the event loop sets it."""
 
     def __init__(self, lease: HeldLease) -> None:
