@@ -10,6 +10,7 @@ import pytest
 
 from kvraft.machine import features
 from kvraft.machine.users.core import outbox
+from kvraft.machine.users.core.keys import RowKind
 from kvraft.node.cells import reaction_events
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.users.history import sync_reactions
@@ -127,6 +128,26 @@ async def test_a_removal_reaches_the_peer_of_a_user_who_has_cleared_the_message(
     await react(chat, BOB, ANN, message, "")
     await chat.drain()
     assert await listed(chat, ANN, BOB, message) == {}
+
+
+@chatting
+async def test_the_feed_keeps_no_reaction_that_crosses_the_deletion_of_a_cleared_message(chat: Chat) -> None:
+    recipient, author = sorted((ANN, BOB))
+    kinds = [message_pb2.CHANGE_KIND_REACTION, message_pb2.CHANGE_KIND_DELETION]
+    subscription = {"name": "s", "include_payloads": True, "kinds": kinds}
+    await chat.site.apply(0, update_subscription={"subscription": subscription})
+    message = await post(chat, author, recipient)
+    await asyncio.sleep(2)
+    await chat.client.write(history_pb2.ClearConversationRequest(user_id=recipient, peer_id=author))
+    await asyncio.sleep(5)
+    await chat.hold()
+    await chat.delete(author, recipient, f"from {author}")
+    assert (await react(chat, author, recipient, message, "secret")).reactions.total == 1
+    await chat.settle()
+    rows = [each for cell in chat.site.world.cells for each in cell.state.scan(b"\x04", b"\x05")]
+    assert not any(b"secret" in row for _, row in rows)
+    deletions = [key for key, row in rows if key[3] == RowKind.CHANGES and f"from {author}".encode() in row]
+    assert len(deletions) == 1
 
 
 @chatting

@@ -126,6 +126,19 @@ def reacted(
     _record(space, subscriptions.of(space.state), entry, other_id, side_id, group_id)
 
 
+def deleted_for_sender(space: UserSpace, event: Message) -> None:
+    """Repeats a direct deletion behind the sender's reactions, which may have crossed it between cells."""
+    sender_id, user_id = event.sender_id, event.user_id
+    if (
+        placement.is_sharded(space)
+        and anchor(sender_id, user_id) != sender_id
+        and wants_reactions(space.state)
+    ):
+        body = event.SerializeToString(deterministic=True)
+        entry = Entry(0, 0, event.event.deleted.revision, 0, 0, CHANGE_KIND_DELETION, 0, body)
+        effects.send(space, sender_id, (user_id,), Effect(space, "feed_entry", entry.encode()))
+
+
 def group_changed(
     space: UserSpace, group_id: str, actor_id: str, change: MessageEvent.Membership | MessageEvent.GroupUpdate
 ) -> None:
@@ -219,6 +232,12 @@ def _route(
 @effects.handler("feed_entry", for_users=True, early=True)
 def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
     owner_id, entry = (user_ids or effect.erased_ids)[0], change_rows.decode_entry(effect.body)
+    if entry.kind == CHANGE_KIND_DELETION and _parties(entry)[0] == owner_id:  # `deleted_for_sender`
+        for subscription in subscriptions.of(space.state):
+            partition = Partition(space, head_key(subscription.id, placement.shard_of(owner_id)))
+            _remove_content(partition, entry)
+            partition.close()
+        return
     if effect.erased_ids:
         entry = contents.without_user(entry, owner_id)
     if entry.kind == CHANGE_KIND_REACTION and entry.flags & HAS_CONTENT:  # it may follow the deletion

@@ -14,6 +14,7 @@ from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features, work
 from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.users.accounts import blocks, fanout
+from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import effects, keys, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import Device, devices_of
@@ -47,6 +48,8 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
             each for each in effect.erased_ids if departures.has_left(space.state, each, event.group_id)
         ]
         user_ids = [*user_ids, *former]
+    elif not is_edit and event.sender_id in user_ids:
+        recording.deleted_for_sender(space, event)
     blockers = {each for each in user_ids if blocks.rejects(space.state, each, event)}
     skipped = blockers if is_edit or space.level < features.MESSAGE_LIFETIME else set()
     for user_id in () if event.silent else user_ids:
