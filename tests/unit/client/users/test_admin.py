@@ -137,6 +137,9 @@ def test_the_same_without_an_event_loop() -> None:
 
 def test_every_kind_of_line_of_an_export_is_described() -> None:
     kinds = re.findall(r'(?:yield\s+\(?|\[\s*\(|append\(\()\s*"(\w+)"', Path(export.__file__).read_text())
+    for source in map(Path.read_text, (ROOT / "kvraft" / "machine" / "users").rglob("*.py")):
+        if re.search(r"\bexport=", source):  # a declared kind of row
+            kinds += re.findall(r'(?:yield\s+\(?|export=lambda .*?\()"(\w+)"', source)
     yielded = {*kinds, "end"}
     proto = (ROOT / "protos" / "kvraft" / "v1" / "admin.proto").read_text()
     comment = proto.partition("message ExportUserResponse")[0].rpartition("}")[2]
