@@ -6,7 +6,6 @@ from __future__ import annotations
 import contextlib
 import subprocess
 from collections.abc import Mapping, Sequence
-from typing import Protocol
 
 from kvctl.signals import handled, is_the_terminals
 from kvraft.api.copyable import Copyable
@@ -47,11 +46,12 @@ def run(command: Sequence[str], *, environment: Mapping[str, str], stdin: bytes)
     return code
 
 
-class _Process(Protocol):
-    def send_signal(self, signal: int, /) -> None: ...
+def start(command: Sequence[str], environment: Mapping[str, str]) -> subprocess.Popen[bytes]:
+    """Starts a command from a coroutine. A signal during asyncio's own start would kill the command."""
+    return subprocess.Popen(command, env=environment)  # noqa: S603 - the user's
 
 
-def pass_on(process: _Process, signum: int) -> None:
+def pass_on(process: subprocess.Popen[bytes], signum: int) -> None:
     """Gives a signal to a command, unless it has it from the terminal, or has ended."""
     if not is_the_terminals(signum):
         with contextlib.suppress(ProcessLookupError):

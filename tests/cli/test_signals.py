@@ -159,7 +159,7 @@ def test_a_signal_during_a_finalizer_is_not_lost() -> None:
         work()
 
 
-@pytest.mark.parametrize("kind", ["watch", "lock"])
+@pytest.mark.parametrize("kind", ["watch", "lock", "lock on a busy loop"])
 def test_a_signal_while_a_command_starts_is_forwarded(
     served: Served, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -173,7 +173,10 @@ def test_a_signal_while_a_command_starts_is_forwarded(
             with self.stdout:
                 self.stdout.readline()
             self.stdout = None
-            signal.raise_signal(signal.SIGTERM)
+            if kind == "lock on a busy loop":  # it handles the signal before it resumes the task
+                asyncio.get_running_loop().call_soon(asyncio.current_task().cancel, signal.SIGTERM)
+            else:
+                signal.raise_signal(signal.SIGTERM)
 
     with served.client() as client:
         written = client.kv.put(b"k", b"v").header.revision
@@ -183,4 +186,4 @@ def test_a_signal_while_a_command_starts_is_forwarded(
     }
     monkeypatch.setattr(subprocess, "Popen", SignalledPopen)
     with signals.raised():
-        assert served.run(*arguments[kind]).exit_code == 40 + signal.SIGTERM
+        assert served.run(*arguments[kind.split()[0]]).exit_code == 40 + signal.SIGTERM

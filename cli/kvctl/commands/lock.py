@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.children import exit_code_of, pass_on
+from kvctl.children import exit_code_of, pass_on, start
 from kvctl.connection import checked, connect_async
 from kvctl.parameters import HELD_TTL
 from kvctl.settings import Command, Settings, pass_settings
@@ -64,8 +64,8 @@ async def _run_locked(settings: Settings, name: str, ttl_s: float, command: tupl
 
 async def _run(lock: Lock, command: tuple[str, ...]) -> int:
     environment = {**os.environ, "KVRAFT_FENCING_TOKEN": str(lock.fencing_token)}
-    process = await asyncio.create_subprocess_exec(*command, env=environment)
-    ended = asyncio.create_task(process.wait())
+    process = start(command, environment)
+    ended = asyncio.create_task(asyncio.to_thread(process.wait))
     lost = asyncio.create_task(lock.lost.wait())
     while not ended.done() and not lost.done():
         try:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.children import exit_code_of, pass_on
+from kvctl.children import exit_code_of, pass_on, start
 from kvctl.connection import connect_async
 from kvctl.endpoints import answering, authorized, of_member
 from kvctl.exit_codes import ExitCode
@@ -109,12 +109,12 @@ def _order(found: Mapping[str, Status]) -> list[int]:
 async def _run(command: Sequence[str], member_id: int, address: str) -> None:
     host = address.rpartition(":")[0].strip("[]")
     environment = {**os.environ, "KVRAFT_MEMBER_ID": str(member_id), "KVRAFT_MEMBER_HOST": host}
-    process = await asyncio.create_subprocess_exec(*command, env=environment)
+    process = start(command, environment)
     try:
-        code = exit_code_of(await process.wait())
+        code = exit_code_of(await asyncio.to_thread(process.wait))
     except asyncio.CancelledError as cancelled:
         pass_on(process, signal_of_cancellation(cancelled))
-        await process.wait()
+        await asyncio.to_thread(process.wait)
         raise
     if code:
         raise Failure(
