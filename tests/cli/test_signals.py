@@ -186,4 +186,4 @@ def test_a_signal_while_a_command_starts_is_forwarded(
     }
     monkeypatch.setattr(subprocess, "Popen", SignalledPopen)
     with signals.raised():
-        assert served.run(*arguments[kind.split()[0]]).exit_code == 40 + signal.SIGTERM
+        assert served.run(*arguments[kind.split(maxsplit=1)[0]]).exit_code == 40 + signal.SIGTERM
