@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.connection import connect
+from kvctl.conversations import conversation_arguments
 from kvctl.encoding import to_cell
 from kvctl.groups import CommandGroup
 from kvctl.output import Columns, Table, show
@@ -107,11 +108,9 @@ def prekeys(settings: Settings, *, user_id: str, consistency: Consistency) -> No
 
 
 @device.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("other", metavar="WITH")
-@click.option("--group", is_flag=True, help="Treat WITH as a group ID instead of a user ID.")
+@conversation_arguments
 @pass_settings
-def directory(settings: Settings, *, user_id: str, other: str, group: bool) -> None:
+def directory(settings: Settings, *, conversation: dict[str, str]) -> None:
     """Show the identity keys in a conversation.
 
     Lists the devices to which USER encrypts messages for a user or group, without consuming prekeys.
@@ -121,7 +120,7 @@ def directory(settings: Settings, *, user_id: str, other: str, group: bool) -> N
     kvctl device directory alice bob
     """
     with connect(settings) as client:
-        found = client.prekeys.directory(user_id, peer="" if group else other, group=other if group else "")
+        found = client.prekeys.directory(**conversation)
     columns: Columns[DirectoryEntry] = {
         "USER": lambda each: to_cell(each.user_id),
         "DEVICE": lambda each: to_cell(each.device_id),
