@@ -84,6 +84,14 @@ async def test_an_unavailable_group_neither_blocks_other_changes_nor_loses_its_o
 
 
 @chatting
+async def test_a_new_conversation_has_removed_nothing_before_its_first_message(chat: Chat) -> None:
+    """The user's own, earlier message may still be on its way from the peer's cell."""
+    device = await member(chat, BOB)
+    await chat.send(ANN, BOB, "overtakes")
+    assert [(each.peer_id, each.removed_through_revision) for each in await device.catch_up()] == [(ANN, 0)]
+
+
+@chatting
 async def test_a_group_that_a_snapshot_omits_is_returned_when_its_cell_is_back(chat: Chat) -> None:
     await member(chat, BOB)
     chat.site.hang(0, 20)

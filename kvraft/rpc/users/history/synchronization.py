@@ -288,8 +288,17 @@ def _summary(state: StateReader, place: Place) -> tuple[ConversationChange, Conv
         change.reset_timeline = True
     else:
         change.conversation.CopyFrom(conversation.summary())
-        change.removed_through_revision = conversation.floor_revision()
+        change.removed_through_revision = _removed_through(conversation)
     return change, conversation
+
+
+def _removed_through(conversation: Conversation) -> int:
+    """A new direct conversation has a floor just below its first entry. That entry may have overtaken the
+    user's own message between cells, which the device would then discard."""
+    floor, place, state = conversation.floor_revision(), conversation.place, conversation.state
+    if conversation.log_place != place or conversation.log.floor_number or placement.table(state) is None:
+        return floor
+    return conversation.view.cleared_revision if any(conversation.entries(floor, floor + 1)) else floor
 
 
 def _change(
