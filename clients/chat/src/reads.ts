@@ -89,7 +89,10 @@ export async function open(session: Session, key: string, replay: () => void): P
     .call("GetConversation", { userId, conversation: targetOf(key) })
     .catch(ignoring("CONVERSATION_NOT_FOUND", "INVALID_ARGUMENT", ...NOT_A_MEMBER));
   if (found) await loadPage(session, key, replay);
-  else model.addOlder(key, [], true);
+  else {
+    model.addOlder(key, [], true);
+    replay();
+  }
   model.addMarkers(key, found?.readMarkers ?? []);
   model.update(key, { loaded: true, lacksMarkers: found?.readMarkersIncomplete || undefined });
 }

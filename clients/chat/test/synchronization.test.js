@@ -227,6 +227,20 @@ test("Synchronize brings what the queue has missed, and an older delivery does n
   assert.equal(bob.state.get().mutedUntil, undefined);
 });
 
+test("messages that arrive while an empty conversation is opened stay", async (t) => {
+  const gateway = new Gateway(t);
+  let refuse;
+  gateway.handlers.GetConversation = () =>
+    new Promise((_, reject) => {
+      refuse = reject;
+    });
+  const { bob } = await gateway.openBob();
+  await gateway.deliver(entry(7, "reply"), entry(4, "own", { senderId: "ann" }));
+  refuse(refusal("CONVERSATION_NOT_FOUND"));
+  await settle();
+  assert.deepEqual(texts(bob), ["own", "reply"]);
+});
+
 test("an edit and a deletion that are waiting for the connection outlast a reload", async (t) => {
   const gateway = new Gateway(t);
   gateway.history = [entry(1, "a", { senderId: "ann" }), entry(2, "b", { senderId: "ann" }), entry(3, "c")];
