@@ -257,7 +257,7 @@ def test_users_of_other_cells_do_not_notice_an_outage_of_cell_0(site: FailingCel
     with secured_front(home, "--timeout=10") as gateway, ExitStack() as streams:
         through = FailingCells(site._runner, site.cells, gateway, site.service)
         # The gateway's first request: it has no map yet, so this stream starts in cell 0.
-        watch = streams.enter_context(through.stream(token, f"/v1/presence:watch?userIds={bob}"))
+        watch = streams.enter_context(gateway.stream(f"/v1/presence:watch?userIds={bob}", token))
         next_event(watch)
         status = "/v1/status"
         cluster_id = gateway.ask("GET", status).json["header"]["clusterId"]

@@ -128,8 +128,8 @@ def test_a_leader_is_killed_at_each_step_of_a_move(tmp_path: Path, party: str) -
 
 
 @pytest.mark.nightly
-def test_a_move_to_a_full_cell_waits_while_the_source_serves(tmp_path: Path) -> None:
-    """The destination fills up in the middle of the copy."""
+def test_a_move_that_would_fill_its_destination_is_aborted(tmp_path: Path) -> None:
+    """The limit is reached in the middle of the copy. The move succeeds once there is space."""
     (config := tmp_path / "destination.toml").write_text("state_quota_bytes = 4_000_000")
     (heavy,) = in_shard("heavy", 1)
     payloads = [bytes([number]) * 60_000 for number in range(200)]
@@ -142,17 +142,15 @@ def test_a_move_to_a_full_cell_waits_while_the_source_serves(tmp_path: Path) -> 
             for payload in payloads:
                 await client.messages.send("ann", to=heavy, payload=payload)
 
-            async def is_full() -> bool:
-                return any(each.kind is AlarmKind.NO_SPACE for each in (await destination.status(1)).alarms)
-
             async with chatting(client, ["ann", "bob"]) as chat:
                 await cells.move(heavy, 1, wait=False)
-                await eventually(is_full, "the destination is full")
+                assert (await cells.moved()).owners[SHARD] == 0
+                assert AlarmKind.NO_SPACE not in [each.kind for each in (await destination.status(1)).alarms]
                 await chat.more(50)
-                assert await cells.owner(heavy) == 0
                 config.write_text("")
                 destination.signal(1, signal.SIGHUP)
-                assert (await cells.moved()).owners[SHARD] == 1
+                await destination.said(1, "reloaded")
+                await cells.move(heavy, 1)
             received = []
             async for message in client.messages.receive(heavy, DEVICE, until_empty=True):
                 received.append(message.message.payload)

@@ -432,9 +432,10 @@ def test_reads_and_streams_survive_a_failover_of_the_owner(tmp_path: Path, trans
         await site.send("after the failover", user_id=bob)
         assert (await receiver.next(1, "delivery")).message.payload == b"after the failover"
         await site.service("BlockUser", user_id=bob, blocked_id=ann)
-        while not (changes := (await presence.read()).presences):
-            pass
-        assert not changes[0].online
+        changes = []
+        while all(each.online for each in changes):  # a slow election is reported as `unavailable`
+            changes = (await presence.read()).presences
+        assert [(each.user_id, each.online, each.unavailable) for each in changes] == [(bob, False, False)]
 
     with asyncio.Runner() as runner:
         runner.run(scenario())

@@ -217,6 +217,9 @@ class Story:
         """The storage has room for the outbox, but not for the conversations. At the end the app restarts."""
         await device.change_phone(quota=8_000)
         start = len(device.statuses)
+        others = [each for each in self._users.awake if each is not device]
+        for sender in others[:2]:  # a young account would fit
+            await self._users.send(sender, self._users.group, 4_000)
         yield
         assert any("STORAGE_FAILED" in each for each in device.statuses[start:])
         await self._restart(device)
