@@ -203,6 +203,8 @@ class Story:
     async def slow_link(self, device: Device) -> AsyncIterator[None]:
         """The device connects at 256 kbit/s with a round trip of 2 s, and finds large messages."""
         users = self._users
+        # A token of `token_expiry` lasts two such round trips, which the handshake alone takes.
+        device.token_lifetime_s = max(device.token_lifetime_s, 20)
         await device.network.go_down()
         device.network.is_slow = True
         device.network.repair()
