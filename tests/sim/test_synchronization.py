@@ -188,6 +188,30 @@ async def test_a_sender_and_a_returning_member_get_the_read_markers_of_a_group(c
 
 
 @chatting
+async def test_a_sender_gets_the_read_marker_of_a_reader_who_has_rejoined(chat: Chat) -> None:
+    """The marker was deleted when the reader left. The next one causes no receipt for the same message."""
+
+    async def mark_read() -> int:
+        revision = max((await load(chat.client, CY)).entries[TEAM])
+        await chat.client.write(
+            history_pb2.MarkReadRequest(user_id=CY, group_id="team", through_revision=revision)
+        )
+        await chat.drain()
+        await device.catch_up()
+        return revision
+
+    device = await member(chat, BOB)
+    await mark_read()
+    await chat.client.write(group_pb2.RemoveGroupMembersRequest(group_id="team", user_ids=[CY]))
+    await chat.client.write(group_pb2.AddGroupMembersRequest(group_id="team", user_ids=[CY]))
+    await chat.send(ANN, "team", "later")
+    await chat.drain()
+    await device.catch_up()
+    revision = await mark_read()
+    assert device.state.markers[TEAM] == {CY: revision}
+
+
+@chatting
 async def test_a_user_gets_their_own_message_during_a_backup(chat: Chat) -> None:
     device = await member(chat, BOB)
     await chat.hold()

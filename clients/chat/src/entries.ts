@@ -23,9 +23,15 @@ export class Entries {
   readonly #changes = new Map<number, MessageRow | undefined>();
   /** The number of messages after a revision, which is the one that was last asked for. */
   #counted = { after: Infinity, count: 0 };
+  /** The membership events, newest first. */
+  #memberships: MessageRow[] = [];
 
   set(revision: number, row: MessageRow | undefined, previous: MessageRow | undefined): void {
     this.#changes.set(revision, row);
+    if ((row ?? previous)?.membership) {
+      const others = this.#memberships.filter((each) => each.revision !== revision);
+      this.#memberships = others.concat(row?.membership ? row : []).sort((a, b) => b.revision - a.revision);
+    }
     if (revision > this.#counted.after) this.#counted.count += Number(!!row?.body) - Number(!!previous?.body);
   }
 
@@ -49,6 +55,17 @@ export class Entries {
   between(first: number, last: number): MessageRow[] {
     const { all } = this;
     return all.slice(indexOf(all, first), indexOf(all, last + 1));
+  }
+
+  /** Returns the users who joined after a revision, and were not members at that revision. */
+  joinedAfter(revision: number): Set<string> {
+    const joined = new Set<string>();
+    for (const row of this.#memberships) {
+      if (row.revision < revision) break;
+      const { change, userIds } = row.membership!;
+      if (change !== "roleChanged") for (const id of userIds) joined[change === "added" ? "add" : "delete"](id);
+    }
+    return joined;
   }
 
   find(ref: Ref, userId: string): MessageRow | undefined {

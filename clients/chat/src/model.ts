@@ -416,14 +416,13 @@ export class Model {
     else if (revision > this.conversation(key).readThrough) this.update(key, { readThrough: revision });
   }
 
-  /** A group deletes the read marker of a member who leaves. */
+  /** A group deletes the read marker of a member who leaves. If they have rejoined since, it may have a new one. */
   #dropMarkers(key: string, row: MessageRow | undefined): void {
     const { change, userIds = [] } = row?.membership ?? {};
     if (change !== "removed" && change !== "left") return;
-    const markers = this.conversation(key).markers.filter(
-      ([id, read]) => !userIds.includes(id) || read > row!.revision,
-    );
-    this.update(key, { markers });
+    const held = this.conversation(key).markers;
+    const markers = held.filter(([id, read]) => !userIds.includes(id) || read >= row!.revision);
+    if (markers.length < held.length) this.update(key, { markers, lacksMarkers: true });
   }
 
   /** A former member sees no reactions. */

@@ -97,7 +97,7 @@ export async function open(session: Session, key: string, replay: () => void): P
   model.update(key, { loaded: true, lacksMarkers: found?.readMarkersIncomplete || undefined });
 }
 
-/** Loads the read markers that `open` has missed. It fails while some are still unavailable. */
+/** Loads the read markers that may be missing. It fails while some are still unavailable. */
 export async function loadMarkers({ socket, model, userId }: Session, key: string): Promise<void> {
   const found = await socket
     .call("GetConversation", { userId, conversation: targetOf(key) })

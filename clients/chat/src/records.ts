@@ -34,7 +34,7 @@ export interface ConversationRow {
   from?: number;
   /** Whether a page of history and the read markers have been loaded. */
   loaded?: boolean;
-  /** Whether that load omitted the markers of members whose cells were unavailable. */
+  /** Whether markers may be missing, because a member's cell was unavailable or the member may have rejoined. */
   lacksMarkers?: boolean;
   /** Whether reactions were dropped at the end of a membership. */
   lacksReactions?: boolean;

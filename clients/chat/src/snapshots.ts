@@ -135,8 +135,10 @@ export class Snapshots {
     const conversation = this.conversation(key);
     const { id, senderId, revision, time, body, membership, disappearTime } = row;
     const own = senderId === this.#userId && !row.system;
-    const readBy =
-      own && body ? conversation.markers.flatMap(([user, read]) => (read >= revision ? user : [])) : NOBODY;
+    const joined = own && body && this.#store.entries(key).joinedAfter(revision);
+    const readBy = joined
+      ? conversation.markers.flatMap(([user, read]) => (read >= revision && !joined.has(user) ? user : []))
+      : NOBODY;
     const isDelivered = own && body && conversation.deliveredThrough >= revision;
     const status = readBy.length ? "read" : isDelivered ? "delivered" : "sent";
     const unread = Boolean(body) && revision > seenThrough(conversation);

@@ -1,6 +1,6 @@
 // Keeps one conversation's `Timeline` current, by deriving only the messages that a change can affect.
 import { indexOf, SINGLE_CHANGES_MAX, seenThrough } from "./entries.js";
-import { type ConversationRow, EMPTY_CONVERSATION } from "./records.js";
+import { type ConversationRow, EMPTY_CONVERSATION, messagesOf } from "./records.js";
 import type { Snapshots } from "./snapshots.js";
 import type { Store } from "./store.js";
 import type { Message, Timeline } from "./types.js";
@@ -66,9 +66,11 @@ export class TimelineBuilder {
     if (!isOpen) this.#store.open([key]);
 
     const changed = isOpen && isSame(discarded, this.#discarded) ? this.#changed : undefined;
+    // A change of members affects the readers of earlier messages.
+    const isMembership = (revision: number) => this.#store.get(messagesOf(key), String(revision))?.membership;
     const ranges: Range[] = changed
       ? [
-          ...Array.from(changed, (revision): Range => [revision, revision]),
+          ...Array.from(changed, (revision): Range => [isMembership(revision) ? 0 : revision, revision]),
           ...affected(this.#conversation, conversation),
         ]
       : [[0, Infinity]];

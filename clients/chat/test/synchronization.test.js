@@ -313,6 +313,48 @@ for (const route of ["a delivery", "Synchronize"]) {
   });
 }
 
+for (const readRevision of [1n, 2n]) {
+  test(`a returning member's read marker at ${readRevision} outlasts a repeated departure at 2`, async (t) => {
+    const gateway = new Gateway(t);
+    const own = entry(1, "hello", { senderId: "ann", destination: GROUP });
+    const group = { title: "A", role: "GROUP_ROLE_MEMBER" };
+    const [left, added] = [4, 2].map((change, at) =>
+      event(2 + at, "membership", { change, userIds: ["bob"] }, { destination: GROUP }),
+    );
+    const readMarkers = [{ userId: "bob", readRevision }];
+    gateway.snapshot = [{ target: GROUP, group, entries: [own, left, added], readMarkers }];
+    gateway.handlers.GetConversation = () => ({ readMarkers });
+    const chat = await gateway.open();
+    const { timeline } = chat.conversation({ groupId: "g" });
+    timeline.subscribe(() => {});
+    await gateway.advance(0);
+    await gateway.deliver(left);
+    assert.deepEqual(timeline.get().messages[0].readBy, ["bob"]);
+  });
+}
+
+test("a member has not read the messages from before they joined", async (t) => {
+  const gateway = new Gateway(t);
+  const own = (revision) => entry(revision, "hello", { senderId: "ann", destination: GROUP });
+  const bob = (revision, change) => event(revision, "membership", { change, userIds: ["bob"] }, { destination: GROUP });
+  const group = { title: "A", role: "GROUP_ROLE_MEMBER" };
+  const entries = [own(1), bob(2, 2), own(3), bob(4, 4), own(5)];
+  const readMarkers = [{ userId: "bob", readRevision: 7n }];
+  gateway.snapshot = [{ target: GROUP, group, entries, readMarkers }];
+  gateway.handlers.GetConversation = () => ({ readMarkers });
+  const chat = await gateway.open();
+  const { timeline } = chat.conversation({ groupId: "g" });
+  timeline.subscribe(() => {});
+  await gateway.advance(0);
+  await gateway.deliver(bob(6, 2));
+  await gateway.deliver(own(7));
+  const shown = timeline.get().messages.filter(({ type }) => type === "text");
+  assert.deepEqual(
+    shown.map(({ status }) => status),
+    ["sent", "read", "sent", "read"],
+  );
+});
+
 test("read markers that an unavailable cell has withheld are read again", async (t) => {
   const gateway = new Gateway(t);
   gateway.history = [entry(1, "hello", { senderId: "ann" })];

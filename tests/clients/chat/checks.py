@@ -56,6 +56,19 @@ def _text(entry: HistoryEntry) -> str:
     return DELETED if entry.deleted else "" if entry.message.event else entry.message.text
 
 
+def _absences(history: list[HistoryEntry]) -> list[tuple[str, int, int]]:
+    """Returns each user who was added to the group, with the revisions between which they were not in it."""
+    left: dict[str, int] = {}
+    absences = []
+    for entry in history:
+        if (event := entry.message.event) and event.kind == "membership":
+            if event.change in ("removed", "left"):
+                left |= dict.fromkeys(event.user_ids, entry.revision)
+            elif event.change == "added":
+                absences += [(each, left.get(each, 0), entry.revision) for each in event.user_ids]
+    return absences
+
+
 async def _first_difference(
     users: Users, server: Client, devices: list[Device], failed: dict[str, tuple[Device, str]]
 ) -> str:
@@ -86,11 +99,16 @@ async def _server_state(users: Users, server: Client, user_id: str) -> list[str]
             markers = (await server.history.conversation(user_id, **_named(target))).read_markers
             last, unread = listed[name].last_entry.revision, listed[name].unread_count
             lines.append(f"{name}: last {last}, unread {unread}, muted {name in muted}")
-        for entry in await _history(server, user_id, target):
+        history = await _history(server, user_id, target)
+        absences = _absences(history)
+        for entry in history:
             message, text = entry.message, _text(entry)
+            absent = {each for each, left, added in absences if left < entry.revision < added}
             has_receipts = message.sender_id == user_id and text not in ("", DELETED)
             readers = [
-                each.user_id for each in markers if has_receipts and each.read_revision >= entry.revision
+                each.user_id
+                for each in markers
+                if has_receipts and each.read_revision >= entry.revision and each.user_id not in absent
             ]
             time_ms = (entry.accept_time - _EPOCH) // timedelta(milliseconds=1)
             is_edited = message.edit_time is not None and not entry.deleted

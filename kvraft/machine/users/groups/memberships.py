@@ -281,12 +281,9 @@ def _announce_silently(space: UserSpace, group: group_pb2.Group) -> Iterable[int
 @effects.handler("group_announced")
 def _announced(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
     name = conversation_rows.name_of("", effect.body)
+    kind = journal.SUMMARY if effect.message is None else journal.MARKERS
     for user_id in user_ids:
         if space.get(keys.user_group_key(user_id, effect.body)) is not None:
-            # A member who has rejoined gets no receipts for their earlier messages.
-            kind = (
-                journal.MARKERS if departures.has_left(space.state, user_id, effect.body) else journal.SUMMARY
-            )
             journal.add(space, keys.user_key(user_id), name, kind)
             _notify(space, user_id)
         yield _LOOKUP_WORK

@@ -22,6 +22,7 @@ from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.rows import devices_and_blocks
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import conversations, entries, history_rows, journal, unread
 from kvraft.machine.users.history.conversations import Conversation
 from kvraft.machine.users.history.history_rows import Entry, Place, Thread
@@ -106,6 +107,8 @@ def apply(space: UserSpace, request: MarkRead) -> UserDataResult | Failed | Step
         return result
     # A view has no more senders than entries since the last marker, nor than a group has members.
     senders_max = min(MEMBERS_MAX, view.seen_number - seen_before) if request.group_id else 1
+    if request.group_id and departures.has_left(space.state, request.user_id, request.group_id):
+        senders_max = MEMBERS_MAX
     blocked = devices_and_blocks(user)[1] if request.group_id and placement.is_sharded(space) else 0
     work_ahead = work.ahead_for_queues(senders_max * DEVICES_MAX + len(move.pending_entries) + blocked // 4)
     if work_ahead or move.pending_entries:
@@ -284,7 +287,7 @@ def receipt_work(state: StateReader, event: Outgoing, marker: Marker) -> int:
     if group is None:
         return 0
     work_max = work.ahead_for_queues(group.member_count * DEVICES_MAX)
-    if not work_max or marker.spans:
+    if not work_max or marker.spans or departures.is_listed(state, event.group_id, event.sender_id):
         return work_max
     log = history_rows.group_log(event.group_id)
     before = entries.find(state, log, marker.after_revision)
@@ -302,7 +305,7 @@ def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iter
     """Stores a marker with the log of the group or peer, and queues the receipts."""
     event, marker = effect.message, effect.body
     reader_id, group_id, through = event.sender_id, event.group_id, event.read_revision
-    former_ids: list[str] = []
+    announced_ids: list[str] = []
     if group_id:
         if not _is_member(space, group_id, reader_id, effect.revision):
             return None
@@ -317,7 +320,8 @@ def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iter
         user_ids: list[str] = []
         for each, entry in senders:
             if each not in blocked:
-                (user_ids if _is_member(space, group_id, each, entry.revision) else former_ids).append(each)
+                is_current = _is_member(space, group_id, each, entry.revision)
+                (user_ids if is_current else announced_ids).append(each)
     else:
         if not owner_ids or space.get(keys.blocked_key(event.user_id, reader_id)) is not None:
             return None
@@ -325,24 +329,27 @@ def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iter
         user_ids = [event.user_id] if marker.notifies else []
     if space.get(log.thread()) is not None:
         marker_key = log.marker(reader_id)
-        space.put(marker_key, _marker_row(through), space.get(marker_key))
+        previous = space.get(marker_key)
+        space.put(marker_key, _marker_row(through), previous)
         if not group_id:
             journal.add(space, log.owner, log.name, journal.SUMMARY)
+        elif previous is None and departures.is_listed(space.state, group_id, reader_id):
+            announced_ids = sorted(set(group_rows.member_ids(space.state, group_id)) - blocked)
     receipts = Route(space, group_id or event.user_id, user_ids).send(_notification(space, event, True))
-    if former_ids and space.level >= features.GROUP_NOTICES:
-        return chain(receipts, _announce_to_rejoined(space, group_id, former_ids))
+    if announced_ids and space.level >= features.GROUP_NOTICES:
+        return chain(receipts, _announce(space, event, announced_ids))
     return receipts
 
 
 effects.handler("marker", for_users=_is_direct)(_receive)
 
 
-def _announce_to_rejoined(space: UserSpace, group_id: str, user_ids: Sequence[str]) -> Iterator[int]:
-    """A message of an earlier membership causes no receipt, so its sender needs Synchronize."""
-    rejoined = [
-        each for each in user_ids if group_rows.join_revision(space.state, group_id, each) is not None
-    ]
-    yield from Route(space, group_id, rejoined).send(Effect(space, "group_announced", group_id))
+def _announce(space: UserSpace, event: Outgoing, user_ids: Sequence[str]) -> Iterator[int]:
+    """Makes members synchronize. Messages cause no receipt if their sender has rejoined, or if the reader has
+    rejoined and had read them before."""
+    group_id = event.group_id
+    members = [each for each in user_ids if group_rows.join_revision(space.state, group_id, each) is not None]
+    yield from Route(space, group_id, members).send(Effect(space, "group_announced", group_id, event))
 
 
 def _in_spans(space: UserSpace, log: Place, spans: Sequence[int]) -> Iterator[Entry]:
