@@ -265,36 +265,7 @@ class Auth:
     async def get(self) -> AuthState:
         """Reads all roles, principals, tokens and issuers."""
         response = await self._failover.call(_GET, auth_pb2.GetAuthRequest())
-        return AuthState(
-            Header.of(response.header),
-            response.enabled,
-            tuple([AuthRole(role.name, tuple(map(Grant.of, role.grants))) for role in response.roles]),
-            tuple(
-                [
-                    Principal(each.name, tuple(each.roles), each.operations_per_second)
-                    for each in response.principals
-                ]
-            ),
-            tuple(map(Token.of, response.tokens)),
-            tuple(
-                [
-                    Issuer(
-                        each.name,
-                        each.audience,
-                        each.jwks,
-                        each.operations_per_second,
-                        each.jwks_url,
-                        each.audience_claim,
-                        tuple(each.additional_audiences),
-                        each.subject_claim,
-                        each.user_id_prefix,
-                        each.shared_users,
-                        each.login_time_claim,
-                    )
-                    for each in response.issuers
-                ]
-            ),
-        )
+        return convert(AuthState, response)
 
     async def enable(self) -> Header:
         """Enables authentication and RBAC, including on open streams. Raises FailedPrecondition (NO_ADMIN) if

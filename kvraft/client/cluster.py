@@ -268,38 +268,11 @@ class Status:
 
     @classmethod
     def of(cls, message: cluster_pb2.StatusResponse) -> Status:
-        return cls(
-            header=Header.of(message.header),
-            version=message.version,
-            cluster_name=message.cluster_name,
-            role=_ROLES.get(message.role, Role.UNKNOWN),
-            commit_index=message.commit_index,
-            applied_index=message.applied_index,
-            first_log_index=message.first_log_index,
-            last_log_index=message.last_log_index,
-            state_digest=message.state_digest,
-            flushed_index=message.flushed_index,
-            state_bytes=message.state_bytes,
-            state_file_bytes=message.state_file_bytes,
-            history_bytes=message.history_bytes,
-            memory_table_bytes=message.memory_table_bytes,
-            log_bytes=message.log_bytes,
-            uptime_ms=message.uptime_ms,
-            members=tuple(map(Member.of, message.members)),
-            alarms=(
-                *map(Alarm.of, message.alarms),
-                *(Alarm.of(each, advisory=True) for each in message.advisory_alarms),
-            ),
-            feature_level=message.feature_level,
-            feature_level_min=message.feature_level_min,
-            feature_level_max=message.feature_level_max,
-            compacted_bytes=message.compacted_bytes if message.HasField("compacted_bytes") else None,
-            load=Load.of(message.load) if message.HasField("load") else None,
-            transport=message.transport,
-            compiled=message.compiled,
-            bytes_by_kind=dict(sorted(message.bytes_by_kind.items())),
-            auth_enabled=message.auth_enabled if message.HasField("auth_enabled") else None,
+        alarms = (
+            *map(Alarm.of, message.alarms),
+            *(Alarm.of(each, advisory=True) for each in message.advisory_alarms),
         )
+        return convert(cls, message, role=_ROLES.get(message.role, Role.UNKNOWN), alarms=alarms)
 
 
 def alarms_of(statuses: Iterable[Status]) -> list[Alarm]:

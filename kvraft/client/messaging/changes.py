@@ -257,13 +257,7 @@ class Changes:
         """Lists the subscriptions with their backlogs."""
         response = await self._failover.call(_LIST, change_pb2.ListSubscriptionsRequest())
         statuses = tuple(
-            SubscriptionStatus(
-                Subscription.of(each.subscription),
-                each.backlog_events,
-                each.backlog_bytes,
-                each.lag.ToMilliseconds() / 1000,
-                each.dropped_events,
-            )
+            convert(SubscriptionStatus, each, lag_s=each.lag.ToMilliseconds() / 1000)
             for each in response.subscriptions
         )
         return SubscriptionList(Header.of(response.header), statuses, tuple(response.unavailable_cell_ids))

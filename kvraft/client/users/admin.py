@@ -252,16 +252,7 @@ class StateCheck:
         """Yields one page per progress report."""
         async with aclosing(responses_of(self._failover, _CHECK, self._request)) as responses:
             async for response in responses:
-                findings = tuple(Finding(each.law, each.subject, each.detail) for each in response.findings)
-                yield (
-                    CheckProgress(
-                        Header.of(response.header),
-                        findings,
-                        response.checked_rows,
-                        response.total_rows,
-                        response.done,
-                    ),
-                )
+                yield (convert(CheckProgress, response),)
 
 
 @checked

@@ -220,9 +220,7 @@ class Prekeys:
         hour."""
         request = prekey_pb2.TakePrekeysRequest(user_id=user_id, device_ids=device_ids, actor_id=actor_id)
         header, response = await write(self._pipeline, "take_prekeys", request)
-        return TakePrekeysResult(
-            header, tuple(map(_bundle_of, response.bundles)), response.device_set_revision
-        )
+        return convert(TakePrekeysResult, response, header=header)
 
     async def count(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> PrekeyCountsResult:
         """Returns the remaining prekeys of a user's devices, so that they can upload more when low."""
@@ -250,7 +248,3 @@ class Prekeys:
 
 def _fill(message: prekey_pb2.Prekey, prekey: Prekey) -> None:
     message.key_id, message.data = prekey.key_id, prekey.data
-
-
-def _bundle_of(message: prekey_pb2.PrekeyBundle) -> PrekeyBundle:
-    return convert(PrekeyBundle, message)
