@@ -11,7 +11,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from kvraft.client.arguments import checked
-from kvraft.client.conversion import convert
+from kvraft.client.conversion import convert, members_by_number
 from kvraft.client.errors import KvraftError
 from kvraft.client.results import Header
 from kvraft.client.wire.failover import Failover
@@ -52,12 +52,7 @@ class Role(StrEnum):
     LEADER = "leader"
 
 
-_ROLES = {
-    cluster_pb2.ROLE_FOLLOWER: Role.FOLLOWER,
-    cluster_pb2.ROLE_PRE_CANDIDATE: Role.PRE_CANDIDATE,
-    cluster_pb2.ROLE_CANDIDATE: Role.CANDIDATE,
-    cluster_pb2.ROLE_LEADER: Role.LEADER,
-}
+_ROLES = members_by_number(Role, cluster_pb2.Role.DESCRIPTOR)
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,24 +154,7 @@ class AlarmKind(StrEnum):
     """Several JWT issuers sign for the same user IDs, and nobody has chosen that."""
 
 
-_ALARM_KINDS = {
-    cluster_pb2.ALARM_KIND_NO_SPACE: AlarmKind.NO_SPACE,
-    cluster_pb2.ALARM_KIND_SPACE_LOW: AlarmKind.SPACE_LOW,
-    cluster_pb2.ALARM_KIND_MEMBER_DOWN: AlarmKind.MEMBER_DOWN,
-    cluster_pb2.ALARM_KIND_NO_LEADER: AlarmKind.NO_LEADER,
-    cluster_pb2.ALARM_KIND_DIVERGED: AlarmKind.DIVERGED,
-    cluster_pb2.ALARM_KIND_PEER_REFUSED: AlarmKind.PEER_REFUSED,
-    cluster_pb2.ALARM_KIND_CLOCK_SKEW: AlarmKind.CLOCK_SKEW,
-    cluster_pb2.ALARM_KIND_CERTIFICATE_EXPIRING: AlarmKind.CERTIFICATE_EXPIRING,
-    cluster_pb2.ALARM_KIND_TLS_MISCONFIGURED: AlarmKind.TLS_MISCONFIGURED,
-    cluster_pb2.ALARM_KIND_ERASURE_OVERDUE: AlarmKind.ERASURE_OVERDUE,
-    cluster_pb2.ALARM_KIND_AUTH_DISABLED: AlarmKind.AUTH_DISABLED,
-    cluster_pb2.ALARM_KIND_TOKEN_EXPIRING: AlarmKind.TOKEN_EXPIRING,
-    cluster_pb2.ALARM_KIND_JWKS_REFRESH_FAILED: AlarmKind.JWKS_REFRESH_FAILED,
-    cluster_pb2.ALARM_KIND_MEDIA_STORE_UNUSABLE: AlarmKind.MEDIA_STORE_UNUSABLE,
-    cluster_pb2.ALARM_KIND_ARCHIVE_STALLED: AlarmKind.ARCHIVE_STALLED,
-    cluster_pb2.ALARM_KIND_ISSUERS_OVERLAP: AlarmKind.ISSUERS_OVERLAP,
-}
+_ALARM_KINDS = members_by_number(AlarmKind, cluster_pb2.AlarmKind.DESCRIPTOR)
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from datetime import datetime
 from enum import StrEnum
 
 from kvraft.api.shards import new_id, shard_of
-from kvraft.client.conversion import convert
+from kvraft.client.conversion import convert, members_by_number
 from kvraft.v1 import cell_pb2
 
 
@@ -41,18 +41,8 @@ class MovePhase(StrEnum):
     """The cell deletes a copy that it does not own."""
 
 
-_STATES = {
-    cell_pb2.CELL_STATE_OPEN: CellState.OPEN,
-    cell_pb2.CELL_STATE_DRAINING: CellState.DRAINING,
-    cell_pb2.CELL_STATE_REMOVED: CellState.REMOVED,
-}
-_PHASES = {
-    cell_pb2.MOVE_PHASE_COPYING: MovePhase.COPYING,
-    cell_pb2.MOVE_PHASE_FROZEN: MovePhase.FROZEN,
-    cell_pb2.MOVE_PHASE_RECEIVING: MovePhase.RECEIVING,
-    cell_pb2.MOVE_PHASE_VERIFIED: MovePhase.VERIFIED,
-    cell_pb2.MOVE_PHASE_CLEANING: MovePhase.CLEANING,
-}
+_STATES = members_by_number(CellState, cell_pb2.CellState.DESCRIPTOR)
+_PHASES = members_by_number(MovePhase, cell_pb2.MovePhase.DESCRIPTOR)
 
 
 @dataclass(frozen=True, slots=True)

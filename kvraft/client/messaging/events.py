@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Literal
 
+from kvraft.client.conversion import members_by_number
 from kvraft.client.messaging.reactions import Reactions
 from kvraft.client.users.conversation_settings import ConversationSettings
 from kvraft.client.users.groups import GroupRole, role_of
@@ -73,14 +74,7 @@ class MembershipChange(StrEnum):
     """The group and its history were deleted."""
 
 
-_CHANGES = {
-    message_pb2.MEMBERSHIP_CHANGE_CREATED: MembershipChange.CREATED,
-    message_pb2.MEMBERSHIP_CHANGE_ADDED: MembershipChange.ADDED,
-    message_pb2.MEMBERSHIP_CHANGE_REMOVED: MembershipChange.REMOVED,
-    message_pb2.MEMBERSHIP_CHANGE_LEFT: MembershipChange.LEFT,
-    message_pb2.MEMBERSHIP_CHANGE_ROLE_CHANGED: MembershipChange.ROLE_CHANGED,
-    message_pb2.MEMBERSHIP_CHANGE_DELETED: MembershipChange.DELETED,
-}
+_CHANGES = members_by_number(MembershipChange, message_pb2.MembershipChange.DESCRIPTOR)
 
 
 @dataclass(frozen=True, slots=True)

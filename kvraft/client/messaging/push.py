@@ -12,6 +12,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from kvraft.api.limits import PUSH_LEASE_S_MAX
 from kvraft.client.arguments import check_number, checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
+from kvraft.client.conversion import members_by_number
 from kvraft.client.messaging import long_polls
 from kvraft.client.messaging.message import ContentType, content_type_of
 from kvraft.client.results import Header
@@ -71,13 +72,7 @@ _OUTCOMES = {
     PushOutcome.TOKEN_INVALID: push_pb2.PUSH_OUTCOME_TOKEN_INVALID,
 }
 _OUTCOME_OF = {number: outcome for outcome, number in _OUTCOMES.items() if outcome != PushOutcome.DROPPED}
-_STATES = {
-    push_pb2.PUSH_STATE_ONLINE: PushState.ONLINE,
-    push_pb2.PUSH_STATE_IDLE: PushState.IDLE,
-    push_pb2.PUSH_STATE_WAITING: PushState.WAITING,
-    push_pb2.PUSH_STATE_LEASED: PushState.LEASED,
-    push_pb2.PUSH_STATE_DELAYED: PushState.DELAYED,
-}
+_STATES = members_by_number(PushState, push_pb2.PushState.DESCRIPTOR)
 _KINDS = {
     PushTokenKind.ALERT: push_pb2.PUSH_TOKEN_KIND_ALERT,
     PushTokenKind.VOIP: push_pb2.PUSH_TOKEN_KIND_VOIP,

@@ -16,7 +16,7 @@ from typing import Any
 
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
-from kvraft.client.conversion import convert
+from kvraft.client.conversion import convert, members_by_number
 from kvraft.client.errors import KvraftError
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.results import Header
@@ -157,9 +157,10 @@ class AuditAction(StrEnum):
 
     @classmethod
     def of(cls, number: int) -> AuditAction:
-        names = {value.number: value.name for value in admin_pb2.AuditEntry.Action.DESCRIPTOR.values}
-        name = names.get(number, "").removeprefix("ACTION_")
-        return cls.__members__.get(name, cls.UNKNOWN)
+        return _ACTIONS.get(number, cls.UNKNOWN)
+
+
+_ACTIONS = members_by_number(AuditAction, admin_pb2.AuditEntry.Action.DESCRIPTOR)
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
 
-from kvraft.client.conversion import convert
+from kvraft.client.conversion import convert, members_by_number
 from kvraft.client.results import Header
 from kvraft.v1 import admin_pb2
 
@@ -37,8 +37,7 @@ class MessageOutcome(StrEnum):
 
     @classmethod
     def of(cls, number: int) -> MessageOutcome:
-        names = {value.number: value.name for value in admin_pb2.MessageOutcome.DESCRIPTOR.values}
-        return cls.__members__.get(names.get(number, "").removeprefix("MESSAGE_OUTCOME_"), cls.UNKNOWN)
+        return _OUTCOMES.get(number, cls.UNKNOWN)
 
     @property
     def description(self) -> str:
@@ -46,6 +45,7 @@ class MessageOutcome(StrEnum):
         return _DESCRIPTIONS[self]
 
 
+_OUTCOMES = members_by_number(MessageOutcome, admin_pb2.MessageOutcome.DESCRIPTOR)
 _DESCRIPTIONS = {
     MessageOutcome.UNKNOWN: "It is not in the queue, and the records do not show why.",
     MessageOutcome.NOT_FOUND: "There is no record of it.",

@@ -10,6 +10,7 @@ from enum import StrEnum
 import grpc
 from google.protobuf.message import Message
 
+from kvraft.client.conversion import members_by_number
 from kvraft.client.users.session_results import Session
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
@@ -38,13 +39,7 @@ class SessionEventKind(StrEnum):
     """The session's lease expired or was revoked."""
 
 
-_KINDS = {
-    session_pb2.SessionEvent.KIND_OPENED: SessionEventKind.OPENED,
-    session_pb2.SessionEvent.KIND_REPLACED: SessionEventKind.REPLACED,
-    session_pb2.SessionEvent.KIND_CLOSED: SessionEventKind.CLOSED,
-    session_pb2.SessionEvent.KIND_REVOKED: SessionEventKind.REVOKED,
-    session_pb2.SessionEvent.KIND_EXPIRED: SessionEventKind.EXPIRED,
-}
+_KINDS = members_by_number(SessionEventKind, session_pb2.SessionEvent.Kind.DESCRIPTOR)
 
 
 @dataclass(frozen=True, slots=True)
