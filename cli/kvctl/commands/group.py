@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING
 
 import click
 
@@ -20,7 +19,6 @@ from kvctl.units import LIFETIME, duration_text
 if TYPE_CHECKING:
     from kvraft.client import Consistency, GroupMember, UserGroup
 
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 _MEMBERS: Columns[GroupMember] = {
     "MEMBER": lambda each: to_cell(each.user_id),
     "ROLE": lambda each: each.role,
@@ -48,17 +46,13 @@ _DISAPPEAR = click.option(
     metavar="DURATION",
     help="Delete new messages everywhere after this time, such as 12h or 7d, or 'off' (new groups: off).",
 )
-
-
-def _actor_option(command: CommandT) -> CommandT:
-    option = click.option(
-        "--as",
-        "actor_id",
-        default="",
-        metavar="ACTOR",
-        help="Act as this group member, with the permissions of their role (default: no role restrictions).",
-    )
-    return option(command)
+_ACTOR = click.option(
+    "--as",
+    "actor_id",
+    default="",
+    metavar="ACTOR",
+    help="Act as this group member, with the permissions of their role (default: no role restrictions).",
+)
 
 
 @click.group(cls=CommandGroup)
@@ -136,7 +130,7 @@ def create(
 @_ADMINS_ONLY
 @_DISAPPEAR
 @retention_options
-@_actor_option
+@_ACTOR
 @pass_settings
 def set_(
     settings: Settings,
@@ -216,7 +210,7 @@ def show_(settings: Settings, *, group_id: str, consistency: Consistency) -> Non
 @group.command(cls=Command)
 @click.argument("group_id", metavar="GROUP")
 @click.argument("user_ids", metavar="USER...", nargs=-1, required=True)
-@_actor_option
+@_ACTOR
 @pass_settings
 def add(settings: Settings, *, group_id: str, user_ids: tuple[str, ...], actor_id: str) -> None:
     """Add members to a group atomically.
@@ -234,7 +228,7 @@ def add(settings: Settings, *, group_id: str, user_ids: tuple[str, ...], actor_i
 @group.command(cls=Command)
 @click.argument("group_id", metavar="GROUP")
 @click.argument("user_ids", metavar="USER...", nargs=-1, required=True)
-@_actor_option
+@_ACTOR
 @pass_settings
 def rm(settings: Settings, *, group_id: str, user_ids: tuple[str, ...], actor_id: str) -> None:
     """Remove members from a group atomically.
@@ -255,7 +249,7 @@ def rm(settings: Settings, *, group_id: str, user_ids: tuple[str, ...], actor_id
 @click.argument("group_id", metavar="GROUP")
 @click.argument("user_id", metavar="USER")
 @click.argument("role", type=click.Choice(["member", "admin", "owner"]))
-@_actor_option
+@_ACTOR
 @pass_settings
 def role(settings: Settings, *, group_id: str, user_id: str, role: str, actor_id: str) -> None:
     """Change a member's role.
@@ -290,7 +284,7 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
 @group.command(cls=Command)
 @click.argument("group_id", metavar="GROUP")
 @click.option("--etag", default="", metavar="ETAG", help="Delete only if the group has this etag.")
-@_actor_option
+@_ACTOR
 @pass_settings
 def delete(settings: Settings, *, group_id: str, etag: str, actor_id: str) -> None:
     """Delete a group, if it exists.
