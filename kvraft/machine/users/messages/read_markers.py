@@ -334,7 +334,8 @@ def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iter
         if not group_id:
             journal.add(space, log.owner, log.name, journal.SUMMARY)
         elif previous is None and departures.is_listed(space.state, group_id, reader_id):
-            announced_ids = sorted(set(group_rows.member_ids(space.state, group_id)) - blocked)
+            member_ids = set(group_rows.member_ids(space.state, group_id))
+            announced_ids = sorted(member_ids.difference(marker.blocked_ids))
     receipts = Route(space, group_id or event.user_id, user_ids).send(_notification(space, event, True))
     if announced_ids and space.level >= features.GROUP_NOTICES:
         return chain(receipts, _announce(space, event, announced_ids))
