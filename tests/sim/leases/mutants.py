@@ -162,7 +162,11 @@ def _idle_time_is_lost(patch: Patch) -> None:
 
 
 def _keys_outlive_their_lease(patch: Patch) -> None:
-    patch.setattr(lease_commands, "_first", lambda *_: ([], False))
+    def nothing(*_: object) -> Generator[int, None, tuple[list[bytes], bool]]:
+        yield 0
+        return [], False
+
+    patch.setattr(lease_commands, "_first", nothing)
 
 
 def _moved_keys_stay_at_both(patch: Patch) -> None:
