@@ -97,6 +97,7 @@ REQUIREMENTS = {
     "haproxy": Requirement(("haproxy",)),
     "helm": Requirement(("helm",)),
     "java": Requirement(("java", "javac", "mvn"), is_toolchain=True),
+    "jq": Requirement(("jq",)),
     "keycloak": Requirement(("kc.sh", "java")),
     "mount": Requirement(("mount", "umount"), _cannot_mount),
     "nginx": Requirement(("nginx",)),

@@ -175,6 +175,7 @@ def test_the_examples_of_kvraft_certs_work(folder: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.nightly
+@pytest.mark.needs("jq")
 def test_examples_work(folder: Path) -> None:
     with LocalCluster() as cluster, SyncClient(cluster.endpoints) as client:
         environment = {
@@ -225,9 +226,8 @@ def _start(script: str, environment: dict[str, str], log: Path) -> subprocess.Po
 
 def _exit_code(script: str, environment: dict[str, str]) -> int:
     if SHELL.search(script):
-        return subprocess.run(
-            ["bash", "-euc", script], env=environment, input=b"", timeout=PATIENCE_S, check=False
-        ).returncode
+        shell = ["bash", "-o", "pipefail", "-euc", script]
+        return subprocess.run(shell, env=environment, input=b"", timeout=PATIENCE_S, check=False).returncode
     _, *arguments = shlex.split(script)
     result = CliRunner().invoke(kvctl, arguments, env=environment, input="y\n", prog_name="kvctl")
     print(script, result.output)
