@@ -5,13 +5,16 @@ LEVEL is the feature level of the clusters, by default the newest."""
 
 from __future__ import annotations
 
+import multiprocessing
 import sys
 import time
 from collections import Counter, defaultdict
+from collections.abc import Iterator
+from functools import partial
 
 from kvraft.machine import features
 from tests.sim.differential.player import TRACE_COLUMNS
-from tests.sim.differential.simulation import run
+from tests.sim.differential.simulation import Result, run
 
 
 def main(arguments: list[str]) -> int:
@@ -37,10 +40,14 @@ def _run_one(seed: int, level: int) -> int:
     return 1 if result.findings else 0
 
 
+def _results(seeds: range, level: int) -> Iterator[Result]:
+    with multiprocessing.Pool() as pool:
+        yield from pool.imap(partial(run, level=level), seeds)
+
+
 def _run_many(seeds: range, level: int) -> int:
     events, by_kind, failed, started = Counter(), defaultdict(list), 0, time.monotonic()
-    for done, seed in enumerate(seeds, 1):
-        result = run(seed, level)
+    for done, (seed, result) in enumerate(zip(seeds, _results(seeds, level), strict=True), 1):
         events += result.events
         failed += bool(result.findings)
         if new := result.kinds - by_kind.keys():

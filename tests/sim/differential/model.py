@@ -180,6 +180,8 @@ class Message:
     """A later group with the same ID is another one."""
     readers: dict[Account, Outcome] = field(default_factory=dict)
     deleted: Outcome | None = None
+    is_canceled: bool = False
+    """Whether its sender left the group before it was due."""
 
     @property
     def unshared(self) -> list[Outcome]:
@@ -290,8 +292,10 @@ class Model:
             return "NOT_MEMBER"
         if not is_group(step.to) and step.to not in self.accounts:
             return "USER_NOT_FOUND"
-        if isinstance(step, steps.Change) and step.payload and self.messages[step.message].deleted:
-            return "MESSAGE_NOT_FOUND"
+        if isinstance(step, steps.Change) and step.payload:
+            message = self.messages[step.message]
+            if message.deleted or (message.is_canceled and self.level >= features.MESSAGE_LIFETIME):
+                return "MESSAGE_NOT_FOUND"
         if isinstance(step, steps.Send) and step.large and not is_group(step.to) and self.needs_room(step):
             recipient = self.accounts[step.to]
             if all(recipient.has_room(each, step.message) == {False} for each in recipient.devices):
@@ -736,6 +740,9 @@ class Model:
         """Ends a membership and its marker. A marker in flight is stored if it arrives after a return."""
         if group.members.pop(account, None) is None:
             return False
+        for each in self.messages.values():
+            if (each.group, each.sender) == (group, account) and not each.send.system:
+                each.is_canceled |= each.send.due_s > self.elapsed_s
         marker = group.markers[account.user]
         in_flight = [each for each in marker.changes if each[0].effect.is_in_flight]
         marker.set(self.effects.issue(group), None)
