@@ -12,7 +12,7 @@ import pytest
 from kvraft.machine import features
 from kvraft.node.cells.cells import Cells
 from kvraft.rpc.admission.calls import CALL
-from kvraft.v1 import group_pb2, history_pb2, message_pb2
+from kvraft.v1 import contact_pb2, group_pb2, history_pb2, message_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 from tests.sim.cells.mutants import Mutant
 from tests.sim.synchronization.device import Device, load
@@ -209,6 +209,23 @@ async def test_a_sender_gets_the_read_marker_of_a_reader_who_has_rejoined(chat: 
     await device.catch_up()
     revision = await mark_read()
     assert device.state.markers[TEAM] == {CY: revision}
+
+
+@chatting
+async def test_a_block_hides_when_a_reader_who_has_rejoined_reads(chat: Chat) -> None:
+    device = await member(chat, BOB)
+    await chat.client.write(contact_pb2.BlockUserRequest(user_id=BOB, blocked_id=CY))
+    await chat.client.write(group_pb2.RemoveGroupMembersRequest(group_id="team", user_ids=[CY]))
+    await chat.client.write(group_pb2.AddGroupMembersRequest(group_id="team", user_ids=[CY]))
+    await chat.send(ANN, "team", "later")
+    await chat.drain()
+    await device.catch_up()
+    revision = max(device.state.entries[TEAM])
+    await chat.client.write(
+        history_pb2.MarkReadRequest(user_id=CY, group_id="team", through_revision=revision)
+    )
+    await chat.drain()
+    assert await device.catch_up() == []
 
 
 @chatting

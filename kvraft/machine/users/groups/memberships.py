@@ -281,9 +281,11 @@ def _announce_silently(space: UserSpace, group: group_pb2.Group) -> Iterable[int
 @effects.handler("group_announced")
 def _announced(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
     name = conversation_rows.name_of("", effect.body)
-    kind = journal.SUMMARY if effect.message is None else journal.MARKERS
+    reader_id = "" if effect.message is None else effect.message.sender_id
     for user_id in user_ids:
-        if space.get(keys.user_group_key(user_id, effect.body)) is not None:
+        is_hidden = reader_id and blocks.is_between(space.foreign, reader_id, user_id)
+        if not is_hidden and space.get(keys.user_group_key(user_id, effect.body)) is not None:
+            kind = journal.MARKERS if reader_id else journal.SUMMARY
             journal.add(space, keys.user_key(user_id), name, kind)
             _notify(space, user_id)
         yield _LOOKUP_WORK
