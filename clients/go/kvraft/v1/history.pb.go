@@ -1726,7 +1726,8 @@ type ConversationChange struct {
 	UpdatedEntries []*HistoryEntry `protobuf:"bytes,9,rep,name=updated_entries,json=updatedEntries,proto3" json:"updated_entries,omitempty"`
 	// Read markers of the other participants, as in GetConversation; keep the highest of each. A
 	// direct conversation always has the peer's, if there is one. A group has them with
-	// `reset_timeline`, or if, since the cursor, the user has joined or one of their messages was read.
+	// `reset_timeline`, or if, since the cursor, the user has joined or received a read receipt. It
+	// may also have them after a member who has rejoined has read.
 	ReadMarkers []*ReadMarker `protobuf:"bytes,10,rep,name=read_markers,json=readMarkers,proto3" json:"read_markers,omitempty"`
 	// Set if `reset_timeline` is set only because the changes do not fit. The entries up to this
 	// revision have not changed, so a device can keep its timeline: it reads those between this
