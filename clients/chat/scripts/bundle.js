@@ -67,7 +67,7 @@ const { outputFiles, metafile } = await build({
   format: "esm",
   target: "es2022",
   minify: true,
-  lineLimit: 500,
+  lineLimit: 1_000,
   legalComments: "none",
   metafile: true,
   write: false,

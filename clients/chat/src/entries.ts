@@ -18,6 +18,8 @@ export function indexOf(list: readonly { readonly revision?: number }[], revisio
 /** Messages after this revision are unread: the later of the read marker and the user's last message. */
 export const seenThrough = (row: ConversationRow) => Math.max(row.readThrough, row.repliedThrough);
 
+const nameOf = (id: string, senderId: string) => `${id}\n${senderId}`;
+
 export class Entries {
   #rows: MessageRow[] = [];
   readonly #changes = new Map<number, MessageRow | undefined>();
@@ -25,12 +27,17 @@ export class Entries {
   #counted = { after: Infinity, count: 0 };
   /** The membership events, newest first. */
   #memberships: MessageRow[] = [];
+  /** The newest message of each name. */
+  readonly #named = new Map<string, MessageRow>();
 
   set(revision: number, row: MessageRow | undefined, previous: MessageRow | undefined): void {
     this.#changes.set(revision, row);
-    if ((row ?? previous)?.membership) {
+    const { id = "", senderId = "", membership } = row ?? previous ?? {};
+    if (membership) {
       const others = this.#memberships.filter((each) => each.revision !== revision);
       this.#memberships = others.concat(row?.membership ? row : []).sort((a, b) => b.revision - a.revision);
+    } else if (revision >= (this.find(id, senderId)?.revision ?? 0)) {
+      this.#named[row ? "set" : "delete"](nameOf(id, senderId), row!);
     }
     if (revision > this.#counted.after) this.#counted.count += Number(!!row?.body) - Number(!!previous?.body);
   }
@@ -68,9 +75,8 @@ export class Entries {
     return joined;
   }
 
-  find(ref: Ref, userId: string): MessageRow | undefined {
-    if (typeof ref === "number") return this.between(ref, ref)[0];
-    return this.all.findLast(({ id, senderId }) => id === ref && senderId === userId);
+  find(ref: Ref, senderId: string): MessageRow | undefined {
+    return typeof ref === "number" ? this.between(ref, ref)[0] : this.#named.get(nameOf(ref, senderId));
   }
 
   /** Returns what a list of conversations needs of the entries, without the `hidden` IDs. */

@@ -27,7 +27,17 @@ import {
   UNSENT_READS,
 } from "./records.js";
 import type { Store } from "./store.js";
-import { type Entry, keyOfMessage, keyOfTarget, millisOf, ROLES, rowOf, settingsOf, storedPayload } from "./wire.js";
+import {
+  DEDUPLICATION_MS,
+  type Entry,
+  keyOfMessage,
+  keyOfTarget,
+  millisOf,
+  ROLES,
+  rowOf,
+  settingsOf,
+  storedPayload,
+} from "./wire.js";
 
 /** A conversation that no tab shows keeps this many entries. */
 const ENTRIES_KEPT = 200;
@@ -369,6 +379,12 @@ export class Model {
     }
     if (isOwn && !row.membership) this.#advanceReply(key, revision);
     if (revision <= this.conversation(key).removedThrough) return;
+    // A restored server accepts the retry of a send that it has lost, under a new revision.
+    const copy = !row.membership && this.store.entries(key).find(id, row.senderId);
+    if (copy && Math.abs(copy.time - row.time) < DEDUPLICATION_MS) {
+      if (copy.revision > revision) return;
+      if (copy.revision < revision) this.#remove(key, [copy]);
+    }
     const old = this.store.get(messagesOf(key), String(revision));
     const disappearTime = row.body ? row.disappearTime : (row.disappearTime ?? old?.disappearTime);
     if (disappearTime && disappearTime <= serverNow(this.store)) {

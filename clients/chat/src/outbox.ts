@@ -24,10 +24,8 @@ import { byOrder } from "./snapshots.js";
 import type { Store } from "./store.js";
 import type { Synchronizer } from "./synchronizer.js";
 import type { Uploads } from "./uploads.js";
-import { contentOf, destinationOf, millisOf, targetOf, utf8 } from "./wire.js";
+import { contentOf, DEDUPLICATION_MS, destinationOf, millisOf, targetOf, utf8 } from "./wire.js";
 
-/** The server deduplicates a message ID for 24 hours. */
-const DEDUPLICATION_MS = 23 * 3_600_000;
 /** After this many failures in a row, the chat's status shows why a lane is waiting. */
 const SILENT_FAILURES_MAX = 3;
 
@@ -200,7 +198,7 @@ export class Outbox {
 
   async #retract({ id, conversation: key }: OutboxRow): Promise<void> {
     const { socket, model, userId, deviceId } = this.#session;
-    const { revision = 0 } = model.messages(key).find((row) => row.id === id && row.senderId === userId) ?? {};
+    const { revision = 0 } = this.#store.entries(key).find(id, userId) ?? {};
     const message = { messageId: id, senderId: userId, destination: destinationOf(key), revision: BigInt(revision) };
     const response = await socket.call("DeleteMessage", { ...message, deviceId }).catch(ignoring("MESSAGE_NOT_FOUND"));
     if (response) model.live(() => model.delete(key, revision));

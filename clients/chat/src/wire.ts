@@ -21,6 +21,9 @@ export interface Entry {
   reactions?: Reactions;
 }
 
+/** The server deduplicates a message ID for 24 hours. */
+export const DEDUPLICATION_MS = 23 * 3_600_000;
+
 // In the order of their enums, which start at 1.
 export const ROLES: Role[] = ["member", "admin", "owner"];
 export const VISIBILITIES: PresenceVisibility[] = ["everyone", "contacts", "nobody"];

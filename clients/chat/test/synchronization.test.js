@@ -3,6 +3,7 @@ import { test } from "node:test";
 import {
   BOB,
   bytes,
+  DAY,
   entry,
   event,
   Gateway,
@@ -440,6 +441,27 @@ test("a message that arrives after a restore does not hide the lost ones", async
   await gateway.deliver(...gateway.history);
   await release();
   assert.deepEqual(texts(bob), ["new", "a", "b", "c"]);
+});
+
+for (const [order, revisions] of [
+  ["after", [110, 120]],
+  ["before", [120, 110]],
+]) {
+  test(`a send that a restored server accepts again shows once, if it arrives ${order} the first copy`, async (t) => {
+    const gateway = new Gateway(t);
+    const { bob } = await gateway.openBob();
+    await gateway.deliver(entry(101, "first"), entry(115, "between"));
+    for (const revision of revisions) await gateway.deliver(entry(revision, "retried", { messageId: "same" }));
+    assert.deepEqual(texts(bob), ["first", "between", "retried"]);
+  });
+}
+
+test("an ID that another sender uses, or the same sender a day later, is another message", async (t) => {
+  const gateway = new Gateway(t);
+  const { bob } = await gateway.openBob();
+  await gateway.deliver(entry(101, "his", { messageId: "1" }), entry(102, "hers", { messageId: "1", senderId: "ann" }));
+  await gateway.deliver({ ...entry(103, "tomorrow", { messageId: "1" }), acceptTime: timestamp(START + DAY + 103) });
+  assert.deepEqual(texts(bob), ["his", "hers", "tomorrow"]);
 });
 
 test("a lost message shows as failed although its timeline was reset before the restore", async (t) => {

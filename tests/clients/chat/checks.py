@@ -37,7 +37,7 @@ async def agree(
         assert time.monotonic() < deadline, difference
         await asyncio.sleep(0.2)
     for device in users.devices:
-        assert device.violations == [], f"{device} showed a message twice or out of order, or crashed"
+        assert device.violations == [], f"{device} broke a timeline or crashed: {device.violations}"
         assert [each for each in device.statuses if each.startswith("stopped")] == [], device
         assert [each for each, count in device.announced.items() if count > 1] == [], device
     return failed
