@@ -18,7 +18,7 @@ export function indexOf(list: readonly { readonly revision?: number }[], revisio
 /** Messages after this revision are unread: the later of the read marker and the user's last message. */
 export const seenThrough = (row: ConversationRow) => Math.max(row.readThrough, row.repliedThrough);
 
-const nameOf = (id: string, senderId: string) => `${id}\n${senderId}`;
+const nameOf = ({ id, senderId }: Pick<MessageRow, "id" | "senderId">) => `${id}\n${senderId}`;
 
 export class Entries {
   #rows: MessageRow[] = [];
@@ -27,18 +27,18 @@ export class Entries {
   #counted = { after: Infinity, count: 0 };
   /** The membership events, newest first. */
   #memberships: MessageRow[] = [];
-  /** The newest message of each name. */
+  /** The newest message of each sender and ID. */
   readonly #named = new Map<string, MessageRow>();
 
   set(revision: number, row: MessageRow | undefined, previous: MessageRow | undefined): void {
     this.#changes.set(revision, row);
-    const { id = "", senderId = "", membership } = row ?? previous ?? {};
-    if (membership) {
+    if ((row ?? previous)?.membership) {
       const others = this.#memberships.filter((each) => each.revision !== revision);
       this.#memberships = others.concat(row?.membership ? row : []).sort((a, b) => b.revision - a.revision);
-    } else if (revision >= (this.find(id, senderId)?.revision ?? 0)) {
-      this.#named[row ? "set" : "delete"](nameOf(id, senderId), row!);
     }
+    const named = this.#named;
+    if (previous && named.get(nameOf(previous)) === previous) named.delete(nameOf(previous));
+    if (row && !row.membership && revision >= (named.get(nameOf(row))?.revision ?? 0)) named.set(nameOf(row), row);
     if (revision > this.#counted.after) this.#counted.count += Number(!!row?.body) - Number(!!previous?.body);
   }
 
@@ -76,7 +76,7 @@ export class Entries {
   }
 
   find(ref: Ref, senderId: string): MessageRow | undefined {
-    return typeof ref === "number" ? this.between(ref, ref)[0] : this.#named.get(nameOf(ref, senderId));
+    return typeof ref === "number" ? this.between(ref, ref)[0] : this.#named.get(nameOf({ id: ref, senderId }));
   }
 
   /** Returns what a list of conversations needs of the entries, without the `hidden` IDs. */

@@ -379,12 +379,9 @@ export class Model {
     }
     if (isOwn && !row.membership) this.#advanceReply(key, revision);
     if (revision <= this.conversation(key).removedThrough) return;
-    // A restored server accepts the retry of a send that it has lost, under a new revision.
-    const copy = !row.membership && this.store.entries(key).find(id, row.senderId);
-    if (copy && Math.abs(copy.time - row.time) < DEDUPLICATION_MS) {
-      if (copy.revision > revision) return;
-      if (copy.revision < revision) this.#remove(key, [copy]);
-    }
+    const copy = this.store.entries(key).find(id, row.senderId);
+    if (copy && isRetry(copy, row)) return;
+    if (copy && isRetry(row, copy)) this.#replace(key, copy, row);
     const old = this.store.get(messagesOf(key), String(revision));
     const disappearTime = row.body ? row.disappearTime : (row.disappearTime ?? old?.disappearTime);
     if (disappearTime && disappearTime <= serverNow(this.store)) {
@@ -404,6 +401,14 @@ export class Model {
     }
     if (isOwn) this.#awaitReceipt(key, row);
     if (queued?.delivered) this.#markDelivered(id);
+  }
+
+  /** The retry has the ciphertext of the first copy, which cannot be decrypted again. */
+  #replace(key: string, first: MessageRow, { revision, disappearTime }: MessageRow): void {
+    const plaintext = plaintextOf(this.store, key, first);
+    if (plaintext && !plaintext.editTime) this.plaintexts.set(key, revision, { ...plaintext, disappearTime });
+    this.plaintexts.remove(key, first.revision);
+    this.#remove(key, [first]);
   }
 
   #change(key: string, revision: number, change: (row: MessageRow) => MessageRow): void {
@@ -472,6 +477,14 @@ export class Model {
     if (readRevision < this.conversation(key).readThrough) return;
     this.update(key, { unread: Number(count), readThrough: Number(readRevision) });
   }
+}
+
+/**
+ * Whether an entry repeats a send that a restore has lost, given that both have the same sender and ID. A restore sets
+ * the revision to its time in microseconds. Without one, an ID repeats only for another message, as after an erasure.
+ */
+function isRetry({ revision, time }: MessageRow, first: MessageRow): boolean {
+  return revision > Math.max(first.revision, first.time * 1_000) && time - first.time < DEDUPLICATION_MS;
 }
 
 /** Whether one version of a message replaces another. A delivery can have this device's own payload. */

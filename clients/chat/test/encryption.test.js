@@ -11,6 +11,7 @@ import {
   Gateway,
   listed,
   observed,
+  RESTORED,
   range,
   refusal,
   START,
@@ -203,6 +204,17 @@ test("a plaintext is written together with the state, and nothing later replaces
   assert.deepEqual([states(bob), calls.decrypt], [["two:encrypted"], 2]);
   await gateway.deliver(edited(1, bytes("forged"), 6), entry(2, "plain"));
   assert.deepEqual(states(bob), ["two:outdated", "plain:undefined"]);
+});
+
+test("a send that a restored server accepts again stays readable, until it is deleted", async (t) => {
+  const { gateway, open, stores } = setUp(t);
+  const { bob } = await open();
+  const first = secret(1, "one", 1);
+  await gateway.deliver(first);
+  await gateway.deliver({ ...first, revision: BigInt(RESTORED) });
+  assert.deepEqual(states(bob), ["one:encrypted"]);
+  await gateway.deliver(event(RESTORED + 1, "deleted", { revision: BigInt(RESTORED), messageId: "m1" }));
+  assert.equal(await stores("one"), false);
 });
 
 test("the eviction of the cache keeps plaintexts", async (t) => {

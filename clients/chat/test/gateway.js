@@ -6,6 +6,8 @@ import { connect, memoryStorage } from "../dist/index.js";
 import { METHODS } from "../dist/methods.js";
 
 export const START = Date.UTC(2030, 0, 1);
+/** The first revision after a restore, a minute after the start. */
+export const RESTORED = (START + 60_000) * 1_000;
 export const DAY = 86_400_000;
 export const BOB = { case: "peerId", value: "bob" };
 export const bytes = (text) => new TextEncoder().encode(text);

@@ -10,6 +10,7 @@ import {
   numbered,
   observed,
   peers,
+  RESTORED,
   range,
   refusal,
   START,
@@ -444,8 +445,8 @@ test("a message that arrives after a restore does not hide the lost ones", async
 });
 
 for (const [order, revisions] of [
-  ["after", [110, 120]],
-  ["before", [120, 110]],
+  ["after", [110, RESTORED]],
+  ["before", [RESTORED, 110]],
 ]) {
   test(`a send that a restored server accepts again shows once, if it arrives ${order} the first copy`, async (t) => {
     const gateway = new Gateway(t);
@@ -456,12 +457,17 @@ for (const [order, revisions] of [
   });
 }
 
-test("an ID that another sender uses, or the same sender a day later, is another message", async (t) => {
+test("an ID names another message for another sender, after an erasure, and after a day", async (t) => {
   const gateway = new Gateway(t);
   const { bob } = await gateway.openBob();
-  await gateway.deliver(entry(101, "his", { messageId: "1" }), entry(102, "hers", { messageId: "1", senderId: "ann" }));
-  await gateway.deliver({ ...entry(103, "tomorrow", { messageId: "1" }), acceptTime: timestamp(START + DAY + 103) });
-  assert.deepEqual(texts(bob), ["his", "hers", "tomorrow"]);
+  const messageId = "1";
+  await gateway.deliver(entry(101, "his", { messageId }), entry(102, "successor's", { messageId }));
+  await gateway.deliver(entry(RESTORED, "hers", { messageId, senderId: "ann" }));
+  await gateway.deliver({
+    ...entry(RESTORED + 1, "tomorrow", { messageId }),
+    acceptTime: timestamp(START + DAY + 103),
+  });
+  assert.deepEqual(texts(bob), ["his", "successor's", "hers", "tomorrow"]);
 });
 
 test("a lost message shows as failed although its timeline was reset before the restore", async (t) => {
