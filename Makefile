@@ -182,6 +182,8 @@ FIND_PYTHON = python=python$(1); \
 NEWEST := 3.14
 # `test` runs these suites on the interpreted modules, and `test-newest` on the compiled ones.
 COMPILED := $(addprefix tests/unit/,machine storage node/deliveries rpc/users rpc/validation rpc/devices)
+# GCC 14 rejects these, whereas earlier versions only warn.
+C_ERRORS := incompatible-pointer-types int-conversion implicit-function-declaration implicit-int
 
 .PHONY: test-newest
 test-newest: ## Run the unit tests on the newest Python (from conda-forge if not installed)
@@ -189,7 +191,7 @@ test-newest: ## Run the unit tests on the newest Python (from conda-forge if not
 	test -n "$$python" || exit 0; \
 	test -x $(VENV)/newest/bin/python || $$python -m venv $(VENV)/newest; \
 	KVRAFT_COMPILE=0 $(VENV)/newest/bin/python -m pip install --quiet --disable-pip-version-check --editable '.[dev]'; \
-	CFLAGS=-O0 $(VENV)/newest/bin/python deploy/extensions.py; \
+	CFLAGS='-O0 $(C_ERRORS:%=-Werror=%)' $(VENV)/newest/bin/python deploy/extensions.py; \
 	pytest=($(VENV)/newest/bin/python -m pytest -m '$(MAIN)' --numprocesses=auto --dist=worksteal); \
 	KVRAFT_TEST_COMPILED=1 "$${pytest[@]}" $(COMPILED); \
 	"$${pytest[@]}" tests/unit $(COMPILED:%=--ignore=%)

@@ -160,8 +160,8 @@ def compiler(optimization: str) -> list[str]:
     """Returns the command that compiles a C file into a shared library."""
     linking = ["-bundle", "-undefined", "dynamic_lookup"] if sys.platform == "darwin" else ["-shared"]
     # NDEBUG removes the C assertions in Python's headers. Python's assert statements remain.
-    flags = [*optimization.split(), "-g0", "-fPIC", "-fwrapv", "-fno-strict-aliasing", "-DNDEBUG", "-w"]
-    program, extra = os.environ.get("CC") or "cc", os.environ.get("CFLAGS", "")
+    flags = [*optimization.split(), "-g0", "-fPIC", "-fwrapv", "-fno-strict-aliasing", "-DNDEBUG"]
+    program, extra = os.environ.get("CC") or "cc", os.environ.get("CFLAGS", "-w")
     return [*shlex.split(program), *linking, *flags, *shlex.split(extra)]
 
 

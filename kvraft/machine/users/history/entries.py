@@ -44,7 +44,8 @@ def scan(
         if is_block(row):
             block = Block(log, row)
             indexes = range(block.index(after + 1), block.index(through + 1))
-            yield from map(block.entry, reversed(indexes) if reverse else indexes)
+            for index in reversed(indexes) if reverse else indexes:
+                yield block.entry(index)
         else:
             entry = decode_entry(row_key, row)
             if entry.revision <= through:
