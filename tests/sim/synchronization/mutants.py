@@ -55,7 +55,13 @@ MUTANTS = (
             _edit(sync_reactions.Log._is_new, "self._first_ms is None", "True"),
         ),
     ),
-    (1, _mutant("a cursor outlives its user", _edit(synchronization._floor, "max(created, ", "max(0, "))),
+    (
+        1,
+        _mutant(
+            "a cursor outlives its user",
+            _edit(synchronization._floor, "return Position(", "created = created_ms = 0; return Position("),
+        ),
+    ),
     (1, _mutant("segments are not read", _edit(journal.after, "header.first - 1", "header.end - 1"))),
     (3, _mutant("a late entry has no record", _edit(journal.is_late, "return ", "return False and "))),
     (
