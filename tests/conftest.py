@@ -27,6 +27,7 @@ if os.environ.get("KVRAFT_TEST_COMPILED") != "1":
 settings.register_profile("fixed", derandomize=True, max_examples=40, database=None, deadline=None)
 settings.register_profile(
     "fresh",
+    derandomize=False,  # the default is True where the variable CI is set
     max_examples=200,
     database=None,
     deadline=None,
