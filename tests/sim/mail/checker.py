@@ -172,7 +172,7 @@ def _may_be_canceled(story: Story, sending: Sending, answer: message_pb2.SendMes
     """From feature level 3, a block removes its sender's scheduled messages that are not yet queued."""
     if answer.outcome != message_pb2.SEND_OUTCOME_SCHEDULED:
         return False
-    message, overdue_ms = sending.request.message, sending.request.deliver_time.ToMilliseconds() + LATE_MS_MAX
+    message, overdue_ms = sending.request.message, sending.due_ms + LATE_MS_MAX
     later = [
         each.returned
         for each in story.sendings.values()

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Failed, RegisterClientResult, Result
 from kvraft.machine.send_result import SendResult
+from kvraft.machine.users.core import calendar_time
 from kvraft.v1 import contact_pb2, group_pb2, message_pb2
 from tests.sim.history import Violation
 from tests.sim.mail.requests import Request
@@ -102,22 +103,26 @@ class Sender:
         else:
             message.group_id = GROUP
         kind = chance.random()
+        due_ms = 0
         if kind < 0.1:
             request.collapse_key = "place"
         elif kind < 0.2:
             request.ttl.FromSeconds(chance.choice((1, 3)))
         elif kind < 0.3:
-            # By the cluster's time, which nobody here knows: soon, or in the past, or late.
-            request.deliver_time.FromMilliseconds(self._about_now_ms() + chance.randrange(1_000))
+            clock_ms, lead_ms = self._newest_time()
+            due_ms = clock_ms + chance.randrange(1_000)
+            request.deliver_time.FromMilliseconds(due_ms - max(0, lead_ms))
         message.request_receipt = chance.random() < 0.1 and message.sender_id != "eve"
-        sending = self._story.sendings[message.message_id] = Sending(request, self._story.now())
+        sending = Sending(request, self._story.now(), due_ms=due_ms)
+        self._story.sendings[message.message_id] = sending
         for _ in range(2 if chance.random() < 0.15 else 1):
             self._ask(sending, self._answered)
 
-    def _about_now_ms(self) -> int:
-        return max(
-            (host.replica.machine.clock_ms for host in self._world.hosts.values() if host.replica), default=0
-        )
+    def _newest_time(self) -> tuple[int, int]:
+        """Returns the latest replicated time, and its lead over the calendar time that deadlines use."""
+        replicas = [host.replica for host in self._world.hosts.values() if host.replica]
+        times = ((each.machine.clock_ms, calendar_time.read(each.state).lead_ms) for each in replicas)
+        return max(times, default=(0, 0))
 
     def _ask(self, sending: Sending, on_end: Callable[[Sending], None]) -> None:
         command = command_pb2.Command()

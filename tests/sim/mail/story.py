@@ -25,6 +25,8 @@ class Sending:
     answers: list[message_pb2.SendMessageResponse] = field(default_factory=list)
     refused: Reason | None = None
     """It was refused, at least once."""
+    due_ms: int = 0
+    """The replicated time for which it is scheduled."""
 
     @property
     def message_id(self) -> str:
