@@ -114,3 +114,5 @@ DROPPED_PUSH_ENTRIES = 4
 """A push entry can be dropped, by its worker or because its token takes only alerts."""
 MESSAGE_ROLES = 4
 """A message can be a reply, silent or a system message, and no two of a conversation share a revision."""
+WIDENED_BLOCKS = 4
+"""A block records when it came to cover groups, so its user learns of the deletion of earlier messages."""

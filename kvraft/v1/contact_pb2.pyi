@@ -207,14 +207,16 @@ class ListBlockedUsersRequest(_message.Message):
     def __init__(self, user_id: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
 
 class BlockedUser(_message.Message):
-    __slots__ = ("user_id", "scope", "block_time")
+    __slots__ = ("user_id", "scope", "block_time", "widen_time")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     SCOPE_FIELD_NUMBER: _ClassVar[int]
     BLOCK_TIME_FIELD_NUMBER: _ClassVar[int]
+    WIDEN_TIME_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     scope: BlockScope
     block_time: _timestamp_pb2.Timestamp
-    def __init__(self, user_id: _Optional[str] = ..., scope: _Optional[_Union[BlockScope, str]] = ..., block_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    widen_time: _timestamp_pb2.Timestamp
+    def __init__(self, user_id: _Optional[str] = ..., scope: _Optional[_Union[BlockScope, str]] = ..., block_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., widen_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class ListBlockedUsersResponse(_message.Message):
     __slots__ = ("header", "blocked_users", "next_page_token")

@@ -765,12 +765,14 @@ request_id (\v2.kvraft.v1.RequestId"S
 
 page_token (	+
 \vconsistency (2.kvraft.v1.Consistency
-\fmin_revision ("t
+\fmin_revision ("\xA4
 \vBlockedUser
 \x07user_id (	$
 scope (2.kvraft.v1.BlockScope.
 
-block_time (\v2.google.protobuf.Timestamp"\x8D
+block_time (\v2.google.protobuf.Timestamp.
+
+widen_time (\v2.google.protobuf.Timestamp"\x8D
 ListBlockedUsersResponse)
 header (\v2.kvraft.v1.ResponseHeader-
 \rblocked_users (\v2.kvraft.v1.BlockedUser

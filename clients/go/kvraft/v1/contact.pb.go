@@ -1245,7 +1245,9 @@ type BlockedUser struct {
 	// Types of messages that are blocked.
 	Scope BlockScope `protobuf:"varint,2,opt,name=scope,proto3,enum=kvraft.v1.BlockScope" json:"scope,omitempty"`
 	// Start of the block, in replicated time.
-	BlockTime     *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=block_time,json=blockTime,proto3" json:"block_time,omitempty"`
+	BlockTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=block_time,json=blockTime,proto3" json:"block_time,omitempty"`
+	// Time at which the block was last widened to groups, if it has been. Set from feature level 4.
+	WidenTime     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=widen_time,json=widenTime,proto3" json:"widen_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1297,6 +1299,13 @@ func (x *BlockedUser) GetScope() BlockScope {
 func (x *BlockedUser) GetBlockTime() *timestamppb.Timestamp {
 	if x != nil {
 		return x.BlockTime
+	}
+	return nil
+}
+
+func (x *BlockedUser) GetWidenTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.WidenTime
 	}
 	return nil
 }
@@ -1460,12 +1469,14 @@ const file_kvraft_v1_contact_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x128\n" +
 	"\vconsistency\x18\x04 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x05 \x01(\x04R\vminRevision\"\x8e\x01\n" +
+	"\fmin_revision\x18\x05 \x01(\x04R\vminRevision\"\xc9\x01\n" +
 	"\vBlockedUser\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12+\n" +
 	"\x05scope\x18\x02 \x01(\x0e2\x15.kvraft.v1.BlockScopeR\x05scope\x129\n" +
 	"\n" +
-	"block_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tblockTime\"\xb2\x01\n" +
+	"block_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tblockTime\x129\n" +
+	"\n" +
+	"widen_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\twidenTime\"\xb2\x01\n" +
 	"\x18ListBlockedUsersResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12;\n" +
 	"\rblocked_users\x18\x02 \x03(\v2\x16.kvraft.v1.BlockedUserR\fblockedUsers\x12&\n" +
@@ -1563,29 +1574,30 @@ var file_kvraft_v1_contact_proto_depIdxs = []int32{
 	24, // 23: kvraft.v1.ListBlockedUsersRequest.consistency:type_name -> kvraft.v1.Consistency
 	0,  // 24: kvraft.v1.BlockedUser.scope:type_name -> kvraft.v1.BlockScope
 	20, // 25: kvraft.v1.BlockedUser.block_time:type_name -> google.protobuf.Timestamp
-	23, // 26: kvraft.v1.ListBlockedUsersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	18, // 27: kvraft.v1.ListBlockedUsersResponse.blocked_users:type_name -> kvraft.v1.BlockedUser
-	3,  // 28: kvraft.v1.ContactService.UpdateContact:input_type -> kvraft.v1.UpdateContactRequest
-	5,  // 29: kvraft.v1.ContactService.BatchUpdateContacts:input_type -> kvraft.v1.BatchUpdateContactsRequest
-	7,  // 30: kvraft.v1.ContactService.GetContact:input_type -> kvraft.v1.GetContactRequest
-	9,  // 31: kvraft.v1.ContactService.DeleteContact:input_type -> kvraft.v1.DeleteContactRequest
-	11, // 32: kvraft.v1.ContactService.ListContacts:input_type -> kvraft.v1.ListContactsRequest
-	13, // 33: kvraft.v1.ContactService.BlockUser:input_type -> kvraft.v1.BlockUserRequest
-	15, // 34: kvraft.v1.ContactService.UnblockUser:input_type -> kvraft.v1.UnblockUserRequest
-	17, // 35: kvraft.v1.ContactService.ListBlockedUsers:input_type -> kvraft.v1.ListBlockedUsersRequest
-	4,  // 36: kvraft.v1.ContactService.UpdateContact:output_type -> kvraft.v1.UpdateContactResponse
-	6,  // 37: kvraft.v1.ContactService.BatchUpdateContacts:output_type -> kvraft.v1.BatchUpdateContactsResponse
-	8,  // 38: kvraft.v1.ContactService.GetContact:output_type -> kvraft.v1.GetContactResponse
-	10, // 39: kvraft.v1.ContactService.DeleteContact:output_type -> kvraft.v1.DeleteContactResponse
-	12, // 40: kvraft.v1.ContactService.ListContacts:output_type -> kvraft.v1.ListContactsResponse
-	14, // 41: kvraft.v1.ContactService.BlockUser:output_type -> kvraft.v1.BlockUserResponse
-	16, // 42: kvraft.v1.ContactService.UnblockUser:output_type -> kvraft.v1.UnblockUserResponse
-	19, // 43: kvraft.v1.ContactService.ListBlockedUsers:output_type -> kvraft.v1.ListBlockedUsersResponse
-	36, // [36:44] is the sub-list for method output_type
-	28, // [28:36] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	20, // 26: kvraft.v1.BlockedUser.widen_time:type_name -> google.protobuf.Timestamp
+	23, // 27: kvraft.v1.ListBlockedUsersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	18, // 28: kvraft.v1.ListBlockedUsersResponse.blocked_users:type_name -> kvraft.v1.BlockedUser
+	3,  // 29: kvraft.v1.ContactService.UpdateContact:input_type -> kvraft.v1.UpdateContactRequest
+	5,  // 30: kvraft.v1.ContactService.BatchUpdateContacts:input_type -> kvraft.v1.BatchUpdateContactsRequest
+	7,  // 31: kvraft.v1.ContactService.GetContact:input_type -> kvraft.v1.GetContactRequest
+	9,  // 32: kvraft.v1.ContactService.DeleteContact:input_type -> kvraft.v1.DeleteContactRequest
+	11, // 33: kvraft.v1.ContactService.ListContacts:input_type -> kvraft.v1.ListContactsRequest
+	13, // 34: kvraft.v1.ContactService.BlockUser:input_type -> kvraft.v1.BlockUserRequest
+	15, // 35: kvraft.v1.ContactService.UnblockUser:input_type -> kvraft.v1.UnblockUserRequest
+	17, // 36: kvraft.v1.ContactService.ListBlockedUsers:input_type -> kvraft.v1.ListBlockedUsersRequest
+	4,  // 37: kvraft.v1.ContactService.UpdateContact:output_type -> kvraft.v1.UpdateContactResponse
+	6,  // 38: kvraft.v1.ContactService.BatchUpdateContacts:output_type -> kvraft.v1.BatchUpdateContactsResponse
+	8,  // 39: kvraft.v1.ContactService.GetContact:output_type -> kvraft.v1.GetContactResponse
+	10, // 40: kvraft.v1.ContactService.DeleteContact:output_type -> kvraft.v1.DeleteContactResponse
+	12, // 41: kvraft.v1.ContactService.ListContacts:output_type -> kvraft.v1.ListContactsResponse
+	14, // 42: kvraft.v1.ContactService.BlockUser:output_type -> kvraft.v1.BlockUserResponse
+	16, // 43: kvraft.v1.ContactService.UnblockUser:output_type -> kvraft.v1.UnblockUserResponse
+	19, // 44: kvraft.v1.ContactService.ListBlockedUsers:output_type -> kvraft.v1.ListBlockedUsersResponse
+	37, // [37:45] is the sub-list for method output_type
+	29, // [29:37] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_contact_proto_init() }

@@ -84,6 +84,8 @@ def block(space: UserSpace, request: contact_pb2.BlockUserRequest) -> Steps:
             return contact_pb2.BlockUserResponse()
         _note_scope(space, request, blocked.scope)
         blocked.scope = wanted
+        if wanted == contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS and space.level >= features.WIDENED_BLOCKS:
+            blocked.widen_time.FromMilliseconds(space.clock_ms)
     _note_scope(space, request, wanted)
     space.put(row_key, blocked.SerializeToString(deterministic=True), previous)
     if cancels:

@@ -134,7 +134,8 @@ def _change_history(
 def _has_blocked_since(space: UserSpace, user_id: str, event: Message, accept_ms: int) -> bool:
     """A blocked sender must not reach a user by sending messages and deleting them."""
     block = contact_pb2.BlockedUser.FromString(space.get(keys.blocked_key(user_id, event.sender_id)) or b"")
-    return block.block_time.ToMilliseconds() > accept_ms
+    is_widened = block.HasField("widen_time") and bool(event.group_id or event.scope_group_id)
+    return (block.widen_time if is_widened else block.block_time).ToMilliseconds() > accept_ms
 
 
 def _has_cleared(space: UserSpace, user_id: str, event: Message, effect: Effect) -> bool:

@@ -167,6 +167,22 @@ def test_a_blocked_sender_deletes_but_does_not_edit_and_cannot_tell(store) -> No
     assert queued(store, "bob", "phone") == [("deleted", b"")]
 
 
+def test_a_block_that_widens_to_groups_hides_only_the_deletions_of_later_messages(store) -> None:
+    store.create_group("ada", "bob")
+    store.block("bob", "ada")
+    store.now_ms += 1_000
+    store.send("read", group_id="g")
+    store.acknowledge(1)
+    store.now_ms += 1_000
+    store.block("bob", "ada", groups=True)
+    store.send("blocked", group_id="g")
+
+    delete(store, message_id="read", group_id="g")
+    delete(store, message_id="blocked", group_id="g")
+
+    assert [each.message.event.deleted.message_id for each in store.live()] == ["read"]
+
+
 def test_a_group_edit_shares_one_body_and_skips_later_members(store) -> None:
     store.create_group("ada", "bob")
     store.send("m", group_id="g", payload=b"old")
