@@ -116,3 +116,5 @@ MESSAGE_ROLES = 4
 """A message can be a reply, silent or a system message, and no two of a conversation share a revision."""
 WIDENED_BLOCKS = 4
 """A block records when it came to cover groups, so its user learns of the deletion of earlier messages."""
+SKEWED_EDITS = 4
+"""A block does not hide an earlier edit from a cell whose clock is ahead."""

@@ -135,10 +135,12 @@ def note_edit(space: UserSpace, user_id: str, event: Message, edit_revision: int
         and thread.cleared_revision < revision <= thread.last_revision
     ):
         journal.add_entry(space, view.owner, view.name, revision)
+    is_ahead = space.level >= features.SKEWED_EDITS and event.edit_time.ToMilliseconds() > space.clock_ms
     if len(bounds) % 2 != (block.scope == BLOCK_SCOPE_DIRECT_AND_GROUPS):
         bounds.append(edit_revision)
-    elif block.scope == BLOCK_SCOPE_DIRECT:
-        # An empty period marks the edit as seen, because a block keeps its time when its scope widens.
+    elif block.scope == BLOCK_SCOPE_DIRECT or (is_ahead and block.scope != BLOCK_SCOPE_DIRECT_AND_GROUPS):
+        # An empty period marks the edit as seen, because a later block can have an earlier time. It keeps
+        # its time when its scope widens, and the clock of the group's cell can be ahead.
         bounds = [*(bounds[:-2] if bounds[-2:-1] == bounds[-1:] else bounds), edit_revision, edit_revision]
     else:
         return
