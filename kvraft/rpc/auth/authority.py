@@ -44,6 +44,7 @@ from kvraft.rpc.auth.jwks_refresh import JwksRefresher
 from kvraft.rpc.auth.rights import Rights
 from kvraft.rpc.auth.token_clock import TokenClock
 from kvraft.rpc.auth.write_quota import WriteQuota
+from kvraft.rpc.core import pacing
 from kvraft.v1 import auth_pb2, operation_pb2
 from kvraft.wire.pace import Pace
 
@@ -267,13 +268,16 @@ class Authority:
             return self._rights_of(latest.credentials)
         return current
 
-    def look(self, calls: Iterable[Call]) -> None:
+    def look(self, calls: set[Call]) -> None:
         """Ends idle calls that may not continue, and polls JWKS URLs. Called twice a second."""
         self._refresh()
         self.refresher.poll()
-        for call in self._affected(calls):
-            if call.is_lapsed():
+
+        def end_if_lapsed(call: Call) -> None:
+            if call in calls and call.is_lapsed():
                 call.end_lapsed()
+
+        pacing.for_each(self._affected(calls), end_if_lapsed)
 
     def _affected(self, calls: Iterable[Call]) -> list[Call]:
         """Selects the calls that need a check, without reading the state for each."""

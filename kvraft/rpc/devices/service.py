@@ -18,6 +18,7 @@ from kvraft.api.reasons import Reason
 from kvraft.node.connection_limits import CONNECTION
 from kvraft.rpc.admission import sending
 from kvraft.rpc.admission.calls import CALL, DRAIN_S
+from kvraft.rpc.core import pacing
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.rules import check_count, invalid
 from kvraft.rpc.devices import presence, reachability, sessions
@@ -118,9 +119,7 @@ class _Stream:
         finally:
             for task in tasks:
                 task.cancel()
-            for device in list(self._devices.values()):
-                device.abandon()
-            self._due.clear()
+            pacing.for_each(list(self._devices.values()), Device.abandon)
             self.output.discard()
             await asyncio.gather(*tasks, return_exceptions=True)
 
@@ -211,6 +210,7 @@ class _Stream:
         task.add_done_callback(self._opening.discard)
 
     def forget(self, device: Device, *, closes_session: bool) -> None:
+        self._due.pop(device, None)
         if self._devices.get(device.handle) is device:
             del self._devices[device.handle], self._gateway.devices[device.handle]
             self._is_deposed = self._is_deposed or not self.host.node.knows_all_committed

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import pairwise
 from typing import Any
 
 import pytest
 
-from kvraft.api.limits import DEVICE_READERS_MAX
+from kvraft.api.limits import DEVICE_READERS_MAX, MULTIPLEX_OPENING_MAX
 from kvraft.machine.users.accounts import sessions
 from kvraft.rpc.admission import calls, sending
 from kvraft.rpc.devices.sessions import lease_of
@@ -15,8 +16,8 @@ from kvraft.v1 import history_pb2
 from kvraft.v1.device_pb2 import ConnectDeviceResponse
 from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
 from kvraft.wire.status import from_status
-from tests.unit.rpc.auth.test_end_users import clock, signed
-from tests.unit.rpc.secured_port import SecuredPort, secured_port
+from tests.unit.rpc.auth.test_end_users import ISSUER, clock, signed
+from tests.unit.rpc.secured_port import SecuredPort, secured_port, until
 
 __all__ = ["clock"]
 
@@ -106,6 +107,38 @@ def test_a_replaced_presence_subscription_holds_no_unread_bytes(monkeypatch: pyt
                 event = await stream.ask(1, watch_presence={"user_ids": [user_id]})
                 assert ConnectDeviceResponse.FromString(event.frame).presences[0].user_id == user_id
             assert port.calls.answer_bytes.taken == 0
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("cause", ["the gateway crashes", "the issuer is removed"])
+def test_a_node_does_other_work_while_many_devices_disconnect(cause: str) -> None:
+    """It must send heartbeats meanwhile, or it loses the leadership."""
+    count = 640
+
+    async def story() -> None:
+        async with secured_port() as port:
+            stream, deliveries = await Stream.to(port), port.node.deliveries
+            for first in range(1, count, MULTIPLEX_OPENING_MAX):
+                commands = [
+                    {"handle": n, "open": {"hello": {"token": signed(sub=f"u{n}"), "device_id": "phone"}}}
+                    for n in range(first, first + MULTIPLEX_OPENING_MAX)
+                ]
+                for each in commands:
+                    port.node.do(register_device={"user_id": f"u{each['handle']}", "device_id": "phone"})
+                await stream.call.write(MultiplexRequest(commands=commands))
+                await until(lambda last=commands[-1]["handle"]: deliveries.attachment_count == last)
+            remaining = [count]
+            if cause == "the gateway crashes":
+                stream.call.cancel()
+            else:
+                port.node.do(delete_issuer={"issuer": ISSUER})
+                port.look()
+            while remaining[-1]:
+                remaining.append(deliveries.attachment_count)
+                await asyncio.sleep(0)
+            assert max(before - after for before, after in pairwise(remaining)) < count / 2
+            assert not any(each.is_end_user for each in port.calls.streams)
 
     asyncio.run(story())
 
