@@ -213,7 +213,7 @@ def reconnect(run: Round) -> Cases:
         servers = stack.enter_context(cluster.gateway(devices, options.workers))
         second = stack.enter_context(cluster.gateway(options.users, options.workers))
         load = stack.enter_context(run.generator(servers, devices, queues_receipts=True))
-        others = stack.enter_context(run.generator(second, options.users, prefix="other"))
+        others = stack.enter_context(run.generator(second, options.users, "other", queues_receipts=True))
         load.do("connect", users=devices)
         others.do("connect", users=options.users)
         for retry in options.retries or ["backoff"]:
