@@ -39,7 +39,9 @@ class WhenFull:
     async def _refuse(self, scope: Scope, receive: Receive, send: Send) -> None:
         if (now_s := time.monotonic()) >= self._log_due_s:
             self._log_due_s = now_s + _LOG_INTERVAL_S
-            _log.warning("refusing connections; add a gateway or raise --connections-max")
+            _log.warning(
+                "refusing connections; add a gateway, or raise --connections-max or the open file limit"
+            )
         refusal = Overloaded(random.randint(*_RETRY_MS))
         response = Response(refusal.body, refusal.status, refusal.headers, TYPE)
         if scope["type"] == "websocket":

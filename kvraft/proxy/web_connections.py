@@ -29,6 +29,8 @@ WEBSOCKET_USER_TIMEOUT_MS = 30_000
 """Replaces the longer TCP_USER_TIMEOUT of the port: the client of a WebSocket does not pause."""
 HEAD_BYTES_MAX = 64 << 10
 _SPARE_MIN = 32
+_RELAY_FILES = 3
+"""The caller's socket, and both ends of the private one. A WebSocket needs only the first."""
 _POLL_S = 0.02
 _SETTINGS = b"\4\0\0\0\0\0"
 """The type, flags and stream ID of the first frame of an HTTP/2 server."""
@@ -39,11 +41,12 @@ class Connections:
     """Creates the connections of a port, and is the application of the HTTP server.
 
     Those over the limit are accepted too, and their requests go to `refuse`, so that no caller hangs.
-    Their number is bounded by closing the oldest.
+    Their number is bounded by closing the oldest. All together use at most `files_max` file descriptors,
+    because the HTTP server stops if it runs out of them.
     """
 
     def __init__(
-        self, app: ASGIApp, refuse: ASGIApp, server_address: str | bytes, connections_max: int
+        self, app: ASGIApp, refuse: ASGIApp, server_address: str | bytes, connections_max: int, files_max: int
     ) -> None:
         self._app = app
         self._refuse = refuse
@@ -53,14 +56,18 @@ class Connections:
         self.relayed: dict[str, Connection] = {}
         """By the source address that the HTTP server reports."""
         self._connections_max = connections_max
+        self._excess_max = max(_SPARE_MIN, min(connections_max, files_max // _RELAY_FILES) // 8)
+        self._admitted_files_max = max(files_max - _RELAY_FILES * self._excess_max, _RELAY_FILES * _SPARE_MIN)
         self._admitted: set[Connection] = set()
+        self._websockets: set[Connection] = set()
+        """A subset of the admitted."""
         self._excess: dict[Connection, None] = {}
         """The oldest first."""
         self._tasks: set[asyncio.Task[None]] = set()
 
     def add(self, connection: Connection) -> None:
         if not self._admit(connection):
-            if len(self._excess) >= max(_SPARE_MIN, self._connections_max // 8):
+            if len(self._excess) >= self._excess_max:
                 oldest = next(iter(self._excess))
                 del self._excess[oldest]
                 oldest.abort()
@@ -68,10 +75,13 @@ class Connections:
 
     def remove(self, connection: Connection) -> None:
         self._admitted.discard(connection)
+        self._websockets.discard(connection)
         self._excess.pop(connection, None)
 
     def _admit(self, connection: Connection) -> bool:
-        if len(self._admitted) >= self._connections_max:
+        count, websockets = len(self._admitted) + 1, len(self._websockets)
+        files = _RELAY_FILES * (count - websockets) + websockets
+        if count > self._connections_max or files > self._admitted_files_max:
             return False
         self._excess.pop(connection, None)
         self._admitted.add(connection)
@@ -91,6 +101,8 @@ class Connections:
             if scope["type"] == "http" or scope["http_version"] != "1.1":
                 await app(scope, receive, send)
                 return
+            if app is self._app:
+                self._websockets.add(connection)
             connection.upgrade(app, scope)
         with suppress(OSError):  # it has left the HTTP server, or has ended
             if scope["type"] == "websocket":

@@ -92,7 +92,6 @@ def serve(
         refuse(str(error))
     except addresses.AddressError as error:
         refuse(str(error), exit_codes.ADDRESS_IN_USE)
-    descriptors.raise_limit()
     collect_rarely()
     try:
         uvloop.run(_serve(app, serving(app, when_full, settings, listening, shown, control=control), control))
@@ -199,7 +198,8 @@ async def serving(
 
     async with AsyncExitStack() as stack:
         private = stack.enter_context(_private_socket())
-        connections = Connections(app, when_full, private.getsockname(), settings.connections_max)
+        files_max = descriptors.raise_limit() - descriptors.RESERVED
+        connections = Connections(app, when_full, private.getsockname(), settings.connections_max, files_max)
         connections.tls = _tls(shown)
         stack.push_async_callback(connections.close, _FLUSH_S)
         tasks = await stack.enter_async_context(asyncio.TaskGroup())

@@ -120,9 +120,12 @@ def front(
     command: str = "gateway",
     tls: ssl.SSLContext | None = None,
     log: Path | None = None,
+    open_files: int | None = None,
 ) -> Iterator[Front]:
     (port,) = free_ports(1)
     command = [sys.executable, "-m", "kvraft", command, f"--listen=127.0.0.1:{port}", *flags]
+    if open_files is not None:
+        command = ["sh", "-c", f'ulimit -n {open_files} && exec "$@"', "sh", *command]
     with nullcontext() if log is None else log.open("w") as stderr:
         process = subprocess.Popen(
             [*command, f"--endpoints={endpoints}"], stdin=subprocess.DEVNULL, stderr=stderr

@@ -6,8 +6,9 @@ import asyncio
 import json
 import signal
 import ssl
+from collections import Counter
 from collections.abc import Iterator
-from contextlib import aclosing, closing, contextmanager
+from contextlib import ExitStack, aclosing, closing, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -154,4 +155,18 @@ def test_a_gateway_at_its_connection_limit_refuses_and_stays_alive(
             assert refusal.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
             assert gateway.is_there()
             assert "--connections-max" in (tmp_path / "log").read_text()
+        until(lambda: gateway.ask("GET", "/v1/keys/chat/none").status == 404, "callers are served again")
+
+
+@pytest.mark.acceptance
+def test_a_gateway_at_its_open_file_limit_refuses_and_stays_alive(cluster: LocalCluster) -> None:
+    with secured_front(cluster, open_files=600) as gateway:
+        statuses, headers = Counter(), {"Authorization": f"Bearer {gateway.token}"}
+        with ExitStack() as held:
+            for _ in range(400):
+                connection = held.enter_context(closing(gateway.connection()))
+                connection.request("GET", "/v1/keys/chat/none", headers=headers)
+                statuses[connection.getresponse().status] += 1
+            assert gateway.is_there()
+        assert statuses.keys() == {404, 429}
         until(lambda: gateway.ask("GET", "/v1/keys/chat/none").status == 404, "callers are served again")

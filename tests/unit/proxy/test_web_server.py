@@ -9,7 +9,7 @@ import ssl
 import struct
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -340,6 +340,24 @@ def test_connections_over_the_limit_get_a_response_however_many_are_idle(run: Ru
             writer.close()
 
     run(story, "--connections-max=1")
+
+
+def test_websockets_count_less_towards_the_open_file_limit(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """This limit leaves 120 descriptors for admitted connections."""
+    monkeypatch.setattr(web_server.descriptors, "raise_limit", lambda: 472)
+
+    async def story(echo: Echo) -> None:
+        async with AsyncExitStack() as held:
+            for _ in range(90):
+                await held.enter_async_context(echo.socket())
+            statuses = []
+            for _ in range(12):
+                client = await held.enter_async_context(echo.connection())
+                client.write(REQUEST)
+                statuses.append((await client.response())[0])
+            assert statuses == [200] * 10 + [503] * 2
+
+    run(story)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs TCP_USER_TIMEOUT")
