@@ -84,8 +84,6 @@ class Cells:
         self.proxied = Counter[str]()
         """Calls to other cells for clients, by kind."""
         self.deliveries: dict[tuple[int, int], host.Delivery] = {}
-        self.on_lost_shards: set[Callable[[], None]] = set()
-        """Called after this cell has stopped serving some shards."""
         self.on_tunnel: Handler | None = None
         """Set by the client port."""
         self._map_row: bytes | None = None
@@ -391,6 +389,3 @@ class Cells:
                 self._changed_for.popitem()[1].set()
             changed, self._changed = self._changed, asyncio.Event()
             changed.set()
-        if touched.lost_shards:
-            for callback in list(self.on_lost_shards):
-                callback()

@@ -92,6 +92,7 @@ class PresenceWatch:
                         await ready.wait()
                 if node.leader_id is None:
                     await node.fresh()  # an isolated node fails here instead of serving old state forever
+                await node.cells.read_turns.take()  # a shard move wakes all subscriptions
 
     @contextmanager
     def _waking_without_leader(self, ready: asyncio.Event) -> Iterator[None]:

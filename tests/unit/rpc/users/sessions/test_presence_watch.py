@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from itertools import pairwise
 from types import SimpleNamespace
 from typing import Any
 
@@ -206,5 +207,29 @@ def test_a_quiet_watch_sends_only_changes_and_ends_when_the_node_is_isolated(
         node.leader_id, node.failure = None, errors.no_leader(1)
         with pytest.raises(RequestError, match="leader"):
             await asyncio.wait_for(quiet, 10)
+
+    run(service, story)
+
+
+def test_a_node_does_other_work_while_all_subscriptions_are_woken(
+    service: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As by a shard move. Each lookup takes 4 ms here, and a leader must send heartbeats meanwhile."""
+    lookups, look_up = [], presence_watch.presence
+    monkeypatch.setattr(presence_watch, "presence", lambda *given: lookups.append(given) or look_up(*given))
+    monkeypatch.setattr(service.node.cells.read_turns, "_now_s", lambda: len(lookups) * 0.004)
+
+    async def story(_: Viewer, _lease_id: int) -> None:
+        viewers = [Viewer(service) for _ in range(30)]
+        for each in viewers:
+            await each.subscribe("ann")
+        counts = [len(lookups)]
+        service.node.watches.presence.mark_all()
+        while counts[-1] < counts[0] + len(viewers):
+            await asyncio.sleep(0)
+            counts.append(len(lookups))
+        assert max(after - before for before, after in pairwise(counts)) < 10
+        for each in viewers:
+            each.end()
 
     run(service, story)
