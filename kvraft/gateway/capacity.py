@@ -1,4 +1,4 @@
-"""Responds on the connections over `--connections-max`: probes pass, and other callers get a retry delay."""
+"""Responds on the connections over the limit: probes pass, and other callers get a retry delay."""
 
 from __future__ import annotations
 

@@ -41,8 +41,8 @@ class Connections:
     """Creates the connections of a port, and is the application of the HTTP server.
 
     Those over the limit are accepted too, and their requests go to `refuse`, so that no caller hangs.
-    Their number is bounded by closing the oldest. All together use at most `files_max` file descriptors,
-    because the HTTP server stops if it runs out of them.
+    Their number is bounded by closing the oldest. The limit also depends on `files_max`, the file
+    descriptors for callers, because the HTTP server stops if it runs out of them.
     """
 
     def __init__(

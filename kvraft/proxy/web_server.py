@@ -198,7 +198,8 @@ async def serving(
 
     async with AsyncExitStack() as stack:
         private = stack.enter_context(_private_socket())
-        files_max = descriptors.raise_limit() - descriptors.RESERVED
+        open_files = descriptors.raise_limit()
+        files_max = open_files - max(descriptors.RESERVED, open_files // 16)  # some are for the nodes
         connections = Connections(app, when_full, private.getsockname(), settings.connections_max, files_max)
         connections.tls = _tls(shown)
         stack.push_async_callback(connections.close, _FLUSH_S)

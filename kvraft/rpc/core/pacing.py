@@ -9,7 +9,8 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-ITEMS_PER_TURN = 256
+ITEMS_PER_TURN = 64
+"""For each call. It is small because many gateway workers can fail together."""
 
 _Item = TypeVar("_Item")
 
@@ -17,7 +18,7 @@ _Item = TypeVar("_Item")
 def for_each(items: Sequence[_Item], action: Callable[[_Item], None], first: int = 0) -> None:
     """Calls `action` with the first items now, and with the others later, even if the caller is cancelled."""
     end = first + ITEMS_PER_TURN
-    for item in items[first:end]:
-        action(item)
     if end < len(items):
         asyncio.get_running_loop().call_soon(for_each, items, action, end)
+    for item in items[first:end]:
+        action(item)

@@ -139,8 +139,8 @@ def note_edit(space: UserSpace, user_id: str, event: Message, edit_revision: int
     if len(bounds) % 2 != (block.scope == BLOCK_SCOPE_DIRECT_AND_GROUPS):
         bounds.append(edit_revision)
     elif block.scope == BLOCK_SCOPE_DIRECT or (is_ahead and block.scope != BLOCK_SCOPE_DIRECT_AND_GROUPS):
-        # An empty period marks the edit as seen, because a later block can have an earlier time. It keeps
-        # its time when its scope widens, and the clock of the group's cell can be ahead.
+        # An empty period marks the edit as seen. A later block can have an earlier time, because a block
+        # keeps its time when its scope widens, and the clock of the group's cell can be ahead.
         bounds = [*(bounds[:-2] if bounds[-2:-1] == bounds[-1:] else bounds), edit_revision, edit_revision]
     else:
         return
