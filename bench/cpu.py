@@ -25,6 +25,7 @@ from kvraft.node.deliveries.acknowledgements import GATHER_MS
 from kvraft.node.deliveries.attachment import AttachOrder
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.proposals import OnAnswer
+from kvraft.node.read_turns import ReadTurns
 from kvraft.node.settings import NodeSettings
 from kvraft.process.heap import collect_rarely
 from kvraft.raft.configuration import Configuration
@@ -52,6 +53,8 @@ class Unsharded:
 
     def __init__(self, node: Node) -> None:
         self._node = node
+        self.read_turns = ReadTurns(lambda: 0.0)
+        """Its clock stands still, so no read waits."""
 
     @staticmethod
     def serves(_owner_id: str) -> bool:
