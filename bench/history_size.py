@@ -21,6 +21,7 @@ from bench.cpu import DEVICE, Node
 from kvraft.api.limits import DAY_MS
 from kvraft.machine import features
 from kvraft.machine.users import due
+from kvraft.machine.users.queues import queues
 
 PAYLOAD_BYTES, GROUP_MEMBERS = 60, 8
 _BATCH, _FLUSH_MESSAGES = 100, 1_000
@@ -100,9 +101,10 @@ def _batches(messages: Sequence[Sent]) -> Iterator[list[Sent]]:
     yield batch
 
 
-def _for_users(node: Node, kind: str, user_ids: Sequence[str]) -> None:
-    for user_id in user_ids:
-        node.set_up(user_data={kind: {"user_id": user_id, "device_id": DEVICE}})
+def _acknowledge(node: Node, user_id: str) -> None:
+    if through_seq := queues.find(node.state, user_id, DEVICE).next_seq - 1:
+        request = {"user_id": user_id, "device_id": DEVICE, "through_seq": through_seq}
+        node.set_up(user_data={"acknowledge_messages": request})
 
 
 def _send(workload: Workload, sent: Sent, message_id: str) -> dict[str, Any]:
@@ -130,7 +132,8 @@ def bytes_per_message(workload: Workload, *, is_packed: bool) -> float:
         node = Node(Path(directory), 0)
         with closing(node.state):
             named = {name for each in messages for name in (each.sender_id, each.destination)}
-            _for_users(node, "register_device", sorted(named.union(*groups.values()) - set(groups)))
+            for user_id in sorted(named.union(*groups.values()) - set(groups)):
+                node.set_up(user_data={"register_device": {"user_id": user_id, "device_id": DEVICE}})
             for group_id, (owner_id, *member_ids) in groups.items():
                 group = {"group": {"group_id": group_id}, "owner_id": owner_id, "member_ids": member_ids}
                 node.set_up(user_data={"create_group": group})
@@ -141,7 +144,8 @@ def bytes_per_message(workload: Workload, *, is_packed: bool) -> float:
                 recipients = {
                     user for each in batch for user in groups.get(each.destination, [each.destination])
                 }
-                _for_users(node, "purge_queue", sorted(recipients))
+                for user_id in sorted(recipients):
+                    _acknowledge(node, user_id)
                 if (unflushed := unflushed + len(batch)) >= _FLUSH_MESSAGES:
                     node.flush("send")
                     unflushed = 0
