@@ -106,6 +106,12 @@ def _detect_dead_peers(listening: socket.socket) -> None:
             listening.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
+def _files_for_callers() -> int:
+    """Raises the open file limit, and reserves a part of it, mainly for the connections to the nodes."""
+    limit = descriptors.raise_limit()
+    return limit - max(descriptors.RESERVED, limit // 16)
+
+
 def _tls(shown: WatchedFiles) -> ssl.SSLContext | None:
     try:
         return context_of(shown.pem)
@@ -198,9 +204,8 @@ async def serving(
 
     async with AsyncExitStack() as stack:
         private = stack.enter_context(_private_socket())
-        open_files = descriptors.raise_limit()
-        files_max = open_files - max(descriptors.RESERVED, open_files // 16)  # some are for the nodes
-        connections = Connections(app, when_full, private.getsockname(), settings.connections_max, files_max)
+        address = private.getsockname()
+        connections = Connections(app, when_full, address, settings.connections_max, _files_for_callers())
         connections.tls = _tls(shown)
         stack.push_async_callback(connections.close, _FLUSH_S)
         tasks = await stack.enter_async_context(asyncio.TaskGroup())
