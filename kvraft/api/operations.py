@@ -130,6 +130,7 @@ def _row(options: Any, extension: FieldDescriptor) -> operation_pb2.Operation | 
     return options.Extensions[extension] if options.HasExtension(extension) else None
 
 
+@cache
 def _of_method(method: MethodDescriptor) -> Operation:
     row = _row(method.GetOptions(), operation_pb2.operation)
     if row is None:
