@@ -133,14 +133,15 @@ class Cells:
         errors: list[grpc.aio.AioRpcError] = []
 
         async def succeeds() -> bool:
-            async with self._channel(at or self[0].members[await self[0].leader()].client_address) as channel:
-                try:
+            address = at or self[0].members[await self[0].leader()].client_address
+            try:
+                async with self[0].connections.use(address, lambda: self._channel(address)) as channel:
                     stub = cell_pb2_grpc.CellServiceStub(channel)
                     responses.append(await getattr(stub, method)(request, timeout=PATIENCE_S))
-                except grpc.aio.AioRpcError as error:
-                    if error.code() is not grpc.StatusCode.UNAVAILABLE:
-                        raise
-                    errors.append(error)
+            except grpc.aio.AioRpcError as error:
+                if error.code() is not grpc.StatusCode.UNAVAILABLE:
+                    raise
+                errors.append(error)
             return bool(responses)
 
         try:

@@ -9,8 +9,9 @@ import subprocess
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import grpc
@@ -21,6 +22,7 @@ from kvraft.local.certs import LocalCertificates
 from kvraft.local.child_nodes import PROGRAM, loopback_members, serve_command
 from kvraft.tls.credentials import CallerCredentials
 from tests import launcher
+from tests.cluster.support.connections import Connections
 
 launcher.install()  # also for the drills, which run without pytest
 
@@ -85,6 +87,7 @@ class Cluster:
         self.variables: dict[int, dict[str, str]] = {}
         """Further environment variables of some nodes."""
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.connections = Connections()
 
     async def __aenter__(self) -> Cluster:
         async def all_serve() -> bool:
@@ -95,6 +98,7 @@ class Cluster:
                 for each in statuses
             )
 
+        self.connections.open()
         try:
             for node_id in self.members:
                 self.start(node_id)
@@ -121,6 +125,7 @@ class Cluster:
             process.kill()
         for process in self.processes.values():
             await asyncio.to_thread(process.wait)
+        await self.connections.close()
         if error is not None:
             for node_id, process in self.processes.items():
                 print(f"node {node_id} ended with {process.returncode}; the end of its log:")
@@ -240,12 +245,11 @@ class Cluster:
         """The status of every node that answers."""
         found: list[Status] = []
         for node_id in node_ids or self.node_ids:
-            if self.processes[node_id].poll() is None:
-                async with self.admin(node_id, timeout_s=1.0) as client:
-                    try:
+            if (process := self.processes[node_id]).poll() is None:
+                connect = partial(self.admin, node_id, timeout_s=1.0)
+                with suppress(KvraftError):
+                    async with self.connections.use(process, connect) as client:
                         found.append(await client.cluster.status())
-                    except KvraftError:
-                        continue
         return found
 
     async def leader(self, *, among: Iterable[int] | None = None) -> int:
