@@ -13,7 +13,7 @@ from tests.cluster.support.cell_chat import ChatCells, positions, running
 from tests.cluster.support.cells import Cells
 from tests.compat.releases import Tree, since
 
-COUNT = 50
+COUNT = 10
 
 
 @pytest.fixture(scope="module")

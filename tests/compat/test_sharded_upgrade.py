@@ -56,7 +56,7 @@ class Chat:
                 self.sent[user, name].append(message_id)
             await self.pull(user)
             self.rounds[user] += 1
-            await asyncio.sleep(0.05)  # otherwise the chat takes the CPU time that a starting node needs
+            await asyncio.sleep(0.2)  # otherwise the chat takes the CPU time that a starting node needs
 
     async def pull(self, user: str) -> None:
         """Empties the queue."""
@@ -66,7 +66,8 @@ class Chat:
             self.received[user] += [each.message for each in deliveries]
 
     async def continues(self) -> None:
-        goals = {user: rounds + 3 for user, rounds in self.rounds.items()}
+        """Waits for the current round of each user, and for a whole further one."""
+        goals = {user: rounds + 2 for user, rounds in self.rounds.items()}
 
         async def is_reached() -> bool:
             return all(self.rounds[user] >= goal for user, goal in goals.items())

@@ -46,10 +46,14 @@ KVCTL = ("kvraft.client", "kvctl.root", "kvctl.commands.*", "kvraft.client.sync.
 """The modules that each kind of template imports. A forked program imports any others itself."""
 PROXY_COMMANDS = ("gateway", "console", "etcd")
 SCRIPTS = {
-    str(ROOT / "tests" / "cluster" / "programs" / name)
-    for name in ("pause_at_step.py", "slow_disk.py", "stop_at_step.py", "wrong_clock.py")
+    str(ROOT / "tests" / directory / f"{name}.py"): modules
+    for modules, directory, names in (
+        (NODE, "cluster/programs", ("pause_at_step", "slow_disk", "stop_at_step", "wrong_clock")),
+        (KVCTL, "compat", ("kvctl_runner", "old_program", "old_replies")),
+    )
+    for name in names
 }
-"""Scripts that run a node, and whose patches take effect although its modules were already imported."""
+"""Scripts and their templates. Their patches must take effect although the modules are already imported."""
 
 _READ_AT_START = re.compile(
     r"PYTHON|LANG$|LC_|TZ$|LD_|MALLOC_|MIMALLOC_|PROTOCOL_BUFFERS_|KVRAFT_PURE_PYTHON|GRPC_(?!VERBOSITY)"
@@ -174,7 +178,7 @@ def _modules_of(words: list[str]) -> tuple[str, ...]:
         case [sys.executable, "-m", "kvraft", *_]:
             return NODE
         case [sys.executable, script, *_] if script in SCRIPTS:
-            return NODE
+            return SCRIPTS[script]
     return ()
 
 
