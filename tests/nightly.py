@@ -2,8 +2,8 @@
 
 MINUTES (default: 60) scales the steps that run for a given time. Simulated clusters and the memory soak each
 take half of it, the property tests a quarter, gateway abuse a sixth, and each fuzzer a twelfth. The other
-steps run once, however long they take. Below the default, the simulators get fewer seeds, and only the main
-suite is repeated without a compiler.
+steps run once, however long they take. Below the default, the simulators and the long tests get fewer seeds,
+and only the main suite is repeated without a compiler.
 The simulators run beside the other steps, which mostly wait, and print their output when they end.
 A failure does not stop the run; the final table has the command that reproduces it.
 A step that cannot run on this machine exits with code 77, and is reported as skipped.
@@ -64,12 +64,18 @@ class Outcome:
         return "FAILED" if self.failed_commands else "SKIPPED" if self.is_skipped else "passed"
 
 
+def seed_count(minutes: int) -> int:
+    """Returns the number of seeds in one round of a simulator."""
+    return min(SEEDS_MAX, max(SEEDS_MIN, SEEDS_MAX * minutes // MINUTES))
+
+
 def steps(minutes: int) -> list[Step]:
     """Returns the steps. Those of each kind run in this order."""
     parallel = f"python -m pytest -q --numprocesses={2 * (os.cpu_count() or 1)} --dist=loadscope"
     properties = "-m hypothesis --hypothesis-profile=fresh --hypothesis-seed={seed}"
     drill = "python -m tests.cluster.drills"
     suites = "test test-acceptance" if minutes >= MINUTES else "test"
+    share = seed_count(minutes) / SEEDS_MAX
     return [
         Step("simulated clusters", "python -m tests.sim {seeds}", minutes / 2, is_simulated=True),
         Step("property tests", f"{parallel} {properties}", minutes / 4),
@@ -87,7 +93,7 @@ def steps(minutes: int) -> list[Step]:
         Step("client libraries", "python -m tests.clients"),
         Step("OpenAPI fuzzing", f"{drill}.openapi_fuzz {{seed}} {max(1, minutes // 12)}"),
         Step("gateway abuse", f"{drill}.gateway_abuse {{seed}} {max(1, minutes // 6)}"),
-        Step("long tests", f"{parallel} --suite=nightly --durations=20"),
+        Step("long tests", f"{parallel} --suite=nightly --seed-share={share} --durations=20"),
         Step("image", "python -m tests.deploy.image"),
         Step("rolling upgrade", "python -m pytest -q tests/cluster/drills/rolling_upgrade.py"),
         Step("membership changes", "python -m pytest -qs tests/cluster/drills/tour.py"),
@@ -130,7 +136,7 @@ def main(arguments: Sequence[str]) -> int:
         print(__doc__, file=sys.stderr)
         return 2
     minutes = int(arguments[0]) if arguments else MINUTES
-    seeds = min(SEEDS_MAX, max(SEEDS_MIN, SEEDS_MAX * minutes // MINUTES))
+    seeds = seed_count(minutes)
     # A daemon thread, so that Ctrl-C does not wait for the remaining simulators.
     with ThreadPool(1) as beside:
         simulated = [each for each in steps(minutes) if each.is_simulated]

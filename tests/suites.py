@@ -13,7 +13,9 @@ Each worker imports every file that it collects, so a suite skips the files that
 from __future__ import annotations
 
 import ast
+import math
 import re
+from collections import defaultdict
 from functools import cache
 from pathlib import Path
 
@@ -63,6 +65,12 @@ LONGEST = (
     "golden/test_messengers.py",
     "golden/test_releases.py",
     "clients/test_examples.py",
+    "clients/chat/test_convergence.py",
+    "docs/test_restoring.py",
+    "golden/test_replay.py",
+    "interop/test_grpc_go.py",
+    "native/test_fuzz.py",
+    "sim/test_builds.py",
     "sim/test_differential.py",
     "sim/test_mutants.py",
 )
@@ -98,6 +106,7 @@ def _is_collected(suite: str | None, file: Path) -> bool:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--suite", choices=SUITES, help="run only the tests of this suite")
+    parser.addoption("--seed-share", type=float, default=1, help="share of a nightly test's seeds to run")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -127,6 +136,18 @@ def _check_covered(item: pytest.Item, in_ci: set[tuple[Path, str]], collected: s
         raise pytest.UsageError(f"{_name(item.path)}::{item.originalname} has no case in CI: see {__file__}")
 
 
+def _beyond_share(items: list[pytest.Item], share: float) -> set[pytest.Item]:
+    """Returns the nightly cases that a short run omits. Each function keeps its first seeds, at least one."""
+    cases = defaultdict(lambda: defaultdict(list))
+    for item in items:
+        if item.get_closest_marker("nightly") and hasattr(item, "callspec"):
+            cases[item.path, item.originalname][item.callspec.params.get("seed")].append(item)
+    omitted = set()
+    for by_seed in cases.values():
+        omitted.update(*list(by_seed.values())[max(1, math.ceil(share * len(by_seed))) :])
+    return omitted
+
+
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects by marks
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     sampled = set()
@@ -143,7 +164,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         collected = {item.path for item in items}
         for item in items:
             _check_covered(item, in_ci, collected)
-        config.hook.pytest_deselected(items=[item for item in items if suites[item] != config.option.suite])
-        items[:] = [item for item in items if suites[item] == config.option.suite]
+        omitted = {item for item in items if suites[item] != config.option.suite}
+        omitted |= _beyond_share(items, config.option.seed_share)
+        config.hook.pytest_deselected(items=list(omitted))
+        items[:] = [item for item in items if item not in omitted]
         ranks = {TESTS / name: rank for rank, name in enumerate(LONGEST)}
         items.sort(key=lambda item: ranks.get(item.path, len(ranks)))

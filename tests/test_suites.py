@@ -33,13 +33,15 @@ def test_longer(): pass
 """
 
 
-def pytest_in(directory: Path, files: dict[str, str], suite: str) -> subprocess.CompletedProcess[str]:
+def pytest_in(
+    directory: Path, files: dict[str, str], suite: str, *options: str
+) -> subprocess.CompletedProcess[str]:
     shutil.copy(suites.__file__, directory)
     for name, text in {"conftest.py": CONFTEST, **files}.items():
         (directory / name).parent.mkdir(exist_ok=True)
         (directory / name).write_text(text)
     return subprocess.run(
-        [sys.executable, "-m", "pytest", "--collect-only", "--quiet", f"--suite={suite}"],
+        [sys.executable, "-m", "pytest", "--collect-only", "--quiet", f"--suite={suite}", *options],
         cwd=directory,
         env=os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
         capture_output=True,
@@ -71,6 +73,35 @@ def test_ci_runs_the_first_case_of_a_sample(tmp_path: Path, suite: str, expected
         re.findall(r"test_it\[(\d)", pytest_in(tmp_path, {"unit/test_unit.py": text}, suite).stdout)
         == expected
     )
+
+
+SEEDED = """
+import pytest
+@pytest.mark.parametrize("seed", [1, 2])
+def test_ci(seed): pass
+@pytest.mark.nightly(covered_by="test_ci")
+@pytest.mark.parametrize("cells", [1, 3])
+@pytest.mark.parametrize("seed", [7, 8, 9])
+def test_seeds(seed, cells): pass
+@pytest.mark.nightly(covered_by="test_ci")
+@pytest.mark.parametrize("mutant", ["a", "b"])
+def test_mutants(mutant): pass
+"""
+
+
+@pytest.mark.parametrize(
+    ("suite", "options", "expected"),
+    [
+        ("nightly", [], "7-1 7-3 8-1 8-3 9-1 9-3 a b"),
+        ("nightly", ["--seed-share=0.1"], "7-1 7-3 a b"),
+        ("main", ["--seed-share=0.1"], "1 2"),
+    ],
+)
+def test_a_short_run_omits_only_nightly_seeds(
+    tmp_path: Path, suite: str, options: list[str], expected: str
+) -> None:
+    ran = pytest_in(tmp_path, {"unit/test_unit.py": SEEDED}, suite, *options)
+    assert re.findall(r"\[(.+)\]", ran.stdout) == expected.split()
 
 
 @pytest.mark.parametrize(
