@@ -40,10 +40,10 @@ $(BIN)/python:
 	@echo "creating $(VENV) ..."
 	@$(PYTHON) -m venv $(VENV)
 
-$(VENV)/.installed: pyproject.toml | $(BIN)/python
+$(VENV)/.installed: $(VENV)/.installed-cython
 	@echo "installing kvraft and the development tools into $(VENV) ..."
 	@$(PIP_INSTALL) '.[dev]'
-	@touch $(VENV)/.installed-cython $(VENV)/.installed-demo $@
+	@touch $(VENV)/.installed-demo $@
 
 $(VENV)/.installed-cython: pyproject.toml | $(BIN)/python
 	@echo "installing kvraft into $(VENV) ..."

@@ -11,6 +11,7 @@ Tests patch functions and classes, so the test process runs the interpreted modu
 
 from __future__ import annotations
 
+import fcntl
 import gc
 import os
 import signal
@@ -22,7 +23,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from kvraft import compiled
-from tests import launcher, requirements, suites
+from tests import launcher, requirements, runtimes, suites
 
 if os.environ.get("KVRAFT_TEST_COMPILED") != "1":
     compiled.disable()
@@ -53,8 +54,7 @@ if not hasattr(tarfile, "data_filter"):  # before Python 3.11.4, as in Debian 12
     tarfile.TarFile.extractall = _extract_unfiltered
 
 gc.set_threshold(20_000)
-# Maven's runs are short: the optimizing compiler would take more CPU time than it saves.
-os.environ.setdefault("MAVEN_OPTS", "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC")
+os.environ.setdefault("MAVEN_OPTS", " ".join(runtimes.SHORT_LIVED_JVM))
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -71,6 +71,17 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.freeze()
         gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
+    """All workers collect the same files at the same time. In a fresh checkout, the lock lets one compile a
+    file and the others load its bytecode."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -21,6 +21,8 @@ from pathlib import Path
 
 import pytest
 
+from tests import runtimes
+
 ROOT = Path(__file__).parents[1]
 
 UTILITIES = (
@@ -28,7 +30,7 @@ UTILITIES = (
     # From coreutils and the C library.
     *("basename", "cat", "chmod", "cp", "cut", "date", "dirname", "echo", "env", "false", "getconf", "head"),
     *("install", "ln", "ls", "mkdir", "mktemp", "mv", "nohup", "printf", "rm", "sleep", "sort", "tail"),
-    *("tee", "test", "touch", "tr", "true", "uname", "wc", "chown"),
+    *("tee", "test", "touch", "tr", "true", "uname", "wc", "chown", "nice"),
 )
 """The programs that every system with make is assumed to have."""
 
@@ -122,6 +124,13 @@ def program(name: str) -> str:
     return path
 
 
+def browser(*, is_full: bool = False) -> str:
+    """Returns the path of Chromium's headless shell, which is Playwright's default and needs less CPU time.
+    The full browser also has notifications, and serves where the shell is not installed."""
+    full = program("chromium")
+    return full if is_full else shutil.which("chromium-headless-shell") or full
+
+
 def _installed() -> dict[str, Path]:
     """Returns all programs by name. Debian has servers in /usr/sbin, which is not on a user's PATH."""
     found: dict[str, Path] = {}
@@ -137,7 +146,7 @@ def _link(directory: Path, names: Iterable[str], programs: Mapping[str, Path]) -
     if not directory.exists():
         directory.mkdir()
         for name in programs.keys() & names:
-            (directory / name).symlink_to(programs[name])
+            runtimes.link(directory / name, programs[name])
     return str(directory)
 
 

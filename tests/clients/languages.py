@@ -10,8 +10,11 @@ import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
+
+from tests.runtimes import SHORT_LIVED_JVM
 
 ROOT = Path(__file__).parents[2]
 
@@ -44,17 +47,22 @@ class Language:
         return pytest.param(self, id=self.name, marks=[pytest.mark.needs(self.needs)] if self.needs else [])
 
     def make(self) -> None:
-        """Builds the driver, while no other process does. Raises CalledProcessError."""
+        """Builds the driver, once for all workers of a test run. Raises CalledProcessError."""
         if not self.build:
             return
+        stamp = _BUILT / f"{self.name}.run"
         folder = os.open(self.directory, os.O_RDONLY)
         try:
             fcntl.flock(folder, fcntl.LOCK_EX)
-            subprocess.run(self.build, cwd=self.directory, check=True)
+            if not stamp.exists() or stamp.read_text() != _RUN:
+                subprocess.run(self.build, cwd=self.directory, check=True)
+                _BUILT.mkdir(parents=True, exist_ok=True)
+                stamp.write_text(_RUN)
         finally:
             os.close(folder)
 
 
+_RUN = os.environ.get("PYTEST_XDIST_TESTRUNUID") or uuid4().hex
 _BUILT = ROOT / "dist" / "clients"
 _JAVA = ROOT / "clients" / "java"
 _CLASSES = ":".join(f"{_JAVA}/target/{part}" for part in ("test-classes", "classes", "dependency/*"))
@@ -69,14 +77,14 @@ LANGUAGES = {
             directory=ROOT / "clients" / "go",
             build=("go", "build", "-o", f"{_BUILT}/go-driver", "./internal/driver"),
             run=(f"{_BUILT}/go-driver",),
-            check=("sh", "-c", "gofmt -d . && go vet ./... && go test ./..."),
+            check=("sh", "-c", "gofmt -d . && go vet ./... && go test -vet=off ./..."),
         ),
         Language(
             name="java",
             needs="java",
             directory=_JAVA,
             build=("mvn", "-q", "test-compile", "dependency:copy-dependencies"),
-            run=("java", "-XX:TieredStopAtLevel=1", "-cp", _CLASSES, "dev.kvraft.Driver"),
+            run=("java", *SHORT_LIVED_JVM, "-cp", _CLASSES, "dev.kvraft.Driver"),
             check=("mvn", "-q", "verify"),
         ),
         Language(

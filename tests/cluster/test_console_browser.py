@@ -13,9 +13,9 @@ import pytest
 
 from kvraft.client import SyncClient
 from kvraft.testing import LocalCluster
+from tests import requirements
 from tests.cluster.support.fronts import Front, front
 from tests.cluster.support.harness import PATIENCE_S
-from tests.requirements import program
 
 playwright = pytest.importorskip("playwright.sync_api", reason="Playwright is not installed: make tools")
 pytestmark = pytest.mark.needs("chromium")
@@ -73,7 +73,7 @@ def client(cluster: LocalCluster, token: str) -> Iterator[SyncClient]:
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Any]:
     with playwright.sync_playwright() as started:
-        browser = started.chromium.launch(executable_path=program("chromium"))
+        browser = started.chromium.launch(executable_path=requirements.browser())
         yield browser
         browser.close()
 

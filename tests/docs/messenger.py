@@ -18,7 +18,7 @@ from tests.cluster.support.harness import PATIENCE_S, Cluster, tls_flags
 from tests.compat.releases import unpack
 from tests.docs.blocks import ROOT
 from tests.docs.network import Network
-from tests.requirements import program
+from tests.requirements import browser
 
 playwright = pytest.importorskip("playwright.async_api", reason="Playwright is not installed: make tools")
 NEEDS_CHROMIUM = [pytest.mark.needs("chromium")]
@@ -62,10 +62,10 @@ class Browser:
         """Uncaught exceptions and Content-Security-Policy violations of all pages."""
 
     @classmethod
-    async def launch(cls, stack: AsyncExitStack, **options: Any) -> Browser:
+    async def launch(cls, stack: AsyncExitStack, *, is_full: bool = False, **options: Any) -> Browser:
         driver = await stack.enter_async_context(playwright.async_playwright())
         flags = ["--use-fake-device-for-media-stream"]
-        chromium = await driver.chromium.launch(executable_path=program("chromium"), args=flags)
+        chromium = await driver.chromium.launch(executable_path=browser(is_full=is_full), args=flags)
         stack.push_async_callback(chromium.close)
         return cls(chromium, {"viewport": {"width": 720, "height": 480}, **options})
 

@@ -56,7 +56,7 @@ def test_a_closed_messenger_shows_notifications(tmp_path: Path, monkeypatch: pyt
             "--push=mailto:a@b.test",
         ]
         site.start("pages", [sys.executable, str(SERVER), *flags, f"--port={site.page_port}"], site.page_port)
-        await site.start_browser()
+        await site.start_browser(is_full=True)
         site.profile = await site.browser.new_profile()
         service = await PushService(mocks.webpush, site.profile).install()
 

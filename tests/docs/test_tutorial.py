@@ -160,6 +160,6 @@ def test_the_tutorial_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     async def main() -> None:
         async with AsyncExitStack() as stack:
             mocks = await Mocks(tmp_path, monkeypatch).start(stack)
-            await story(Reader(tmp_path, stack), await Browser.launch(stack), mocks)
+            await story(Reader(tmp_path, stack), await Browser.launch(stack, is_full=True), mocks)
 
     asyncio.run(main())

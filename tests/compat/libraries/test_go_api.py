@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 from pathlib import Path
@@ -56,7 +57,8 @@ def test_breaks_are_detected(apidiff: Path, released: dict[str, Path], tmp_path:
     replace(broken, ") GRPCStatus()", ") Status()")
     overlay = tmp_path / "overlay.json"
     overlay.write_text(json.dumps({"Replace": {str(original): str(broken)}}))
-    assert _breaks(apidiff, released["0.2.0"], GOFLAGS=f"-overlay={overlay}") == [
+    flags = f"{os.environ.get('GOFLAGS', '')} -overlay={overlay}"
+    assert _breaks(apidiff, released["0.2.0"], GOFLAGS=flags) == [
         "./kvraft.(*Error).GRPCStatus: removed",
         "./kvraft.Error: old is comparable, new is not",
     ]

@@ -15,10 +15,9 @@ import pytest
 from tests.clients.languages import LANGUAGES
 from tests.compat.libraries.sources import VERSIONS, extract, replace, require, run
 from tests.compat.releases import ROOT
+from tests.runtimes import SHORT_LIVED_JVM
 
 pytestmark = pytest.mark.needs("java", "releases")
-
-SHORT_LIVED_JVM = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 
 
 class Toolchain:
@@ -51,7 +50,7 @@ class Toolchain:
 
 
 def _jvm(*command: str | Path) -> str:
-    return run(*command, JAVA_TOOL_OPTIONS=SHORT_LIVED_JVM)
+    return run(*command, JAVA_TOOL_OPTIONS=" ".join(SHORT_LIVED_JVM))
 
 
 @pytest.fixture(scope="module")
