@@ -41,7 +41,7 @@ $(BIN)/python:
 	@$(PYTHON) -m venv $(VENV)
 
 $(VENV)/.installed: $(VENV)/.installed-cython
-	@echo "installing kvraft and the development tools into $(VENV) ..."
+	@echo "installing the development tools into $(VENV) ..."
 	@$(PIP_INSTALL) '.[dev]'
 	@touch $(VENV)/.installed-demo $@
 

@@ -18,6 +18,7 @@ import signal
 import sys
 import tarfile
 from collections.abc import Generator
+from contextlib import suppress
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -80,7 +81,8 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, o
     if not isinstance(collector, pytest.Module):
         return (yield)
     with collector.path.open() as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
+        with suppress(OSError):  # NFS locks only files that are open for writing
+            fcntl.flock(file, fcntl.LOCK_EX)
         return (yield)
 
 

@@ -14,8 +14,6 @@ from uuid import uuid4
 
 import pytest
 
-from tests.runtimes import SHORT_LIVED_JVM
-
 ROOT = Path(__file__).parents[2]
 
 
@@ -84,7 +82,7 @@ LANGUAGES = {
             needs="java",
             directory=_JAVA,
             build=("mvn", "-q", "test-compile", "dependency:copy-dependencies"),
-            run=("java", *SHORT_LIVED_JVM, "-cp", _CLASSES, "dev.kvraft.Driver"),
+            run=("java", "-XX:TieredStopAtLevel=1", "-cp", _CLASSES, "dev.kvraft.Driver"),
             check=("mvn", "-q", "verify"),
         ),
         Language(

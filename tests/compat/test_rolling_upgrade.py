@@ -22,8 +22,6 @@ from tests.cluster.support.harness import Cluster, Load, eventually, tls_flags
 from tests.compat.releases import CURRENT, Tree, since
 
 NEW = kvraft.__version__
-PAUSE_S = 0.1
-"""Between the requests of a caller. It is shorter than an election, so each caller meets every failover."""
 
 
 class Upgrade:
@@ -67,7 +65,7 @@ class Upgrade:
     async def load(self) -> AsyncIterator[None]:
         """Writes keys and messages meanwhile. Afterwards nothing is lost and all digests are equal."""
         stop = asyncio.Event()
-        async with Load(self.cluster, writers=4, pause_s=PAUSE_S) as load, self.cluster.client() as client:
+        async with Load(self.cluster, writers=4, pause_s=0.02) as load, self.cluster.client() as client:
             chat = asyncio.create_task(self._chat(client, stop))
             try:
                 await load.more(10)
@@ -88,7 +86,7 @@ class Upgrade:
             to = {"to": "bob"} if len(self.sent) % 2 else {"group": "team"}
             await client.messages.send("ann", **to, text="hello", message_id=message_id)
             self.sent.append(message_id)
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(0.02)
             for each in (await client.messages.pull("bob", "phone")).deliveries:
                 self.received.append(each.message.message_id)
                 await client.messages.acknowledge("bob", "phone", through_seq=each.seq)

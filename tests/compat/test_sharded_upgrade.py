@@ -56,7 +56,7 @@ class Chat:
                 self.sent[user, name].append(message_id)
             await self.pull(user)
             self.rounds[user] += 1
-            await asyncio.sleep(0.2)  # otherwise the chat takes the CPU time that a starting node needs
+            await asyncio.sleep(0.05)  # otherwise the chat takes the CPU time that a starting node needs
 
     async def pull(self, user: str) -> None:
         """Empties the queue."""

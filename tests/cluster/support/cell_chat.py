@@ -74,15 +74,19 @@ class ChatCells:
         """Keeps one cell busy, so that its revision runs ahead of the other's."""
         user, numbers, stop = self.user(cell_id), itertools.count(), threading.Event()
 
+        def send_batch() -> None:
+            sends = [
+                {"message": user.message(user, str(number)), "collapseKey": "latest"}
+                for number in itertools.islice(numbers, 20)
+            ]
+            response = user.call("POST", "/v1/messages:batchSend", {"requests": sends})
+            assert not any("error" in each for each in response["results"]), response
+
         def write() -> None:
             while not stop.wait(0.02):
-                sends = [
-                    {"message": user.message(user, str(number)), "collapseKey": "latest"}
-                    for number in itertools.islice(numbers, 20)
-                ]
-                response = user.call("POST", "/v1/messages:batchSend", {"requests": sends})
-                assert not any("error" in each for each in response["results"]), response
+                send_batch()
 
+        send_batch()  # the cell is ahead before the caller begins
         with ThreadPoolExecutor(1) as pool:
             writer = pool.submit(write)
             try:
