@@ -7,7 +7,7 @@ import shlex
 import subprocess
 from pathlib import Path
 
-SHORT_LIVED_JVM = ("-XX:TieredStopAtLevel=1", "-XX:CompileThresholdScaling=8", "-XX:+UseSerialGC")
+SHORT_LIVED_JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 SHORT_LIVED_NODE = (
     "--interrupt-budget=4000000",  # optimizes only the hottest functions
     "--min-semi-space-size=16",
