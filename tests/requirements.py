@@ -126,7 +126,7 @@ def program(name: str) -> str:
 
 def browser(*, is_full: bool = False) -> str:
     """Returns the path of Chromium's headless shell, which is Playwright's default and needs less CPU time.
-    The full browser also has notifications, and serves where the shell is not installed."""
+    The full browser also has notifications and recording, and serves where the shell is missing."""
     full = program("chromium")
     return full if is_full else shutil.which("chromium-headless-shell") or full
 

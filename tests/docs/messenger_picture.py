@@ -95,7 +95,7 @@ async def main() -> None:
         async with secured_cluster(Path(name, "cluster")) as cluster, AsyncExitStack() as stack:
             site = WebApp(cluster, Path(name), stack)
             network = await site.start_with_a_network()
-            await site.start_browser(viewport={"width": 960, "height": HEIGHT}, locale="en-GB")
+            await site.start_browser(viewport={"width": 960, "height": HEIGHT}, locale="en-GB", is_full=True)
             ann = await converse(site)
             await ann.page.mouse.move(0, 0)
             await ann.page.screenshot(path=PICTURE)

@@ -343,7 +343,7 @@ def test_three_users_use_everything_through_a_leader_kill(
         async with start(tmp_path / "cluster") as cluster, AsyncExitStack() as stack:
             site = WebApp(cluster, tmp_path, stack, release)
             site.start_on_two_origins()
-            await site.start_browser()
+            await site.start_browser(is_full=True)
             story = Story(site)
             await story.log_in()
             await story.chat_directly()
