@@ -1,4 +1,4 @@
-"""Keeps the harness's own connections open between polls. A TLS connection costs ten times a status call."""
+"""Keeps the harness's own connections open between polls, which saves a TLS handshake for each."""
 
 from __future__ import annotations
 
