@@ -22,6 +22,7 @@ seaweed         an S3-compatible server for it
 push            `make bench-push`: throughput, memory and latency of `kvraft push`
 http2_server    serves the mocks of its providers
 links           `make bench-links`: both transports on distant and slow links
+listener        the accepting side of TCP proxies
 scale           `make scale`: what grows with the number of users
 large_state     `make bench-large-state`: a state 10 times the memory limit
 restore         `make bench-restore`: the replay rate of the log archive, and the time of a restore

@@ -11,7 +11,7 @@ import asyncio
 import socket
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 from math import inf
@@ -22,6 +22,7 @@ import grpc
 import grpc.aio
 import uvloop
 
+from bench.listener import Listener, abort
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.client.wire.links import Links
 from kvraft.peers import cell_tunnel, channels
@@ -51,32 +52,23 @@ class Link:
     @asynccontextmanager
     async def to(self, port: int) -> AsyncIterator[str]:
         """Yields an address that reaches a loopback port over this link."""
-        relays = set[asyncio.Task[None]]()
+        async with aclosing(Listener(partial(self._relay, port))) as listener:
+            self._limit_buffer(listener.socket)
+            yield f"127.0.0.1:{listener.port}"
 
-        def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            relays.add(asyncio.create_task(self._relay(reader, writer, port)))
-
-        with closing(await asyncio.start_server(accept, sock=self._socket())) as server:
-            try:
-                yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-            finally:
-                for relay in relays:
-                    relay.cancel()
-                await asyncio.gather(*relays, return_exceptions=True)
-
-    def _socket(self) -> socket.socket:
-        bound = socket.socket(proto=socket.IPPROTO_TCP)
+    def _limit_buffer(self, end: socket.socket) -> None:
         if self.bytes_per_s < inf:
-            bound.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, max(16 << 10, int(self.bytes_per_s / 20)))
-        bound.bind(("127.0.0.1", 0))
-        return bound
+            end.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, max(16 << 10, int(self.bytes_per_s / 20)))
 
-    async def _relay(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, port: int) -> None:
-        with suppress(OSError), closing(writer), self._socket() as upstream:
+    async def _relay(self, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with socket.socket(proto=socket.IPPROTO_TCP) as upstream:
+            self._limit_buffer(upstream)
             upstream.connect(("127.0.0.1", port))
             from_server, to_server = await asyncio.open_connection(sock=upstream.dup())
-            with closing(to_server):
-                await asyncio.gather(self._forward(reader, to_server), self._forward(from_server, writer))
+        try:
+            await asyncio.gather(self._forward(reader, to_server), self._forward(from_server, writer))
+        finally:
+            abort(to_server)
 
     async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         clock, in_flight = asyncio.get_running_loop().time, asyncio.Queue[tuple[float, bytes]]()

@@ -6,6 +6,8 @@ import asyncio
 from types import TracebackType
 from typing import Self
 
+from bench.listener import Listener, abort
+
 ANSWER_BYTES_MIN = 50
 """In a TLS record, more than a PING or WINDOW_UPDATE frame and less than the smallest response. A higher
 value would wait for a second response, which a client with all its calls in one batch never requests."""
@@ -17,54 +19,39 @@ class LossyLink:
     def __init__(self, address: str) -> None:
         self._host, _, port = address.rpartition(":")
         self._port = int(port)
-        self._connections: set[asyncio.Task[None]] = set()
         self._lost_bytes: int | None = None
         """How much of answers was lost since they are to be lost; None: they are passed on."""
         self._has_lost = asyncio.Event()
         self.address = ""
 
     async def __aenter__(self) -> Self:
-        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
-        self.address = f"127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
+        self._listener = Listener(self._serve)
+        self.address = f"127.0.0.1:{self._listener.port}"
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._server.close()
-        await self._break()
+        await self._listener.aclose()
 
     async def lose_an_answer(self) -> None:
         """Waits until an answer is lost, and breaks all connections."""
         self._has_lost.clear()
         self._lost_bytes = 0
         await self._has_lost.wait()
-        await self._break()
+        await self._listener.disconnect()
         self._lost_bytes = None
 
-    async def _break(self) -> None:
-        connections = tuple(self._connections)
-        for each in connections:
-            each.cancel()
-        await asyncio.gather(*connections, return_exceptions=True)
-
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.current_task()
-        assert task is not None
-        self._connections.add(task)
-        to_node = None
+        from_node, to_node = await asyncio.open_connection(self._host, self._port)
         try:
-            from_node, to_node = await asyncio.open_connection(self._host, self._port)
             async with asyncio.TaskGroup() as both:
                 both.create_task(self._pass_on(reader, to_node, loses=False))
                 both.create_task(self._pass_on(from_node, writer, loses=True))
-        except (OSError, asyncio.CancelledError):
+        except* OSError:
             pass
         finally:
-            self._connections.discard(task)
-            for each in (writer, to_node):
-                if each is not None:
-                    each.transport.abort()
+            abort(to_node)
 
     async def _pass_on(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, loses: bool

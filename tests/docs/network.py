@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
+
+from bench.listener import Listener, abort
 
 UPLOAD_BYTES = 256 * 1024
 """A connection that has sent more than this is an upload."""
@@ -17,23 +19,17 @@ class Network:
         self._target_port = target_port
         self._is_down = False
         self._passes_packets, self._passes_uploads = asyncio.Event(), asyncio.Event()
-        self._connections: set[asyncio.Task[None]] = set()
         self.restore()
 
     @asynccontextmanager
     async def listening(self, port: int) -> AsyncIterator[Network]:
-        async with await asyncio.start_server(self._accept, "127.0.0.1", port):
-            try:
-                yield self
-            finally:
-                await self.disconnect()
+        async with aclosing(Listener(self._forward, port)) as self._listener:
+            yield self
 
     async def disconnect(self) -> None:
         """Closes every connection, and each new one."""
         self._is_down = True
-        for connection in self._connections:
-            connection.cancel()
-        await asyncio.gather(*self._connections, return_exceptions=True)
+        await self._listener.disconnect()
 
     def drop_packets(self) -> None:
         """Passes nothing, not even a close. The data arrives after `restore`, as TCP retransmits it."""
@@ -47,16 +43,9 @@ class Network:
         self._passes_packets.set()
         self._passes_uploads.set()
 
-    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if self._is_down:
-            writer.transport.abort()
-            return
-        connection = asyncio.create_task(self._forward(reader, writer))
-        self._connections.add(connection)
-        connection.add_done_callback(self._connections.discard)
-        connection.add_done_callback(lambda _: writer.transport.abort())
-
     async def _forward(self, browser: asyncio.StreamReader, to_browser: asyncio.StreamWriter) -> None:
+        if self._is_down:
+            return
         await self._passes_packets.wait()
         gateway, to_gateway = await asyncio.open_connection("127.0.0.1", self._target_port)
         try:
@@ -65,7 +54,7 @@ class Network:
                 self._copy(gateway, to_browser, is_upstream=False),
             )
         finally:
-            to_gateway.transport.abort()
+            abort(to_gateway)
 
     async def _copy(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, is_upstream: bool

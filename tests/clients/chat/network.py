@@ -8,6 +8,8 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import Self
 
+from bench.listener import Listener, abort
+
 SLOW_BYTES_PER_S = 256_000 / 8
 SLOW_ROUND_TRIP_S = 2.0
 _PACKET_BYTES = 1_400
@@ -21,7 +23,6 @@ class Network:
 
     def __init__(self, port: int) -> None:
         self.port = port
-        self._connections: set[asyncio.Task[None]] = set()
         self.is_down = False
         """Closes new connections at once."""
         self.drops_requests = False
@@ -34,23 +35,19 @@ class Network:
         self._late: list[tuple[asyncio.StreamReader, asyncio.StreamWriter, bytearray]] = []
 
     async def __aenter__(self) -> Self:
-        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
-        self.url = f"http://127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
+        self._listener = Listener(self._serve)
+        self.url = f"http://127.0.0.1:{self._listener.port}"
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self._server.close()
-        await self.go_down()
+        await self._listener.aclose()
         for _reader, writer, _frames in self._late:
-            writer.transport.abort()
+            abort(writer)
 
     async def go_down(self) -> None:
         """Resets all connections, and accepts none until `repair`."""
         self.is_down = True
-        connections = tuple(self._connections)
-        for each in connections:
-            each.cancel()
-        await asyncio.gather(*connections, return_exceptions=True)
+        await self._listener.disconnect()
 
     def repair(self) -> None:
         self.is_down = self.drops_requests = self.drops_responses = self.holds_frames = False
@@ -66,31 +63,28 @@ class Network:
             answers = asyncio.gather(*(reader.read() for reader, _, _ in late), return_exceptions=True)
             await asyncio.wait_for(answers, _ANSWER_S)
         for _, writer, _ in late:
-            writer.transport.abort()
+            abort(writer)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task, writers, held = asyncio.current_task(), [writer], bytearray()
-        assert task is not None
-        self._connections.add(task)
+        if self.is_down:
+            return
+        held = bytearray()
+        from_gateway, to_gateway = await asyncio.open_connection("127.0.0.1", self.port)
         try:
-            with suppress(OSError, ExceptionGroup, asyncio.CancelledError):
-                if not self.is_down:
-                    from_gateway, to_gateway = await asyncio.open_connection("127.0.0.1", self.port)
-                    writers.append(to_gateway)
-                    async with asyncio.TaskGroup() as both:
-                        for packets, destination in (
-                            (self._requests(reader, held), to_gateway),
-                            (self._responses(from_gateway), writer),
-                        ):
-                            link: _Link = asyncio.Queue()
-                            both.create_task(self._transmit(packets, link))
-                            both.create_task(_arrive(link, destination))
+            with suppress(ExceptionGroup):
+                async with asyncio.TaskGroup() as both:
+                    for packets, destination in (
+                        (self._requests(reader, held), to_gateway),
+                        (self._responses(from_gateway), writer),
+                    ):
+                        link: _Link = asyncio.Queue()
+                        both.create_task(self._transmit(packets, link))
+                        both.create_task(_arrive(link, destination))
         finally:
-            self._connections.discard(task)
             if held:
-                self._late.append((from_gateway, writers.pop(), held))
-            for each in writers:
-                each.transport.abort()
+                self._late.append((from_gateway, to_gateway, held))
+            else:
+                abort(to_gateway)
 
     async def _read(self, reader: asyncio.StreamReader) -> bytes:
         return await reader.read(_PACKET_BYTES if self.is_slow else 1 << 16)

@@ -10,10 +10,11 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
+from bench.listener import Listener, abort
 from kvraft.local.ports import free_ports
 from tests.cluster.support.harness import Cluster
 
@@ -26,9 +27,7 @@ class Wan:
         self._sites: dict[int, str] = {}
         self._lost: set[str] = set()
         self._started = threading.Event()
-        self._servers: list[asyncio.Server] = []
-        self._relays: list[object] = []
-        """The event loop does not keep tasks alive."""
+        self._listeners: list[Listener] = []
         self._thread = threading.Thread(target=lambda: asyncio.run(self._run()))
 
     def __enter__(self) -> Wan:
@@ -61,26 +60,26 @@ class Wan:
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         self._started.set()
         await self._stop.wait()
-        for server in self._servers:
-            server.close()
+        for listener in self._listeners:
+            await listener.aclose()
 
     async def _listen(self, port: int, target_port: int, site: str) -> None:
         async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            self._relays.append(asyncio.current_task())
             names = _socket_of(writer.get_extra_info("peername")[1], port)
 
             @cache
             def ends(placed: tuple[int, ...]) -> set[str]:
                 return {site, *(self._sites[each] for each in placed if names & set(_descriptors(each)))}
 
-            with suppress(OSError, asyncio.CancelledError), closing(writer):
-                from_node, to_node = await asyncio.open_connection("127.0.0.1", target_port)
-                with closing(to_node):
-                    await asyncio.gather(
-                        self._forward(reader, to_node, ends), self._forward(from_node, writer, ends)
-                    )
+            from_node, to_node = await asyncio.open_connection("127.0.0.1", target_port)
+            try:
+                await asyncio.gather(
+                    self._forward(reader, to_node, ends), self._forward(from_node, writer, ends)
+                )
+            finally:
+                abort(to_node)
 
-        self._servers.append(await asyncio.start_server(relay, "127.0.0.1", port))
+        self._listeners.append(Listener(relay, port))
 
     async def _forward(
         self,
