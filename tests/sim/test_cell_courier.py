@@ -12,7 +12,7 @@ from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.machine.results import Answer, Failed
 from kvraft.machine.users.core import outbox
-from kvraft.node.cells import courier, host, urgent
+from kvraft.node.cells import courier, holds, host, urgent
 from tests.sim.cells.links import Links
 from tests.sim.cells.site import ThreeCells, batch, on_three_cells, send
 
@@ -128,5 +128,30 @@ def test_a_step_of_a_move_may_reveal_effects_for_any_shard() -> None:
         assert [cells.take_posted(unused), cells.take_posted(unused)] == [None, set()]
         await site.move(BOB, 2)
         assert cells.take_posted(unused) is None
+
+    on_three_cells(story)
+
+
+@pytest.mark.parametrize("end", ["release", "expiry"])
+def test_a_backlog_is_not_proposed_until_a_backup_ends(end: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    proposed = []
+
+    async def record(cells, cell_id: int, commands: list[CellCommand]) -> list[Answer]:
+        proposed.extend(each.deliver.seq for each in commands if each.HasField("deliver"))
+        return await host.apply_all(cells, cell_id, commands)
+
+    async def story(site: ThreeCells) -> None:
+        await asyncio.sleep(5)
+        monkeypatch.setattr(courier, "apply_all", record)
+        shard_map = await holds.hold(site.node(0).cells, 1, 10_000)
+        for number in range(20):
+            await site.write(1, send(BOB, str(number), ANN, keep_history=True))
+            await asyncio.sleep(0.1)
+        assert len(proposed) == 0
+        if end == "release":
+            assert await holds.release(site.node(0).cells, shard_map, 1)
+        await asyncio.sleep(1 if end == "release" else 10)
+        assert is_drained(site)
+        assert len(proposed) in (20, 40)  # the source may resume just before the destination
 
     on_three_cells(story)

@@ -21,6 +21,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import CellCommand, Effect
 from kvraft.machine import shards
+from kvraft.machine.cells.commands import hold_id_at
 from kvraft.machine.results import Answer, Failed
 from kvraft.machine.users.core import outbox
 from kvraft.node.cells.host import Host, apply_all
@@ -56,6 +57,10 @@ class Courier:
 
     async def deliver(self) -> bool:
         """Delivers one batch. Returns whether any entry was applied. Raises RequestError."""
+        # A backup pauses every cell. Each new entry would put the backlog into the destination's log again,
+        # only to be refused.
+        if hold_id_at(self._host.state, self._host.time_ms()):
+            return False
         self._note_posted()
         commands, is_all = self._batch()
         if not commands:

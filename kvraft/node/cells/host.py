@@ -105,6 +105,10 @@ class Host(Protocol):
         """Records how long a move paused its shards."""
         ...
 
+    def time_ms(self) -> int:
+        """Returns this cell's replicated time."""
+        ...
+
     def now_s(self) -> float:
         """Returns the monotonic time."""
         ...
@@ -134,10 +138,6 @@ class RoutingHost(Host, RetryHost, Protocol):
 
     async def propose_all(self, cell_id: int, request: ProposeAllRequest) -> list[Proposed]:
         """Proposes independent commands in another cell."""
-        ...
-
-    def time_ms(self) -> int:
-        """Returns this cell's replicated time."""
         ...
 
     def random_key(self) -> bytes:
