@@ -46,6 +46,7 @@ class Listener:
 
     async def _serve(self, connection: socket) -> None:
         with suppress(OSError):
+            connection.getpeername()  # fails if the client has already reset the connection
             connection.setsockopt(IPPROTO_TCP, TCP_NODELAY, 1)
             reader, writer = await asyncio.open_connection(sock=connection)
             try:
@@ -56,5 +57,5 @@ class Listener:
 
 def abort(writer: asyncio.StreamWriter) -> None:
     """Closes a connection without waiting for its buffer. asyncio's `abort` can fail on a closed one."""
-    if writer.get_extra_info("socket").fileno() != -1:
+    if (end := writer.get_extra_info("socket")) is not None and end.fileno() != -1:
         writer.transport.abort()
