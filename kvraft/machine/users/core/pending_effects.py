@@ -29,7 +29,7 @@ from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.storage.interfaces import StateReader
 
 APPLIED_AT_ONCE_MAX = 1_000
-"""Pending effects of up to 4 KiB that a read applies in some 40 ms."""
+"""Pending effects of up to 4 KiB that a read applies without waiting. Its time grows with their number."""
 _VISIBLE = ("keep_for_sender", "change", "joined", "left")
 _MARKERS = b"\xff"
 _DECODING_WORK = 4
