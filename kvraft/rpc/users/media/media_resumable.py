@@ -64,16 +64,16 @@ class Resumable:
         if request.action == _Request.ACTION_CREATE:
             await self._create()
         row = self._row = await self._find()
+        if request.action == _Request.ACTION_CANCEL:
+            revision, aborted = await self._update(_Update.STEP_ABORT)
+            return revision, media_pb2.UploadMediaResponse(
+                media=aborted.media if aborted.HasField("media") else None
+            )
         is_duplicate = bool(row.create_ms)
         # No append follows the creation of an empty file, so it is committed here.
         if request.action == _Request.ACTION_APPEND or not (row.size_bytes or row.create_ms):
             await self._append()
             row = await self._find()
-        elif request.action == _Request.ACTION_CANCEL:
-            revision, aborted = await self._update(_Update.STEP_ABORT)
-            return revision, media_pb2.UploadMediaResponse(
-                media=aborted.media if aborted.HasField("media") else None
-            )
         else:
             # A status query waits briefly for the previous call to release its claim, so that its offset is
             # final.

@@ -102,6 +102,22 @@ def test_a_cut_call_stores_its_content_only_if_the_upload_exists(site: CountedUp
     assert site.copied_bytes == (5 if end == "nothing" else 0)
 
 
+def test_an_empty_upload_whose_creation_was_interrupted_can_be_canceled(site: CountedUpload) -> None:
+    ids = {"user_id": "ada", "media_id": "f"}
+    site.machine = MediaStore()
+    command = media_pb2.ReserveMediaCommand(**ids, object_name=bytes(16), resumable=True, timeout_ms=60_000)
+    site.machine.do("reserve_media", command)
+
+    def cancel() -> media_pb2.UploadMediaResponse:
+        request = media_pb2.UploadMediaRequest(**ids, action="ACTION_CANCEL")
+        return asyncio.run(media_resumable.Resumable(site.node, site.keeper, request, Mock()).run())[1]
+
+    assert not cancel().HasField("media")
+    with pytest.raises(RequestError) as raised:
+        cancel()
+    assert raised.value.reason is Reason.MEDIA_NOT_FOUND
+
+
 @pytest.mark.parametrize("size_bytes", [0, 1])
 def test_tiny_appends_copy_at_a_bounded_rate(site: CountedUpload, size_bytes: int) -> None:
     async def story() -> None:
