@@ -501,6 +501,11 @@ async def reactions(c: Cast) -> None:
     await c.refused("History.SetReaction", **c.talk(c.zoe, c.team), revision=revision, value=b64("👍"))
 
 
+async def reaction_eviction(c: Cast) -> None:
+    for is_enabled in (False, True):
+        await c.do("Admin.UpdateQuotas", evict_reactions=is_enabled)
+
+
 async def message_roles(c: Cast) -> None:
     for to in (c.bob, c.team):
         await c.send(c.ann, to, "answer", {"reply_to_revision": await c.send(c.ann, to, "question")})
@@ -541,7 +546,8 @@ async def resumable_uploads(c: Cast) -> None:
     """The upload `unfinished` has half of its content."""
     for media_id in ("unfinished", "canceled", "resumed"):
         upload = {"user_id": c.ann, "media_id": media_id}
-        await c.do("Media.UploadMedia", **upload, action="ACTION_CREATE", size_bytes=8, mime_type="image/png")
+        file = {"size_bytes": 8, "mime_type": "image/png", "metadata": f"filename {b64('holiday.png')}"}
+        await c.do("Media.UploadMedia", **upload, action="ACTION_CREATE", **file)
         await c.do("Media.UploadMedia", **upload, action="ACTION_APPEND", data=b64("half"))
     await c.do("Media.UploadMedia", **upload | {"media_id": "canceled"}, action="ACTION_CANCEL")
     await c.refused("Media.UploadMedia", **upload, action="ACTION_APPEND", offset=1, data=b64("rest"))
@@ -623,7 +629,7 @@ CHAPTERS = (
     *(contacts, sessions, prekeys, messages, edits, media, read_markers, push, queues, groups),
     *(second_devices, muting, disappearing, forwarding, moderation, clearing, token_claims, change_feed),
     *(reactions, message_roles, directory, resumable_uploads, lifetime_policy, lookups),
-    *(retention, request_ids, erasure),
+    *(reaction_eviction, retention, request_ids, erasure),
 )
 
 
@@ -650,6 +656,10 @@ async def auth(c: Cast) -> None:
     await c.refused("Auth.UpdateIssuer", issuer=partner, secure_defaults=True)
     own_users = {"user_id_prefix": "partner:", "subject_claim": "oid", "login_time_claim": "auth_time"}
     await c.do("Auth.UpdateIssuer", issuer=partner | own_users, secure_defaults=True)
+    await c.do("Auth.UpdateIssuer", issuer=partner | own_users | {"required_claims": ["amr=otp"]})
+    await c.do("Auth.UpdateIssuer", issuer=partner | own_users, clear_required_claims=True)
+    await c.do("Auth.UpdateIssuer", issuer=partner | own_users | {"required_claims": ["amr=mfa"]})
+    await c.do("Auth.UpdateIssuer", issuer=partner | own_users)
     await c.do("Session.RegisterDevice", user_id="partner:pat", device_id="phone")
     await c.do("Session.RevokeSessions", user_id="partner:pat", device_id="phone")
     await c.do("Auth.DeleteIssuer", issuer="gone")

@@ -36,6 +36,7 @@ SOURCES = (
     "sim/test_history_views.py",
     "sim/test_message_lifetimes.py",
     "sim/test_moves.py",
+    "sim/test_reused_ids.py",
     "sim/test_rewrites.py",
     "sim/test_unread.py",
 )
