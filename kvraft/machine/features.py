@@ -7,7 +7,7 @@ return and cost exactly what earlier releases did. Released values never change.
 
 from __future__ import annotations
 
-LATEST = 5
+LATEST = 6
 """The highest level that this state machine implements."""
 
 DURABLE_REVOCATION = 2
