@@ -15,8 +15,11 @@ PYTHON ?= $(shell for condition in '$(IS_PREFERRED)' '$(IS_SUITABLE)'; do \
 PUBLIC_PROTOS := $(wildcard protos/kvraft/v1/*.proto)
 GENERATED := kvraft/v1 kvraft/internal/v1 kvraft/etcd/v3
 PROTOS := $(foreach part,$(GENERATED),$(wildcard protos/$(part)/*.proto))
+LOCK := tools/packaging/constraints.txt
+# Unlike its flags, pip's variables also reach the environments in which it builds packages.
+LOCKED := PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK)
 # `install` builds the C extensions itself, so that warnings are visible. Python compiles the few modules that it imports.
-PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile
+PIP := $(LOCKED) $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile
 PIP_INSTALL := KVRAFT_COMPILE=0 $(PIP) --editable
 PROTOC := $(BIN)/python -m grpc_tools.protoc -I protos
 
@@ -45,9 +48,9 @@ $(VENV)/.installed: $(VENV)/.installed-cython
 	@$(PIP_INSTALL) '.[dev]'
 	@touch $(VENV)/.installed-demo $@
 
-$(VENV)/.installed-cython: pyproject.toml | $(BIN)/python
+$(VENV)/.installed-cython: pyproject.toml $(LOCK) | $(BIN)/python
 	@echo "installing kvraft into $(VENV) ..."
-	@$(PIP) '$(shell grep -om1 'cython>[^"]*' pyproject.toml)'
+	@$(PIP) cython
 	@touch $@
 
 $(VENV)/.installed-demo: $(VENV)/.installed-cython
@@ -71,6 +74,12 @@ $(VENV)/.installed-tools: $(VENV)/.installed
 
 .PHONY: tools
 tools: $(VENV)/.installed-tools
+
+.PHONY: lock
+lock: | $(BIN)/python ## Update the locked Python dependencies after a change of pyproject.toml (OPTIONS=--upgrade for newer versions)
+	@$(PIP) uv
+	@$(BIN)/uv pip compile --quiet --universal --python-version=3.11 --all-extras --group=build --no-annotate \
+		--custom-compile-command='make lock' --output-file=$(LOCK) $(OPTIONS) pyproject.toml
 
 IF_GO := command -v go > /dev/null || { echo "SKIPPED clients/go/kvraft/v1: go is not installed"; exit 0; };
 IF_NPM := command -v npm > /dev/null || { echo "SKIPPED clients/chat: npm is not installed"; exit 0; };
@@ -111,7 +120,7 @@ docs: install ## Regenerate the reference pages and build the site in dist/docs/
 	@$(MAKE) --no-print-directory site
 
 # Files that the pages link to.
-SITE = README.md CHANGELOG.md SECURITY.md LICENSE docs deploy protos kvraft/api/reasons.py kvraft/server/ops/metrics.py \
+SITE = README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE docs deploy protos kvraft/api/reasons.py kvraft/server/ops/metrics.py \
 	kvraft/api/limits.py kvraft/gateway/http.yaml kvraft/gateway/metrics.py kvraft/gateway/openapi.json \
 	tests/cluster/programs/client_faults.py bench/README.md $(wildcard clients/*/README.md) $(shell git ls-files examples)
 
@@ -143,19 +152,23 @@ types: install tools ## Check types with mypy in strict mode
 # tests/suites.py assigns each test to a suite. Tests on real processes often wait, so there are more workers than cores.
 CORES = $$(getconf _NPROCESSORS_ONLN)
 MAIN := -m pytest --suite=main --numprocesses=$$((3 * $(CORES) / 2)) --dist=loadscope --no-loadscope-reorder
-ACCEPTANCE := -m pytest --suite=acceptance --numprocesses=$$((2 * $(CORES))) --dist=loadscope --no-loadscope-reorder
+REAL_PROCESSES := -m pytest --numprocesses=$$((2 * $(CORES))) --dist=loadscope --no-loadscope-reorder
 
 .PHONY: test
 test: install ## Run the in-process tests, and the real-process tests of the main features; needs only Python and make
 	$(BIN)/python $(MAIN)
 
 .PHONY: test-acceptance
-test-acceptance: install tools ## Run the other real-process tests, and those that need programs such as git, Go or Chromium
-	$(BIN)/python $(ACCEPTANCE) --durations=10
+test-acceptance: install tools ## Run the other short real-process tests, and those that need programs such as git, Go or Chromium
+	$(BIN)/python $(REAL_PROCESSES) --suite=acceptance
+
+.PHONY: test-release
+test-release: install tools ## Run the long real-process tests, upgrades from older releases, and third-party programs
+	$(BIN)/python $(REAL_PROCESSES) --suite=release
 
 .PHONY: clients
-clients: install tools ## Run the acceptance tests of the client libraries and the chat SDK
-	$(BIN)/python $(ACCEPTANCE) tests/clients tests/compat/libraries
+clients: install tools ## Run both gates' tests of the client libraries and the chat SDK
+	$(BIN)/python $(REAL_PROCESSES) -m 'not nightly' tests/clients tests/compat/libraries
 
 FALLBACK_TESTS := $(addprefix tests/cluster/test_,auth.py contract.py descriptors.py forged_peers.py limits.py media.py tls.py)
 
@@ -183,21 +196,22 @@ C_ERRORS := incompatible-pointer-types int-conversion implicit-function-declarat
 
 $(VENV)/.installed-newest: $(VENV)/.installed
 	@set -e; $(call FIND_PYTHON,$(NEWEST)); \
-	$(BIN)/uv venv --quiet --clear --python "$${python:?}" $(VENV)/newest; \
-	KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(VENV)/newest/bin/python --editable '.[dev]'
+	$(BIN)/uv venv --quiet --clear --python "$${python:?}" $(VENV)/newest
 	@touch $@
 
 .PHONY: install-newest
 install-newest: $(VENV)/.installed-newest
+	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(VENV)/newest/bin/python --upgrade --editable '.[dev]'
 	@CFLAGS='-O0 $(C_ERRORS:%=-Werror=%)' $(VENV)/newest/bin/python tools/packaging/extensions.py
 
 .PHONY: test-newest
-test-newest: install-newest ## Run the unit tests on the newest Python (from conda-forge if not installed)
+test-newest: install-newest ## Run the unit and gateway tests on the newest dependencies and Python (from conda-forge if not installed)
 	KVRAFT_TEST_COMPILED=1 $(VENV)/newest/bin/python $(MAIN) $(COMPILED)
-	$(VENV)/newest/bin/python $(MAIN) tests/unit tests/test_launcher.py tests/cli/test_std_streams.py $(COMPILED:%=--ignore=%)
+	$(VENV)/newest/bin/python $(MAIN) tests/unit tests/test_launcher.py tests/cli/test_std_streams.py \
+		tests/cluster/test_gateway.py tests/cluster/test_devices.py $(COMPILED:%=--ignore=%)
 
 .PHONY: coverage
-coverage: install-newest ## Measure the branch coverage of `test` and `test-acceptance`, and list the missed branches in dist/missed-branches.txt
+coverage: install-newest ## Measure the branch coverage of both gates' tests, and list the missed branches in dist/missed-branches.txt
 	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(VENV)/newest/bin/python --editable '.[tools]'
 	@mkdir -p dist && export KVRAFT_PURE_PYTHON=1 python=$(VENV)/newest/bin/python && \
 	$$python -m tests.branches dist/missed-branches.txt $$python -m pytest -m 'not nightly' --numprocesses=$$((2 * $(CORES))) --dist=loadscope
@@ -208,7 +222,7 @@ test-oldest: install ## Run the kvctl and storage tests on the oldest supported 
 	@test -x $(VENV)/oldest/bin/python || $(BIN)/uv venv --quiet --python $(BIN)/python $(VENV)/oldest
 	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python --resolution lowest-direct --editable '.[console,gateway,push,tracing]'
 	@$(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python hypothesis pytest pytest-xdist redis
-	$(VENV)/oldest/bin/python -m pytest -m 'not nightly and not acceptance' --numprocesses=auto --dist=worksteal tests/cli tests/unit/storage
+	$(VENV)/oldest/bin/python -m pytest -m 'not (nightly or release or acceptance)' --numprocesses=auto --dist=worksteal tests/cli tests/unit/storage
 
 SEEDS ?= 1..300
 
@@ -294,7 +308,7 @@ release: install ## Reproducibly build the wheels, source archive, protobuf desc
 	@rm -rf dist && KVRAFT_COMPILE=0 $(BIN)/python -m hatchling build
 	@set -e; for version in $(PYTHONS); do \
 		$(call FIND_PYTHON,$$version); \
-		test -z "$$python" || $(BIN)/python tools/packaging/manylinux.py dist $$python; \
+		test -z "$$python" || $(LOCKED) $(BIN)/python tools/packaging/manylinux.py dist $$python; \
 	done
 	@$(PROTOC) --include_imports --include_source_info --descriptor_set_out=dist/kvraft.binpb $(PUBLIC_PROTOS)
 	@$(BIN)/python tools/packaging/libraries.py dist

@@ -24,7 +24,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from kvraft import compiled
-from tests import launcher, requirements, runtimes, suites
+from tests import launcher, requirements, runtimes, slowest, suites
 
 if os.environ.get("KVRAFT_TEST_COMPILED") != "1":
     compiled.disable()
@@ -56,6 +56,8 @@ if not hasattr(tarfile, "data_filter"):  # before Python 3.11.4, as in Debian 12
 
 gc.set_threshold(20_000)
 os.environ.setdefault("MAVEN_OPTS", " ".join(runtimes.SHORT_LIVED_JVM))
+# For the tests that install kvraft. pip would split a path at its spaces.
+os.environ["PIP_CONSTRAINT"] = os.environ["PIP_BUILD_CONSTRAINT"] = requirements.LOCK.as_uri()
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -93,6 +95,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(suites)
+    pluginmanager.register(slowest)
     parser.addoption(
         "--rewrite-scripts",
         action="store_true",

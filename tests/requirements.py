@@ -24,6 +24,7 @@ import pytest
 from tests import runtimes
 
 ROOT = Path(__file__).parents[1]
+LOCK = ROOT / "tools" / "packaging" / "constraints.txt"
 
 UTILITIES = (
     *("bash", "make", "sh", "grep", "sed"),

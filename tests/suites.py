@@ -2,10 +2,12 @@
 
     main         `make test`: the in-process tests, and the real-process tests of kvraft's main job
     acceptance   `make test-acceptance`: other real-process tests, and those marked `acceptance` or `needs`
+    release      `make test-release`: those marked `release`
     nightly      `make nightly`: those marked `nightly`, and all but the first case of those marked `sampled`
 
-Nothing schedules the nightly suite, so it only adds cases to what CI checks. A function without a case in CI
-names the test that has one: `nightly(covered_by="test_x")`, or `"folder/test_file.py::test_x"`.
+The landing gate runs the first two, and the release gate the third. The last two only add cases to what the
+earlier suites check. A function without a case there names a test that has one:
+`release(covered_by="test_x")`, or `nightly(covered_by="folder/test_file.py::test_x")`.
 
 Each worker imports every file that it collects, so a suite skips the files that cannot have its tests.
 """
@@ -22,7 +24,7 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).parent
-SUITES = ("main", "acceptance", "nightly")
+SUITES = ("main", "acceptance", "release", "nightly")
 
 REAL_PROCESSES = ("clients", "cluster", "compat", "crashpoints", "docs", "golden", "hostile", "powerloss")
 """The directories whose tests may start nodes. They are in the acceptance suite, apart from `MAIN`."""
@@ -76,13 +78,14 @@ LONGEST = (
 )
 """These start first, so that no worker is left alone with one of them at the end."""
 
-_MARKS = re.compile(r"mark\.(acceptance|needs)")
+_MARKS = {"acceptance": re.compile(r"mark\.(acceptance|needs)"), "release": re.compile(r"mark\.release")}
 
 
 def suite_of(item: pytest.Item) -> str:
     """Returns the name of a test's suite."""
-    if item.get_closest_marker("nightly"):
-        return "nightly"
+    for suite in ("nightly", "release"):
+        if item.get_closest_marker(suite):
+            return suite
     is_marked = item.get_closest_marker("acceptance") or item.get_closest_marker("needs")
     return "acceptance" if is_marked or _starts_in_acceptance(item.path) else "main"
 
@@ -99,8 +102,8 @@ def _starts_in_acceptance(file: Path) -> bool:
 def _is_collected(suite: str | None, file: Path) -> bool:
     if suite == "main":
         return not _starts_in_acceptance(file)
-    if suite == "acceptance":
-        return _starts_in_acceptance(file) or _MARKS.search(file.read_text()) is not None
+    if suite in _MARKS:
+        return _starts_in_acceptance(file) or _MARKS[suite].search(file.read_text()) is not None
     return True
 
 
@@ -115,25 +118,33 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return None
 
 
-def _has_case_in_ci(module: str, name: str) -> bool:
-    """Reads the marks of a test in a file that this suite does not collect."""
+def _has_case_before(suite: str, module: str, name: str) -> bool:
+    """Reads the marks of a test in a file that this run does not collect."""
     statements = {getattr(each, "name", None) or ast.unparse(each): each for each in ast.parse(module).body}
     marks = [each for each in statements if each.startswith("pytestmark")]
     marks += map(ast.unparse, getattr(statements.get(name), "decorator_list", ()))
-    return name in statements and not any(re.match(r"(pytestmark.*)?pytest.mark.nightly", x) for x in marks)
+    too_late = re.compile(rf"(pytestmark.*)?pytest.mark.({suite}|nightly)")
+    return name in statements and not any(map(too_late.match, marks))
 
 
-def _check_covered(item: pytest.Item, in_ci: set[tuple[Path, str]], collected: set[Path]) -> None:
-    if (item.path, item.originalname) in in_ci:
-        return
-    file, _, name = item.get_closest_marker("nightly").kwargs.get("covered_by", "").rpartition("::")
-    path = TESTS / file if file else item.path
-    if path in collected:
-        is_covered = (path, name) in in_ci
-    else:
-        is_covered = path.exists() and _has_case_in_ci(path.read_text(), name)
-    if not is_covered:
-        raise pytest.UsageError(f"{_name(item.path)}::{item.originalname} has no case in CI: see {__file__}")
+def _check_covered(suite: str, suites: dict[pytest.Item, str]) -> None:
+    """Checks that each function of a suite has a case in an earlier one, or names a test that has."""
+    earlier = SUITES[: SUITES.index(suite)]
+    covered = {(item.path, item.originalname) for item in suites if suites[item] in earlier}
+    collected = {item.path for item in suites}
+    for item in suites:
+        if suites[item] != suite or (item.path, item.originalname) in covered:
+            continue
+        covers = (mark.kwargs["covered_by"] for mark in item.iter_markers(suite) if mark.kwargs)
+        file, _, name = next(covers, "").rpartition("::")
+        path = TESTS / file if file else item.path
+        if path in collected:
+            is_covered = (path, name) in covered
+        else:
+            is_covered = path.exists() and _has_case_before(suite, path.read_text(), name)
+        if not is_covered:
+            function = f"{_name(item.path)}::{item.originalname}"
+            raise pytest.UsageError(f"{function} has no case before the {suite} suite: see {__file__}")
 
 
 def _beyond_share(items: list[pytest.Item], share: float) -> set[pytest.Item]:
@@ -160,10 +171,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if not _is_collected(suite, file):
             raise pytest.UsageError(f"--suite={suite} would miss {_name(file)}: write its marks in that file")
     if config.option.suite:
-        in_ci = {(item.path, item.originalname) for item in items if suites[item] != "nightly"}
-        collected = {item.path for item in items}
-        for item in items:
-            _check_covered(item, in_ci, collected)
+        _check_covered("release", suites)
+        _check_covered("nightly", suites)
         omitted = {item for item in items if suites[item] != config.option.suite}
         omitted |= _beyond_share(items, config.option.seed_share)
         config.hook.pytest_deselected(items=list(omitted))

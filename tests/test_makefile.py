@@ -1,4 +1,4 @@
-"""The Makefile and `.ci/run` when a step fails or is interrupted. A shell script stands in for Python."""
+"""The Makefile and the two gates when a step fails or is interrupted. A shell script stands in for Python."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[1]
+LOCK = "tools/packaging/constraints.txt"
 PYTHON = """#!/bin/sh
 case "$*" in
     *"-m venv"*) step=venv; mkdir -p .venv/bin; ln -sf ../../python .venv/bin/python ;;
@@ -22,6 +23,7 @@ case "$*" in
     *extensions.py*) step=extensions ;;
     *) exit 0 ;;
 esac
+case "$*" in *"-m pip"*) test -f "$PIP_CONSTRAINT" -a -f "$PIP_BUILD_CONSTRAINT" || exit 1; esac
 echo "step $step"
 if [ "$step" = "$HANG" ]; then echo hanging > log; exec tail -f log; fi
 test "$step" != "$FAIL"
@@ -30,8 +32,9 @@ test "$step" != "$FAIL"
 
 @pytest.fixture(autouse=True)
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("Makefile", "pyproject.toml"):
-        shutil.copy(ROOT / name, tmp_path)
+    (tmp_path / LOCK).parent.mkdir(parents=True)
+    for name in ("Makefile", "pyproject.toml", LOCK):
+        shutil.copy(ROOT / name, tmp_path / name)
     (tmp_path / "python").write_text(PYTHON)
     (tmp_path / "python").chmod(0o755)
     for name in [name for name in os.environ if name.startswith("MAKE")]:
@@ -66,33 +69,55 @@ def test_a_failed_step_runs_again(step: str) -> None:
     assert step in make("install-demo")
 
 
-@pytest.mark.parametrize("failing", ["", "check", "test", "test-acceptance", "test-newest"])
-def test_ci_runs_and_reports_every_step(tmp_path: Path, failing: str) -> None:
+def test_a_changed_lock_is_installed() -> None:
+    make("install")
+    for stamp in Path(".venv").glob(".installed*"):
+        os.utime(stamp, (2, 2))
+    os.utime("pyproject.toml", (1, 1))
+    assert make("install") == ["cython", "extensions", "tools"]
+
+
+def gate(*command: str, failing: str = "") -> tuple[int, dict[str, str]]:
+    """Returns a gate's exit code, and the result of each make target in its table."""
+    shutil.copytree(ROOT / ".ci", ".ci")
     stubs = {
-        ".ci/tools": "",
-        "bin/git": "",
-        "bin/make": 'test "$KVRAFT_TEST_STRICT" = 1 && test "$1" != "$FAIL"',
-        ".venv/bin/python": 'test "$2" = tests.budget || { shift 2; exec "$@"; }',
+        Path(".ci/tools"): "",
+        Path("bin/git"): "",
+        Path("bin/make"): 'test "$KVRAFT_TEST_STRICT" = 1 && test "$1" != "$FAIL"',
+        Path(".venv/bin/python"): 'shift 2; exec "$@"',
     }
-    for name, script in stubs.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
-        (tmp_path / name).chmod(0o755)
-    shutil.copy(ROOT / ".ci" / "run", ".ci")
-    variables = {"FAIL": failing, "PATH": f"{tmp_path / 'bin'}{os.pathsep}{os.environ['PATH']}"}
-    ran = subprocess.run(["bash", ".ci/run"], env=variables, capture_output=True, text=True, check=False)
-    results = dict(re.findall(r"(?m)^ *\d+ s  (?:.* )?make (\S+).*: (passed|FAILED)$", ran.stdout))
-    assert {
-        "check",
-        "test",
-        "test-acceptance",
-        "test-fallback",
-        "test-newest",
-        "bench-replay",
-        "bench-hub",
-    } <= results.keys()
-    assert [target for target, result in results.items() if result == "FAILED"] == failing.split()
-    assert ran.returncode == bool(failing)
+    for file, script in stubs.items():
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(f"#!/bin/sh\n{script}\n")
+        file.chmod(0o755)
+    variables = {"FAIL": failing, "PATH": f"{Path('bin').absolute()}{os.pathsep}{os.environ['PATH']}"}
+    ran = subprocess.run(["bash", *command], env=variables, capture_output=True, text=True, check=False)
+    return ran.returncode, dict(
+        re.findall(r"(?m)^ *\d+ s  (?:.* )?make (\S+).*: (passed|FAILED)$", ran.stdout)
+    )
+
+
+TARGETS = {
+    ".ci/run": "extensions test test-acceptance check sim",
+    ".ci/release": "extensions test-release test-fallback test-newest test-oldest mutants bench-replay bench-hub",
+}
+
+
+@pytest.mark.parametrize(
+    ("script", "failing"), [(script, each) for script in TARGETS for each in ("", *TARGETS[script].split())]
+)
+def test_a_gate_runs_and_reports_every_step(script: str, failing: str) -> None:
+    results = {each: "FAILED" if each == failing else "passed" for each in TARGETS[script].split()}
+    assert gate(script, failing=failing) == (bool(failing), results)
+
+
+def test_the_release_gate_runs_a_named_step() -> None:
+    assert gate(".ci/release", "oldest") == (0, {"extensions": "passed", "test-oldest": "passed"})
+
+
+@pytest.mark.parametrize("name", ["old", "", "newest oldest", "--help"])
+def test_the_release_gate_refuses_an_unknown_step(name: str) -> None:
+    assert gate(".ci/release", "oldest", name) == (2, {})
 
 
 def test_ctrl_c_stops_pip() -> None:

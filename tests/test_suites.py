@@ -1,4 +1,4 @@
-"""Each test runs in exactly one suite, and CI notices when it starts too many programs."""
+"""Each test runs in exactly one suite, and each suite reports its slowest files."""
 
 from __future__ import annotations
 
@@ -11,13 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from tests import budget, suites
+from tests import slowest, suites
 
 CONFTEST = """
+from slowest import *
 from suites import *
 
 def pytest_configure(config):
-    for name in ("acceptance", "needs", "nightly", "sampled"):
+    for name in ("acceptance", "needs", "release", "nightly", "sampled"):
         config.addinivalue_line("markers", name)
 """
 MARKED = """
@@ -30,18 +31,22 @@ def test_with_git(): pass
 @pytest.mark.nightly(covered_by="test_long")
 @pytest.mark.acceptance
 def test_longer(): pass
+@pytest.mark.release(covered_by="test_long")
+@pytest.mark.needs("git")
+def test_story(): pass
 """
 
 
 def pytest_in(
-    directory: Path, files: dict[str, str], suite: str, *options: str
+    directory: Path, files: dict[str, str], suite: str, *options: str, mode: str = "--collect-only"
 ) -> subprocess.CompletedProcess[str]:
     shutil.copy(suites.__file__, directory)
+    shutil.copy(slowest.__file__, directory)
     for name, text in {"conftest.py": CONFTEST, **files}.items():
         (directory / name).parent.mkdir(exist_ok=True)
         (directory / name).write_text(text)
     return subprocess.run(
-        [sys.executable, "-m", "pytest", "--collect-only", "--quiet", f"--suite={suite}", *options],
+        [sys.executable, "-m", "pytest", mode, "--quiet", f"--suite={suite}", *options],
         cwd=directory,
         env=os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
         capture_output=True,
@@ -55,6 +60,7 @@ def pytest_in(
     [
         ("main", {"unit plain", "crashes plain"}),
         ("acceptance", {"unit long", "unit with_git", "crashes long", "crashes with_git", "other plain"}),
+        ("release", {"unit story", "crashes story"}),
         ("nightly", {"unit longer", "crashes longer"}),
     ],
 )
@@ -111,7 +117,15 @@ def test_a_nightly_test_needs_a_case_in_ci(tmp_path: Path, cover: str) -> None:
     text = f"{MARKED}\n@pytest.mark.nightly(covered_by={cover!r})\ndef test_alone(): pass"
     ran = pytest_in(tmp_path, {"unit/test_unit.py": text, "cluster/test_other.py": MARKED}, "main")
     assert ran.returncode == pytest.ExitCode.USAGE_ERROR
-    assert "unit/test_unit.py::test_alone has no case in CI" in ran.stderr
+    assert "unit/test_unit.py::test_alone has no case before the nightly suite" in ran.stderr
+
+
+@pytest.mark.parametrize("cover", ["", "test_story", "cluster/test_other.py::test_story"])
+def test_a_test_of_the_release_gate_needs_a_case_in_the_landing_gate(tmp_path: Path, cover: str) -> None:
+    text = f"{MARKED}\n@pytest.mark.release(covered_by={cover!r})\ndef test_alone(): pass"
+    ran = pytest_in(tmp_path, {"unit/test_unit.py": text, "cluster/test_other.py": MARKED}, "main")
+    assert ran.returncode == pytest.ExitCode.USAGE_ERROR
+    assert "unit/test_unit.py::test_alone has no case before the release suite" in ran.stderr
 
 
 def test_a_mark_that_its_suite_would_miss_is_an_error(tmp_path: Path) -> None:
@@ -153,14 +167,11 @@ def test_ci_fails_with_a_step_although_it_cannot_write_its_table(tmp_path: Path)
     assert ran.returncode == 1
 
 
-def test_every_start_of_python_is_counted_once(tmp_path: Path) -> None:
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path], check=True)
-    (log := tmp_path / "starts.log").touch()
-    (packages,) = tmp_path.glob("lib/*/site-packages")
-    (packages / budget.HOOK.name).write_text(budget.HOOK_CODE.format(log=str(log)))
-    for _ in range(3):
-        subprocess.run([tmp_path / "bin" / "python", "-c", "1\n2"], env={}, check=True)
-    lines = log.read_text().splitlines()
-    assert budget.is_within(lines, {"executed": 3})
-    assert not budget.is_within(lines, {"executed": 2})
-    assert not budget.is_within([], {"executed": 2}), "a hook that counts nothing must not pass"
+def test_a_suite_prints_its_slowest_files(tmp_path: Path) -> None:
+    files = {
+        "conftest.py": f"{CONFTEST}\ndef pytest_runtest_logreport(report): report.duration = 10",
+        "unit/test_fast.py": "def test_a(): pass",
+        "unit/test_slow.py": "def test_a(): pass\ndef test_b(): pass\ndef test_c(): pass",
+    }
+    printed = " ".join(pytest_in(tmp_path, files, "main", mode="--exitfirst").stdout.split())
+    assert "seconds share cases file 90 75% 3 unit/test_slow.py 30 25% 1 unit/test_fast.py" in printed

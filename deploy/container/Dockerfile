@@ -1,7 +1,9 @@
 # docker build -f deploy/container/Dockerfile -t kvraft .
 FROM python:3.14-slim AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev libnghttp2-14
-RUN pip install --no-cache-dir 'auditwheel>=6.5' patchelf
+COPY tools/packaging/constraints.txt /
+ENV PIP_CONSTRAINT=/constraints.txt PIP_BUILD_CONSTRAINT=/constraints.txt
+RUN pip install --no-cache-dir auditwheel patchelf
 COPY . /src
 # The wheel of `make release`, which bundles libnghttp2, and its dependencies.
 RUN python /src/tools/packaging/manylinux.py /wheels \

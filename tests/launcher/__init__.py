@@ -37,8 +37,6 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 RELEASES = Path(sys.prefix, "releases")
 """The sources of released versions. They never change, so they can have templates too."""
-STARTS = Path(sys.prefix, "starts.log")
-"""Exists while `tests.budget` counts programs."""
 
 NODE = ("kvraft.commands.main", "kvraft.server.main", "kvraft.rescue.terminal", "uvloop")
 PROXY = ("kvraft.commands.main", "kvraft.gateway.app", "kvraft.proxy.web_server", "uvloop")
@@ -157,9 +155,6 @@ def _fork_or_execute(*parameters) -> int:
         "new_session": bool(new_session),
         "process_group": process_group,
     }
-    if STARTS.exists():
-        with STARTS.open("a") as log:
-            log.write(f"forked {' '.join(words[1:4])!a}\n")
     with _forking:
         return (_chosen[-1] if _chosen else _template_for(modules, variables)).fork(request, streams)
 

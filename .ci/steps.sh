@@ -1,0 +1,24 @@
+# shellcheck shell=bash
+# Shared by the two gates. All steps run even if one fails, and a table at the end has their results.
+# A skipped test is a failure here, so a missing program or release cannot hide a fault.
+export KVRAFT_TEST_STRICT=${KVRAFT_TEST_STRICT:-1}
+# Go's build cache starts empty, and its programs here take far longer to compile than to run. With -trimpath,
+# the copies of a package share one build.
+export GOFLAGS="${GOFLAGS:-} -trimpath '-gcflags=all=-N -l -dwarf=false' -ldflags=-s" GOGC=400
+
+scratch=$(mktemp -d) || exit
+touch "$scratch/results"
+trap 'printf "\n%8s  %s\n" time step; cat "$scratch/results"; printf "%6s s  total\n" $SECONDS; rm -rf "$scratch"' EXIT
+trap 'exit 130' INT
+status=0
+
+step() {
+    local started=$SECONDS result=passed
+    printf '\n--- %s\n' "$*"
+    "$@" || result=FAILED status=1
+    printf '%6s s  %s: %s\n' "$((SECONDS - started))" "$*" "$result" >> "$scratch/results"
+}
+
+without_optional_programs() {
+    .venv/bin/python -m tests.requirements "$@"
+}
