@@ -16,13 +16,13 @@ import gc
 import os
 import signal
 import sys
-import tarfile
 from collections.abc import Generator
 from contextlib import suppress
 
 import pytest
 from hypothesis import HealthCheck, settings
 
+import tests.tar_filter  # noqa: F401
 from kvraft import compiled
 from tests import launcher, requirements, runtimes, slowest, suites
 
@@ -46,13 +46,6 @@ settings.load_profile("fixed")
 signal.signal(signal.SIGINT, signal.default_int_handler)
 if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)
-
-if not hasattr(tarfile, "data_filter"):  # before Python 3.11.4, as in Debian 12
-
-    def _extract_unfiltered(*arguments, filter: str, extract=tarfile.TarFile.extractall) -> None:
-        extract(*arguments)  # the archives are the project's own
-
-    tarfile.TarFile.extractall = _extract_unfiltered
 
 gc.set_threshold(20_000)
 os.environ.setdefault("MAVEN_OPTS", " ".join(runtimes.SHORT_LIVED_JVM))

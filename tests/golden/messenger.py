@@ -18,6 +18,7 @@ from typing import Any
 
 import grpc
 
+import tests.tar_filter  # noqa: F401 - the recorders run without conftest.py
 from kvraft.tls.credentials import CallerCredentials
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import eventually
