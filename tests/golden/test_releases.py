@@ -23,9 +23,9 @@ from tests.golden.recorded import RELEASES, Recorded, assert_same
 from tests.golden.story import GOLDEN
 
 BACKUPS = sorted(GOLDEN.glob("clusters/*/*.backup"))
-LEVELS = {"0.1.0": 2, "0.2.0": 1, "0.3.0": 2, "0.4.0": 3, "0.5.0": 4}
+LEVELS = {"0.1.0": 2, "0.2.0": 1, "0.3.0": 2, "0.4.0": 3, "0.5.0": 4, "0.6.0": 5}
 """The feature level of each release's cluster when this version has opened it."""
-DEFAULT_QUOTAS = dict.fromkeys(["0.4.0", "0.5.0"], (25, 64 << 20, 64 << 20, 256 << 20))
+DEFAULT_QUOTAS = dict.fromkeys(["0.4.0", "0.5.0", "0.6.0"], (25, 64 << 20, 64 << 20, 256 << 20))
 """Those of a new cluster, for the releases that have quotas."""
 
 
