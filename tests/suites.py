@@ -132,8 +132,8 @@ def _check_covered(suite: str, suites: dict[pytest.Item, str]) -> None:
     earlier = SUITES[: SUITES.index(suite)]
     covered = {(item.path, item.originalname) for item in suites if suites[item] in earlier}
     collected = {item.path for item in suites}
-    for item in suites:
-        if suites[item] != suite or (item.path, item.originalname) in covered:
+    for item, its_suite in suites.items():
+        if its_suite != suite or (item.path, item.originalname) in covered:
             continue
         covers = (mark.kwargs["covered_by"] for mark in item.iter_markers(suite) if mark.kwargs)
         file, _, name = next(covers, "").rpartition("::")

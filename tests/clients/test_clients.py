@@ -42,6 +42,7 @@ def play(language: Language, script: Callable[..., Awaitable[None]], *arguments:
     asyncio.run(play())
 
 
+@pytest.mark.release(covered_by="test_a_library_repeats_what_was_not_answered")
 def test_a_library_outlives_its_leaders(language: Language, cluster: LocalCluster) -> None:
     play(language, scripts.outlives(FAULTS), cluster)
 

@@ -32,6 +32,7 @@ KILL_AT = (60, 120, 180)
         pytest.param("typescript", marks=pytest.mark.needs("node")),
     ],
 )
+@pytest.mark.release(covered_by="clients/test_one_channel.py::test_a_generated_client_fails_over")
 def test_each_message_comes_once_and_in_order(language: str) -> None:
     with LocalCluster() as cluster:
         command = shlex.split(EXAMPLES[language].format(endpoints=cluster.endpoints.replace(",", " ")))

@@ -121,6 +121,7 @@ def site(project: Path) -> Iterator[UploadProject]:
         pytest.param({"bytesPerS": 125_000, "cutAfterMs": 10_000}, id="real_time", marks=pytest.mark.nightly),
     ],
 )
+@pytest.mark.release(covered_by="test_the_guides_recipe_outlasts_a_token_and_the_limit_on_concurrent_uploads")
 def test_20_mb_arrive_over_a_link_that_is_cut(site: UploadProject, client: str, link: dict[str, int]) -> None:
     """At 1 Mbit/s, 10 s carry 1.25 MB."""
     outcome = site.upload(client, content(20_000_000), **link)

@@ -56,6 +56,9 @@ def flood(attacker: Device, victim: str) -> Counter[str]:
 
 
 @pytest.mark.parametrize("attackers_cell", [0, pytest.param(1, marks=pytest.mark.nightly)])
+@pytest.mark.release(
+    covered_by="unit/machine/users/test_queue_quotas.py::test_a_flood_leaves_space_for_others"
+)
 def test_friends_get_through_and_the_state_stays_within_the_quota(
     tmp_path: Path, attackers_cell: int
 ) -> None:

@@ -84,6 +84,7 @@ def test_no_wheel_is_released_without_its_extensions(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.needs("git")
+@pytest.mark.release(covered_by="test_extensions.py::test_a_wheel_works_with_and_without_a_compiler")
 def test_installation_from_a_git_url_compiles_and_shows_progress(tmp_path: Path) -> None:
     programs = new_venv(tmp_path / "venv")
     output = run(programs / "pip", "install", "--verbose", f"git+{ROOT.as_uri()}")

@@ -37,7 +37,7 @@ def check(flags: list[str]) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.parametrize(("cell_count", "nodes"), [(1, 3), (2, 1)])
+@pytest.mark.parametrize(("cell_count", "nodes"), [pytest.param(1, 3, marks=pytest.mark.release), (2, 1)])
 def test_a_slow_rotation_to_1000_keys_and_an_outage(tmp_path: Path, cell_count: int, nodes: int) -> None:
     async def story() -> None:
         cells = Cells(tmp_path, cells=cell_count, nodes=nodes, auth=True)

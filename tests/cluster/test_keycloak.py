@@ -129,6 +129,9 @@ def connect(gateway: Front, tokens: Any) -> Device:
     return Device(gateway.address, tokens["access_token"], device_id=str(uuid.UUID(int=1)))
 
 
+@pytest.mark.release(
+    covered_by="cluster/test_jwks.py::test_a_user_whose_id_is_not_the_subject_reaches_their_cell"
+)
 def test_two_realms_and_a_refresh_after_a_revocation(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     own, partner = Realm(port, "own"), Realm(port, "partner")

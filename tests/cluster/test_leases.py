@@ -15,6 +15,7 @@ from kvraft.client import Client, KeyRange, LeaseLost, LeaseNotFound
 from tests.cluster.support.harness import PATIENCE_S, Cluster, eventually
 
 
+@pytest.mark.release(covered_by="test_leases_that_nobody_keeps_alive_end_on_every_node")
 def test_a_lease_that_is_kept_alive_outlives_three_leaders(tmp_path: Path) -> None:
     ttl_s = 10.0
 

@@ -321,6 +321,7 @@ def test_paused_downloads_hold_little_of_the_gateways_memory() -> None:
         assert paused.read() == large
 
 
+@pytest.mark.release(covered_by="test_a_stalled_upload_is_aborted")
 def test_the_library_transfers_at_256_kbit_with_its_default_timeout() -> None:
     data = content(700_000)
 
@@ -335,6 +336,7 @@ def test_the_library_transfers_at_256_kbit_with_its_default_timeout() -> None:
         asyncio.run(story(int(cluster.endpoints.rpartition(":")[2])))
 
 
+@pytest.mark.release(covered_by="test_paused_downloads_hold_little_of_the_gateways_memory")
 def test_a_grpc_download_through_the_gateway_survives_a_reader_at_256_kbit() -> None:
     """The node must see the progress, because the gateway cannot resume a call that it only relays."""
     large = content(20 * MIB)

@@ -54,6 +54,7 @@ async def _replace(cluster: Cluster, old: int) -> None:
         assert old not in await _voters(rest)
 
 
+@pytest.mark.release(covered_by="test_a_standby_votes_only_when_it_is_promoted")
 def test_every_node_is_replaced_while_clients_write(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path) as cluster:

@@ -551,7 +551,7 @@ def test_leaders_with_the_old_and_the_new_key_leave_a_restorable_archive(tmp_pat
     asyncio.run(story())
 
 
-@pytest.mark.parametrize("level", [4, features.LATEST])
+@pytest.mark.parametrize("level", [pytest.param(4, marks=pytest.mark.release), features.LATEST])
 def test_a_cluster_that_is_founded_again_leaves_the_archive_alone(tmp_path: Path, level: int) -> None:
     """Below level 5 it has the same ID, and archives nothing."""
     folder = tmp_path / "backups"
@@ -752,6 +752,9 @@ def test_all_cells_are_restored_to_one_time(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
+@pytest.mark.release(
+    covered_by="unit/rescue/test_common_point.py::test_no_cell_keeps_what_depends_on_a_lost_entry"
+)
 def test_the_cells_agree_although_one_archive_ends_earlier_and_a_cell_is_restored_during_erasures(
     tmp_path: Path,
 ) -> None:

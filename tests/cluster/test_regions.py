@@ -22,6 +22,7 @@ from tests.cluster.support.wan import Wan
 SITES = {1: "a", 2: "b", 3: "c"}
 
 
+@pytest.mark.release(covered_by="test_a_region_that_is_cut_off_from_cell_0_serves_its_users")
 def test_a_chat_within_a_region_waits_for_no_other_region(tmp_path):
     """The round trip is far longer than any local work, and shorter than any wait that a node gives up."""
     round_trip_s = 0.5

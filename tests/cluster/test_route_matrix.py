@@ -233,5 +233,6 @@ def test_pairwise(run_event: RunEvent, event: str) -> None:
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("event", EVENTS)
+@pytest.mark.release(covered_by="test_pairwise")
 def test_complete(run_event: RunEvent, event: str) -> None:
     run_event(event, COMPLETE)

@@ -91,6 +91,10 @@ async def hold_everybody(endpoints: str, token: str, certs: str) -> None:
 
 
 @pytest.mark.acceptance
+@pytest.mark.release(
+    covered_by="cluster/test_device_faults.py::"
+    "test_the_sessions_of_a_killed_gateway_expire_and_idle_ones_do_not"
+)
 def test_thousands_of_sessions_end_with_their_gateway_and_none_earlier(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, auth=True) as cluster, cluster.client() as client:

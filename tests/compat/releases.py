@@ -9,7 +9,6 @@ import subprocess
 import sys
 import tempfile
 import zipfile
-from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -31,15 +30,20 @@ COMMITS = {
 """Every release, oldest first. Entries are only added."""
 EARLIER = [version for version in COMMITS if version != kvraft.__version__]
 NIGHTLY = ("0.1.0", "0.2.0")
-"""The releases from which CI does not upgrade."""
+"""The releases from which only `make nightly` upgrades."""
 
 
-def since(first: str, *, nightly: Collection[str] = ()) -> list[object]:
-    """Returns the earlier releases from `first` on as parameters. `nightly` adds to `NIGHTLY` those releases
-    for which a slow test would only repeat the case of another."""
+def unless_last(version: str) -> list[pytest.MarkDecorator]:
+    """Returns the marks of a slow case. The landing gate runs it for the last release, from which most users
+    upgrade, so a further release does not lengthen that gate."""
+    return [pytest.mark.release] if version in EARLIER[:-1] else []
+
+
+def since(first: str) -> list[object]:
+    """Returns the earlier releases from `first` on, as the parameters of a slow test."""
     return [
-        pytest.param(version, marks=[pytest.mark.nightly] if version in (*NIGHTLY, *nightly) else [])
-        for version in list(COMMITS)[list(COMMITS).index(first) : len(EARLIER)]
+        pytest.param(version, marks=pytest.mark.nightly if version in NIGHTLY else unless_last(version))
+        for version in EARLIER[EARLIER.index(first) :]
     ]
 
 

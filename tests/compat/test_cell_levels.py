@@ -26,7 +26,7 @@ async def reaches(cell: Cluster, level: int) -> None:
     await eventually(is_reached, f"{cell.directory.name} is at feature level {level}")
 
 
-@pytest.mark.parametrize("old", since("0.3.0", nightly=["0.5.0"]))
+@pytest.mark.parametrize("old", since("0.3.0"))
 def test_cells_are_raised_together(tmp_path: Path, releases: dict[str, Tree], old: str) -> None:
     level = releases[old].level
     cells = Cells(tmp_path, cells=3, auth=True)

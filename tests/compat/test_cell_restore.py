@@ -41,7 +41,7 @@ async def assert_old_nodes_cannot_rejoin(cells: Cells, old: Tree) -> None:
 
 
 @pytest.mark.parametrize("lost", [0, 1])
-@pytest.mark.parametrize("old", since("0.3.0", nightly=["0.5.0"]))
+@pytest.mark.parametrize("old", since("0.3.0"))
 def test_a_cell_rejoins_from_a_backup_of_an_earlier_release(
     tmp_path: Path, releases: dict[str, Tree], old: str, lost: int
 ) -> None:

@@ -45,6 +45,7 @@ def test_an_old_program_runs_on_every_library(tmp_path: Path, releases: dict[str
 
 
 @pytest.mark.parametrize("entry", [0, 3], ids=["through cell 0", "through cell 3"])
+@pytest.mark.release(covered_by="test_an_old_program_runs_on_every_library")
 def test_an_old_program_runs_on_four_cells(tmp_path: Path, releases: dict[str, Tree], entry: int) -> None:
     async def story() -> None:
         async with Cells(tmp_path, cells=4, auth=True) as cells:
@@ -134,7 +135,7 @@ def test_a_released_chat_sdk_works_across_cells(
 
 
 @pytest.mark.parametrize("script", ["cluster", "contacts_and_groups", "keys", "leases", "messages", "users"])
-@pytest.mark.parametrize("version", since("0.1.0", nightly=["0.5.0"]))
+@pytest.mark.parametrize("version", since("0.1.0"))
 def test_kvctl_keeps_exit_codes_and_json_fields(releases: dict[str, Tree], version: str, script: str) -> None:
     transcript = (ROOT / "tests" / "cli" / "scripts" / f"{script}.txt").read_text()
     commands = [

@@ -25,7 +25,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChatCells]:
 
 @pytest.mark.parametrize("busy_cell", [0, 1])
 @pytest.mark.parametrize("is_held", [False, True], ids=["flowing", "held"])
-@pytest.mark.parametrize("old", since("0.3.0", nightly=["0.5.0"]))
+@pytest.mark.parametrize("old", since("0.3.0"))
 def test_a_reply_follows_its_question(
     site: ChatCells, releases: dict[str, Tree], old: str, is_held: bool, busy_cell: int
 ) -> None:

@@ -190,7 +190,7 @@ def test_upgrade_rollback_and_finalize(tmp_path: Path, releases: dict[str, Tree]
 
 
 @pytest.mark.parametrize("is_sender_old", [True, False], ids=["to new", "to old"])
-@pytest.mark.parametrize("old", since("0.2.0", nightly=["0.5.0"]))
+@pytest.mark.parametrize("old", since("0.2.0"))
 def test_a_snapshot_is_installed_across_versions(
     tmp_path: Path, releases: dict[str, Tree], old: str, is_sender_old: bool
 ) -> None:

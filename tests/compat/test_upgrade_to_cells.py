@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import grpc
+import pytest
 
 import kvraft
 from kvraft.api.shards import shard_of
@@ -163,6 +164,9 @@ async def add_cell(cells: Cells) -> None:
     await kvctl(cells, *adding)
 
 
+@pytest.mark.release(
+    covered_by="compat/test_sharded_upgrade.py::test_a_sharded_cluster_is_upgraded_with_waiting_entries"
+)
 def test_a_released_cluster_is_upgraded_and_sharded(tmp_path: Path, releases: dict[str, Tree]) -> None:
     old, cells = releases[OLD], Cells(tmp_path, nodes=3, auth=True)
     home, admin_tls = cells[0], cells[0].auth.admin_tls

@@ -129,6 +129,7 @@ def test_a_message_typed_offline_survives_a_reload_and_arrives_once(tmp_path: Pa
     play(tmp_path, story)
 
 
+@pytest.mark.release(covered_by="test_a_message_typed_offline_survives_a_reload_and_arrives_once")
 def test_a_phone_shows_a_silent_network_loss(tmp_path: Path) -> None:
     async def story(scene: Scene) -> None:
         ann = scene.ann
@@ -150,6 +151,7 @@ def test_a_phone_shows_a_silent_network_loss(tmp_path: Path) -> None:
     play(tmp_path, story)
 
 
+@pytest.mark.release(covered_by="test_a_message_typed_offline_survives_a_reload_and_arrives_once")
 def test_tabs_share_a_device_and_outlive_the_connected_one(tmp_path: Path) -> None:
     async def story(scene: Scene) -> None:
         first, bob = scene.ann, scene.bob
@@ -385,6 +387,7 @@ async def a_failed_message_survives_a_reload_and_can_be_retried(scene: Scene) ->
         await expect(device.texts).to_have_text(["hello"])
 
 
+@pytest.mark.release(covered_by="test_a_message_typed_offline_survives_a_reload_and_arrives_once")
 def test_sends_can_be_canceled_and_retried(tmp_path: Path) -> None:
     play(
         tmp_path,
@@ -424,6 +427,7 @@ async def a_touch_screen_opens_a_conversation_without_its_keyboard(scene: Scene)
     await expect(page.get_by_role("button")).to_have_text(["Log in again"])
 
 
+@pytest.mark.release(covered_by="test_a_message_typed_offline_survives_a_reload_and_arrives_once")
 def test_a_suspension_a_touch_screen_and_a_removed_device(tmp_path: Path) -> None:
     play(
         tmp_path,
@@ -578,6 +582,7 @@ async def a_draft_lasts_until_it_is_sent_or_the_user_logs_out(phone: Device) -> 
     assert "private" not in await phone.page.evaluate("JSON.stringify(localStorage)")
 
 
+@pytest.mark.release(covered_by="test_a_message_typed_offline_survives_a_reload_and_arrives_once")
 def test_a_phone_has_space_for_text_and_keeps_drafts_and_documents(tmp_path: Path) -> None:
     async def story(scene: Scene) -> None:
         profile = await scene.site.browser.new_profile(has_touch=True, is_mobile=True, viewport=PHONE)

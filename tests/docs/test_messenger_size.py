@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 
+import pytest
+
 from tests.docs.messenger import NEEDS_CHROMIUM, Browser, Device, expect
 from tests.docs.scripted_gateway import ScriptedGateway
 
@@ -63,6 +65,7 @@ async def work(gateway: ScriptedGateway, ann: Device) -> dict[str, int]:
     }
 
 
+@pytest.mark.release(covered_by="test_a_first_login_shows_the_first_page_of_conversations")
 def test_a_message_costs_a_large_account_at_most_twice_as_much() -> None:
     async def story(browser: Browser) -> None:
         small = await work(*await account(browser, conversations=100, messages=100))
@@ -78,6 +81,7 @@ def test_a_message_costs_a_large_account_at_most_twice_as_much() -> None:
     browse(story)
 
 
+@pytest.mark.release(covered_by="test_a_first_login_shows_the_first_page_of_conversations")
 def test_scrolling_reaches_every_message_and_keeps_the_position() -> None:
     async def story(browser: Browser) -> None:
         gateway, ann = await account(browser, conversations=0, messages=400)

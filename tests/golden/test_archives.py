@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.compat.releases import unless_last
 from tests.golden import archives
 from tests.golden.archives import LOG_ARCHIVES, Target
 from tests.golden.chapters import b64, name_in
@@ -28,7 +29,7 @@ PERIODS = {
     ("sharded", "latest"): ("ab", "a", "b"),
 }
 """The casts of `record_archives` that a restore has, those that have lost access, and those with a group."""
-UNSETTLED = ("restored", "before the restore")
+UNSETTLED = ("0.5.0", "restored", "before the restore")
 """0.5.0 also deletes the principals and issuers that only the abandoned history had. That is no promise, so
 the auth configuration of the last cast is not compared."""
 
@@ -62,7 +63,12 @@ def without(auth: dict[str, Any], tag: str) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("archive", "name"),
     [
-        pytest.param(archive, name, id=f"{name_of(archive)}-{name}")
+        pytest.param(
+            archive,
+            name,
+            id=f"{name_of(archive)}-{name}",
+            marks=[] if name == "latest" else unless_last(archive.parent.name),
+        )
         for archive in LOG_ARCHIVES
         for kind, name in PERIODS
         if kind == kind_of(archive)
@@ -81,7 +87,7 @@ def test_an_archive_restores_what_it_did_in_the_release(archive: Path, name: str
             assert_story(found, present, withdrawn, with_group)
             assert found["users"] == expected["users"]
             auth = found["auth"], expected["auth"]
-            if (kind_of(archive), name) == UNSETTLED:
+            if (archive.parent.name, kind_of(archive), name) == UNSETTLED:
                 auth, present = [without(each, present[-1]) for each in auth], present[:-1]
             assert_auth(*auth, present, withdrawn)
             for cluster in m.cells:

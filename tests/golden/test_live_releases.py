@@ -44,6 +44,9 @@ def start(cluster: Cluster, tree: Tree, *node_ids: int, member: str = "--member"
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("how", ["killed at once", "one by one", "one disk lost"])
+@pytest.mark.release(
+    covered_by="golden/test_releases.py::test_a_majority_serves_everything_and_a_late_node_drops_its_tail"
+)
 def test_no_acknowledged_write_is_lost_under_load(how: str, tmp_path: Path) -> None:
     async def scenario() -> None:
         old = extract("0.1.0")

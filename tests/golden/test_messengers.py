@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.compat.releases import unless_last
 from tests.golden.chapters import b64
 from tests.golden.messenger import HOLD_S, OF_NODES, Messenger, facts_of, kind_of, name_of, unpack
 from tests.golden.recorded import assert_same
@@ -50,7 +51,14 @@ async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("source", ["directories", "backup"])
-@pytest.mark.parametrize("archive", OF_NODES, ids=name_of)
+@pytest.mark.parametrize(
+    "archive",
+    [
+        pytest.param(each, marks=[] if kind_of(each) == "sharded" else unless_last(each.parent.name))
+        for each in OF_NODES
+    ],
+    ids=name_of,
+)
 def test_users_see_what_they_saw_in_the_release(archive: Path, source: str, tmp_path: Path) -> None:
     facts, m = facts_of(archive), Messenger(tmp_path, kind_of(archive))
     time_s = facts["time"] + 2 * HOLD_S

@@ -22,6 +22,7 @@ TO_CELL_0 = {
         *("reaction", "reaction_erasure", "keys_changed", "directory_changed"),
     },
 }
+TO_CELL_0["0.6.0"] = TO_CELL_0["0.5.0"]
 BOTH_WAYS = {
     *("enqueue", "keep_for_sender", "marker", "change", "joined", "left", "erased"),
     *("media_share", "media_withdrawal", "media_unlink", "media_reader", "log_floor_request"),
@@ -53,6 +54,7 @@ def assert_a_follower_has_the_same_rows(archive: Path) -> None:
             assert found == released.rows, f"entry {position} of {name} in {name_of(archive)} differs"
 
 
+@pytest.mark.release(covered_by="test_each_entry_does_what_it_did_in_the_release")
 def test_the_modules_that_nodes_run_replay_alike_as_leader_and_as_follower() -> None:
     """A child process uses the compiled modules if they were built, unlike this one."""
     command = [sys.executable, "-m", "tests.golden.test_replay"]

@@ -77,6 +77,7 @@ def test_a_background_call_that_is_canceled_at_once_is_closed() -> None:
 
 
 @pytest.mark.acceptance
+@pytest.mark.release(covered_by="sim/test_simulation.py::test_a_seed_is_a_run_whatever_the_hash_seed_is")
 def test_a_seed_repeats_exactly() -> None:
     assert run(2).digest == run(2).digest
 

@@ -71,6 +71,7 @@ def test_a_known_bug_is_found(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.acceptance
+@pytest.mark.release(covered_by="sim/test_simulation.py::test_a_seed_is_a_run_whatever_the_hash_seed_is")
 def test_a_seed_repeats_exactly() -> None:
     assert run(2) == run(2)
 

@@ -14,10 +14,14 @@ pytestmark = [
 ]
 
 
+@pytest.mark.release(covered_by="clients/chat/test_conformance.py::test_the_sdk_passes")
 def test_devices_converge_after_each_fault(tmp_path: Path) -> None:
     asyncio.run(story.run(1, tmp_path, overlap=False))
 
 
+@pytest.mark.release(
+    covered_by="clients/chat/test_golden.py::test_devices_read_their_history_and_waiting_messages_and_send"
+)
 def test_encrypted_messages_are_read_or_their_senders_know(tmp_path: Path) -> None:
     build.example()
     asyncio.run(encrypted.run(1, tmp_path))

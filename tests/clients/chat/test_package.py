@@ -40,6 +40,7 @@ def test_lint_types_and_unit_tests_pass_and_the_bundle_is_current() -> None:
     run(build.sdk(), "npm", "run", "verify")
 
 
+@pytest.mark.release(covered_by="test_lint_types_and_unit_tests_pass_and_the_bundle_is_current")
 def test_metro_bundles_it_and_its_tests_pass_on_hermes() -> None:
     run(build.install(build.sdk() / "test" / "hermes"), "node", "run.js")
 
@@ -60,6 +61,7 @@ def pack(directory: Path) -> None:
     run(package, "npm", "pack", "--pack-destination", directory)
 
 
+@pytest.mark.release(covered_by="test_lint_types_and_unit_tests_pass_and_the_bundle_is_current")
 def test_the_tarball_works_in_an_empty_project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its types are checked, and the example of the guide runs on it."""
     pack(tmp_path)
