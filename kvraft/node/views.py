@@ -1,6 +1,6 @@
 """Read snapshots for long-running calls: streamed ranges, counts, exports and checks.
 
-A snapshot keeps the pages of deleted rows from being reused, and reading it takes time on the event loop.
+A snapshot keeps the old values of changed rows, and reading it takes time on the event loop.
 Their number is therefore limited for the node and for each connection.
 """
 

@@ -303,11 +303,32 @@ class StateView(StateReader, Protocol):
     @property
     def applied(self) -> Applied: ...
 
+    def consume(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yields all rows in key order. Those that it has passed cannot be read again, so their later changes
+        take no space."""
+        ...
+
     def view(self) -> StateView:
         """Returns another view of this snapshot, to be closed separately. Raises StorageError."""
         ...
 
     def close(self) -> None: ...
+
+
+class ReadSnapshots(Protocol):
+    """The open read snapshots of one generation of the state."""
+
+    def __len__(self) -> int: ...
+
+    @property
+    def extra_bytes(self) -> int:
+        """The disk space that closing them would free. Raises StorageError."""
+        ...
+
+    def abort(self, error: Exception) -> bool:
+        """Closes those that take space, and makes their reads raise `error`. Returns whether there were
+        any."""
+        ...
 
 
 class StateStore(StateTransaction, Protocol):
@@ -359,7 +380,17 @@ class StateStore(StateTransaction, Protocol):
         """As of the last flush."""
         ...
 
-    def view(self) -> StateView:
+    @property
+    def read_snapshots(self) -> ReadSnapshots:
+        """Those of the current generation."""
+        ...
+
+    @property
+    def needs_flush(self) -> bool:
+        """Whether something other than the size of the changes waits for a flush, such as a rewrite."""
+        ...
+
+    def view(self, *, may_abort: bool = True) -> StateView:
         """Returns the state of this moment. In the middle of an entry `applied` still names the one before,
         whose state it is not. Raises StorageError."""
         ...

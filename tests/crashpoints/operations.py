@@ -13,9 +13,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+import grpc
+
 from kvraft.client import KeyRange, KvraftError
 from kvraft.process import exit_codes
 from tests.cluster.support.harness import Cluster, eventually
+from tests.cluster.support.paused_backup import BALLAST, paused_backup
 from tests.cluster.support.unary import UnaryClient
 from tests.crashpoints.strace import Point
 
@@ -205,6 +208,35 @@ class Flush(Operation):
 
     def exit_codes(self, point: Point) -> frozenset[int | None]:
         return _STOPS
+
+
+class LongRead(Operation):
+    """A flush creates the undo file of a backup, which must still match its digest if that fails."""
+
+    name = "long read"
+    flags = Flush.flags
+
+    async def prepare(self, scene: Scene) -> None:
+        async with scene.cluster.client() as client:
+            for key, value in BALLAST.items():
+                await client.kv.put(key, value)
+        await eventually(scene.is_flushed, "the state is flushed")
+
+    def files(self, scene: Scene) -> Files:
+        (state,) = scene.state_directory.iterdir()
+        return {"undo": [state / f"undo-{number}.mdb" for number in range(1, 32)]}
+
+    async def perform(self, scene: Scene) -> None:
+        try:
+            async with paused_backup(scene.cluster.endpoints):
+                for _ in range(2):
+                    if await scene.put(_VALUE_BYTES):
+                        await scene.until(scene.is_flushed, "the state is flushed")
+        except grpc.aio.AioRpcError:
+            await scene.cluster.ended(scene.victim)
+
+    def exit_codes(self, point: Point) -> frozenset[int | None]:
+        return _GOES_ON
 
 
 class HistoryChange(Operation):
@@ -451,6 +483,7 @@ OPERATIONS: tuple[Operation, ...] = (
     Flush(),
     HistoryChange(),
     SegmentChange(),
+    LongRead(),
     Compaction(),
     Erasure(),
     SnapshotInstall(),

@@ -76,8 +76,33 @@ class MemoryEngine:
     def reader(self) -> MemoryReader:
         return MemoryReader(self._rows, self._blocks)
 
+    def new_undo(self) -> MemoryUndo:
+        return MemoryUndo()
+
     def close(self) -> None:
         """Nothing to let go."""
+
+
+class MemoryUndo:
+    """Implements `Undo`."""
+
+    def __init__(self) -> None:
+        self._rows: dict[bytes, bytes | None] = {}
+        self.size_bytes = 0
+
+    def add(self, rows: Iterable[Row], needed_from: bytes) -> None:
+        self._rows = {key: value for key, value in (dict(rows) | self._rows).items() if key >= needed_from}
+        self.size_bytes = sum(len(key) + len(value or b"") for key, value in self._rows.items())
+
+    def find(self, key: bytes) -> Row | None:
+        return (key, self._rows[key]) if key in self._rows else None
+
+    def scan(self, start: bytes, end: bytes | None, *, reverse: bool) -> Iterator[Row]:
+        rows = (row for row in self._rows.items() if start <= row[0] and (end is None or row[0] < end))
+        return iter(sorted(rows, reverse=reverse))
+
+    def close(self) -> None:
+        del self._rows
 
 
 class MemoryReader:
@@ -96,6 +121,8 @@ class MemoryReader:
     ) -> Iterator[tuple[bytes, bytes]]:
         for key in self._rows.irange(start, end, (True, False), reverse):
             yield key, self._rows[key]
+
+    stream = scan
 
     def history(self, key: bytes) -> Iterator[bytes]:
         for each in self._blocks.islice(max(0, self._blocks.bisect_right(key) - 1)):

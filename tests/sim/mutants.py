@@ -56,7 +56,8 @@ from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import Applied, LogWrite, StateStore
 from kvraft.storage.state import tables
 from kvraft.storage.state.history import HistoryFlush, Revision
-from kvraft.storage.state.store import LayeredState, LayeredView
+from kvraft.storage.state.store import LayeredState
+from kvraft.storage.state.views import LayeredView, _Snapshot
 from tests.fakes.memory_engine import MemoryEngine
 from tests.fakes.memory_log import MemoryLog
 from tests.sim.catching_seeds import search
@@ -244,7 +245,7 @@ def _reads_do_not_wait_for_apply(patch: Patch) -> None:
 def _applied_index_apart_from_data(patch: Patch) -> None:
     def flush(state: LayeredState) -> None:
         assert state._flush is not None
-        state._floor.engine.write(tables.merge(state._flush.tables), state._applied, state._flush.history)
+        state._shared.engine.write(tables.merge(state._flush.tables), state._applied, state._flush.history)
         state._flush.is_written = True
 
     patch.setattr(LayeredState, "flush", flush)
@@ -406,6 +407,14 @@ def _entries_applied_whole(patch: Patch) -> None:
     patch.setattr(Applying, "_apply", at_once)
 
 
+def _old_rows_not_saved(patch: Patch) -> None:
+    patch.setattr(_Snapshot, "_save_some", lambda *_: False)
+
+
+def _thawed_under_a_snapshot(patch: Patch) -> None:
+    patch.setattr(tables.Table, "snapshots", property(lambda _: 0, lambda *_: None))
+
+
 def _snapshots_without_clients(patch: Patch) -> None:
     real = LayeredView.scan
 
@@ -525,6 +534,8 @@ MUTANTS = (
         "append answered before fsync", lambda patch: _answered_before_fsync(patch, AppendEntriesAccepted)
     ),
     Mutant("leader counts itself before its fsync", _leader_counts_itself_before_fsync),
+    Mutant("read snapshot advances without its old rows", _old_rows_not_saved),
+    Mutant("table thawed under a read snapshot", _thawed_under_a_snapshot),
     Mutant("truncation on every append", _truncates_on_every_append),
     Mutant("commit of an old term's entry by counting", _commits_old_terms_by_counting),
     Mutant("commit index taken raw from a heartbeat", _raw_commit_in_heartbeats),

@@ -44,7 +44,7 @@ class Reception:
         self._view = view
         rows = list(view.scan(b"", None))
         self._rows_per_chunk = max(ROWS_PER_CHUNK, len(rows) // CHUNKS_MAX)
-        self._unsent = iter(rows)
+        self._unsent = view.consume()  # while the sender flushes
         self._rows: list[tuple[bytes, bytes]] = []
         self._generation: int | None = None
         self._is_over = False

@@ -304,7 +304,7 @@ METRICS: tuple[Metric[NodeSample], ...] = (
     Metric(
         GAUGE,
         "kvraft_views",
-        "Open read snapshots (exports, backups, counts). They delay the reuse of free pages.",
+        "Open read snapshots (exports, backups, counts). They keep the old values of changed rows.",
         lambda seen: seen.node.views.limit.taken,
     ),
     # --- the loop ---

@@ -5,15 +5,17 @@ background thread writes it to LMDB in one transaction with its applied index. T
 applying never waits for the disk; after a crash the node replays the log from that index. Reads consult the
 active table, the frozen tables and then LMDB; scans merge them.
 
-LMDB at its flushed index is the Raft snapshot; there is no second copy. A read snapshot consists of frozen
-tables and a read transaction, and can be read in chunks while writes continue.
+LMDB at its flushed index is the Raft snapshot; there is no second copy. A read snapshot can be read in
+chunks while writes continue.
 
 LMDB does not detect bit flips, so every value has a checksum. The sum of all row hashes is the state digest,
 which the nodes compare.
 
 Modules:
 
-    store                     reads, scans, flushes and read snapshots; start here
+    store                     reads, scans and flushes; start here
+    views, lmdb_undo          read snapshots, and the old rows that they need
+    readahead                 requests the next pages of a long scan
     tables                    memory tables
     engine                    the storage engine interface
     lmdb_engine, lmdb_errors  its LMDB implementation

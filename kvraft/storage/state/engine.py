@@ -9,6 +9,9 @@ from kvraft.storage.interfaces import Applied, Cleaned, HistoryExtent, StateRead
 
 Row = tuple[bytes, bytes | None]
 """A key and its value; None: the key is to be deleted."""
+WRITE_CHUNK_ROWS = 256
+WRITE_PAUSE_S = 50e-6
+"""The flushing thread pauses after each chunk of rows; `lmdb_engine` has the reason and measurements."""
 
 
 class Block(NamedTuple):
@@ -24,6 +27,10 @@ class Block(NamedTuple):
 class EngineReader(StateReader, Protocol):
     """One moment of an engine, until it is closed. One thread at a time."""
 
+    def stream(self, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, bytes]]:
+        """Like an ascending `scan`, with readahead if it turns out to be long."""
+        ...
+
     def history(self, key: bytes) -> Iterator[bytes]:
         """Returns the contents of the blocks of the history in the order of their keys, from the last one on
         whose key is not after `key`; if there is none, from the first. Good until the write after the next
@@ -33,6 +40,26 @@ class EngineReader(StateReader, Protocol):
     def close(self) -> None:
         """Idempotent. Never while another thread reads."""
         ...
+
+
+class Undo(Protocol):
+    """The old values of the rows that have changed under a read snapshot; None if a row did not exist. One
+    thread at a time. The methods raise StorageError."""
+
+    size_bytes: int
+    """The disk space that it takes."""
+
+    def add(self, rows: Iterable[Row], needed_from: bytes) -> None:
+        """Adds the rows whose keys are new, all or none. It may drop the keys before `needed_from`."""
+        ...
+
+    def find(self, key: bytes) -> Row | None: ...
+
+    def scan(self, start: bytes, end: bytes | None, *, reverse: bool) -> Iterator[Row]:
+        """Rows may be added during the iteration, which may miss them."""
+        ...
+
+    def close(self) -> None: ...
 
 
 class HistoryWrite(Protocol):
@@ -53,7 +80,7 @@ class HistoryWrite(Protocol):
 
 
 class Engine(Protocol):
-    """Durable rows. `write`, `append` and the `reader` that feeds a rewrite may run in a thread of their own,
+    """Durable rows. `write`, `append`, `reader`, `usage` and `new_undo` may run in a thread of their own,
     everything else in the owner's."""
 
     cleaned: Cleaned | None
@@ -100,6 +127,10 @@ class Engine(Protocol):
 
     def reader(self) -> EngineReader:
         """Returns a moment of the rows."""
+        ...
+
+    def new_undo(self) -> Undo:
+        """Creates an empty undo file, in the thread that writes. Raises StorageError."""
         ...
 
     def close(self) -> None:

@@ -8,7 +8,7 @@ cdef Py_ssize_t _CHECKSUM_BYTES
 
 @cython.final
 cdef class LmdbReader:
-    cdef object _block_files, _blocks, _cursor, _file, _transaction
+    cdef object _block_files, _blocks, _cursor, _file, _read_ahead, _transaction
 
 @cython.locals(key=bytes, value=bytes, old=bytes, change_bytes=Py_ssize_t)
 cdef _put_chunk(cursor, list chunk, Tally tally)

@@ -1,4 +1,4 @@
-"""The engine on disk: LMDB. Only this module and `lmdb_errors` import it.
+"""The engine on disk: LMDB. Only the `lmdb_*` modules import it.
 
 A state is one environment with three tables: `rows` and `history`, whose values end with an 8-byte
 checksum because LMDB does not notice a flipped bit, and `meta`, with records of the applied index, the
@@ -16,10 +16,10 @@ failed write of a meta page, which says where the newest pages are, LMDB refuses
 the node has to stop.
 
 Rows are read through a transaction that is renewed after each write, which makes a read about as
-cheap as a dictionary of Python's; long reads have a transaction of their own.
+cheap as a dictionary of Python's; read snapshots have their own (`views`).
 
-Readahead is off. Rows are read at random, so in a state larger than memory each page fault would evict useful
-pages for hundreds of KiB that nobody reads.
+The kernel's readahead is off. Rows are read at random, so in a state larger than memory each page fault would
+evict useful pages for hundreds of KiB that nobody reads. Long scans use `readahead` instead.
 
 While rows are written the thread that answers clients wants the interpreter too. LMDB's binding releases the
 interpreter lock around every single row (`putmulti` as well), but for less than a microsecond: too short
@@ -41,7 +41,7 @@ import contextlib
 import os
 import struct
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import asdict
 from itertools import islice
 from pathlib import Path
@@ -61,9 +61,11 @@ from kvraft.storage.errors import (
 from kvraft.storage.interfaces import Applied, Cleaned, HistoryExtent, StateSizes, StateUsage
 from kvraft.storage.state import map_size
 from kvraft.storage.state.block_files import BLOCKS_DIRECTORY, BlockFiles, Place
-from kvraft.storage.state.engine import HistoryWrite, Row
+from kvraft.storage.state.engine import WRITE_CHUNK_ROWS, WRITE_PAUSE_S, HistoryWrite, Row
 from kvraft.storage.state.lmdb_errors import CHECK_DISK, errors_of, translated
+from kvraft.storage.state.lmdb_undo import LmdbUndo
 from kvraft.storage.state.meta_records import decode_applied, decode_record, encode_applied, encode_record
+from kvraft.storage.state.readahead import read_ahead
 from kvraft.storage.state.sizes import Tally
 
 KEY_BYTES_MAX = 511
@@ -71,9 +73,8 @@ READERS_MAX = 16_384
 """Views that may be open at once."""
 _READERS_HEADER_BYTES, _READER_BYTES = 128, 64
 """Of the lock file. LMDB takes it as large as it is, if it is large enough."""
-WRITE_CHUNK_ROWS = 256
-WRITE_PAUSE_S = 50e-6
-"""See above."""
+LONG_SCAN_BYTES = 64 << 10
+"""A scan reads ahead once it has returned this much."""
 _META_PAGES = 2
 _CHECKSUM_BYTES = CHECKSUM_BYTES
 
@@ -87,6 +88,7 @@ _EXTENT_KEY = b"history"
 _SIZES_KEY = b"sizes"
 _DATA_FILE = "data.mdb"
 _LOCK_FILE = "lock.mdb"
+_UNDO_FILE = "undo-{}.mdb"
 _BLOCK_ENTRY = struct.Struct(">IQI8s")
 """File, offset and size of a block, and its checksum; its label follows."""
 _CHECK_OWNER = "check that this user owns it and that it is not already open in this process"
@@ -101,10 +103,12 @@ class LmdbEngine:
         self._file = file
         self._environment = environment
         self._is_dead = False
+        self._undo_files = 0
         self._is_read = False
         """Whether it ever had a reader. Until then only the writer uses the map, and may replace it."""
         with errors_of(file):
             environment.reader_check()
+            self._main = environment.open_db()
             self._rows = environment.open_db(_ROWS, create=is_new)
             self._blocks = environment.open_db(_HISTORY, create=is_new)
             self._meta = environment.open_db(_META, create=is_new)
@@ -115,6 +119,8 @@ class LmdbEngine:
         self._history = None if is_new else self._read_extent()
         self._tally = Tally() if self._applied is None else self._read_tally(self._applied)
         self._block_files, self._oldest_file = self._open_block_files(read_only=read_only)
+        self._descriptor = os.open(file, os.O_RDONLY | os.O_CLOEXEC)
+        """For readahead, which continues after a replaced state's file is unlinked."""
 
     @classmethod
     def create(cls, path: Path, *, sync_commits: bool = True) -> LmdbEngine:
@@ -139,6 +145,9 @@ class LmdbEngine:
         if not file.exists() or not file.stat().st_size:
             raise CorruptionError(f"{file} is empty or missing; {RESEED}")
         if not read_only:
+            # A kill may precede the unlinking of an undo file, and a power loss may revert it.
+            for leftover in path.glob(_UNDO_FILE.format("*")):
+                leftover.unlink()
             return cls._open(path, is_new=False)
         with errors_of(file, _CHECK_OWNER):
             environment = open_read_only(file)
@@ -236,10 +245,26 @@ class LmdbEngine:
         self._is_read = True
         with errors_of(self._file):
             return LmdbReader(
-                self._file, self._environment.begin(db=self._rows), self._blocks, self._block_files
+                self._file,
+                self._environment.begin(db=self._rows),
+                self._blocks,
+                self._block_files,
+                self._read_ahead,
             )
 
+    def _read_ahead(self, transaction: lmdb.Transaction, start: bytes, end: bytes | None) -> Iterator[int]:
+        with errors_of(self._file):
+            tree = bytes(transaction.get(_ROWS, db=self._main) or b"")
+            return read_ahead(self._descriptor, self._environment.stat()["psize"], tree, start, end)
+
+    def new_undo(self) -> LmdbUndo:
+        self._undo_files += 1  # the binding refuses to open a path twice
+        return LmdbUndo(self._file.with_name(_UNDO_FILE.format(self._undo_files)))
+
     def close(self) -> None:
+        if self._descriptor >= 0:
+            os.close(self._descriptor)
+            self._descriptor = -1
         self._environment.close()
         self._block_files.close()
 
@@ -358,11 +383,17 @@ class LmdbEngine:
 class LmdbReader:
     """Implements `EngineReader`: one read transaction."""
 
-    __slots__ = ("_block_files", "_blocks", "_cursor", "_file", "_transaction")
+    __slots__ = ("_block_files", "_blocks", "_cursor", "_file", "_read_ahead", "_transaction")
 
     def __init__(
-        self, file: Path, transaction: lmdb.Transaction, blocks: Any, block_files: BlockFiles
+        self,
+        file: Path,
+        transaction: lmdb.Transaction,
+        blocks: Any,
+        block_files: BlockFiles,
+        read_ahead: Callable[[lmdb.Transaction, bytes, bytes | None], Iterable[int]] = lambda *_: (),
     ) -> None:
+        self._read_ahead = read_ahead
         self._file = file
         self._transaction = transaction
         self._cursor: Any = transaction.cursor()
@@ -397,6 +428,19 @@ class LmdbReader:
                     yield key, _checked(self._file, key, stored)
         except lmdb.Error as error:
             raise translated(error, self._file) from error
+
+    def stream(self, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, bytes]]:
+        rows, size_bytes = self.scan(start, end), 0
+        for key, value in rows:
+            yield key, value
+            size_bytes += len(key) + len(value)
+            if size_bytes >= LONG_SCAN_BYTES:
+                requested = 0
+                for count in self._read_ahead(self._transaction, key, end):
+                    yield from islice(rows, requested)  # the previous batch, while the disk reads this one
+                    requested = count
+                break
+        yield from rows
 
     def history(self, key: bytes) -> Iterator[bytes]:
         with errors_of(self._file), self._transaction.cursor(self._blocks) as cursor:

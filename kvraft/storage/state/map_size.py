@@ -1,8 +1,8 @@
 """The size of LMDB's memory map, which limits the size of its file.
 
 The map is address space, not memory or disk. It starts large and grows once it is half full, because it can
-be replaced only while no transaction is open, and a snapshot may hold one for hours. If the address space is
-too small, the map stays as it is, and the node treats its size as a quota (`kvraft.node.space`).
+be replaced only while no transaction is open, and a read snapshot may be open for hours. If the address space
+is too small, the map stays as it is, and the node treats its size as a quota (`kvraft.node.space`).
 """
 
 from __future__ import annotations

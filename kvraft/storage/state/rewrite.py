@@ -97,7 +97,7 @@ class Rewrite:
         try:
             for _ in range(COPY_BYTES_PER_FLUSH // COMMIT_BYTES):
                 before = self._position
-                engine.append(self._rows_behind(reader.scan(before, None)))
+                engine.append(self._rows_behind(reader.stream(before, None)))
                 if self._position == before:
                     self._target.settle()
                     self.is_complete = True

@@ -10,7 +10,7 @@ cdef object _ABSENT
 
 cdef class LayeredState(RowAccess):
     cdef public object history, lacks_room
-    cdef readonly object _applied, _floor, _flush, _flushed, _frozen_bytes, _is_closed
+    cdef readonly object _applied, _shared, _flush, _flushed, _frozen_bytes, _is_closed
     cdef readonly object _reader, _rewrite
     cdef Table _active
     cdef readonly tuple _frozen

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
@@ -18,10 +17,15 @@ from kvraft.storage.state.engine import Engine, EngineReader
 from kvraft.storage.state.history import History, HistoryFlush
 from kvraft.storage.state.rewrite import Rewrite, RewriteTarget
 from kvraft.storage.state.tables import ROW_OVERHEAD_BYTES, ScanCost, Table
+from kvraft.storage.state.views import LayeredView, SharedEngine
 
 SMALL_TABLE_ROWS = 512
 """Tables frozen by views are joined up to this size, in about 0.1 ms: else each of many views between
 two flushes would leave a table that every read must look into."""
+THAWED_ROWS_MAX = 8_192
+"""The most rows that are moved at once into a table that no view needs any more, in a few milliseconds."""
+FROZEN_TABLES_MAX = 4
+"""Beyond this number, reads are slow enough to justify a flush."""
 CACHE_BYTES = 4 << 20
 CACHED_ROW_BYTES_MAX = 256
 """Limits of the cache of small rows read from the engine, such as the user row that every send needs."""
@@ -44,44 +48,12 @@ class _Flush:
         """One of them is set by the thread that flushes, last of all."""
 
 
-class _Floor:
-    """The engine below the tables, open until neither the store nor a view reads it."""
-
-    __slots__ = ("_is_left", "_open_views", "engine")
-
-    def __init__(self, engine: Engine) -> None:
-        self.engine = engine
-        self._open_views = 0
-        self._is_left = False
-
-    def view_opened(self) -> None:
-        self._open_views += 1
-
-    def view_closed(self) -> None:
-        self._open_views -= 1
-        self._close_if_unused()
-
-    def grow(self) -> None:
-        """Lets the engine grow, unless a view reads it."""
-        if not self._open_views:
-            self.engine.grow()
-
-    def leave(self) -> None:
-        """Notes that the store does not need the view any more."""
-        self._is_left = True
-        self._close_if_unused()
-
-    def _close_if_unused(self) -> None:
-        if self._is_left and self._open_views == 0:
-            self.engine.close()
-
-
 class LayeredState(RowAccess):
     """Implements `kvraft.storage.interfaces.StateStore` over an engine."""
 
     def __init__(self, engine: Engine, *, configuration: Configuration) -> None:
         """`configuration` is that of a new state; one that has applied something knows its own."""
-        self._floor = _Floor(engine)
+        self._shared = SharedEngine(engine)
         self._rewrite: Rewrite | None = None
         self._flushed = engine.applied or Applied(
             index=Index(0), term=Term(0), configuration=configuration, digest=0
@@ -161,6 +133,8 @@ class LayeredState(RowAccess):
             configuration=configuration or self._applied.configuration,
             digest=self._digest,
         )
+        if self._frozen:
+            self._thaw()
 
     @property
     def flushed(self) -> Applied:
@@ -180,18 +154,28 @@ class LayeredState(RowAccess):
 
     @property
     def usage(self) -> StateUsage:
-        return replace(self._floor.engine.usage, unflushed_bytes=self._tables_bytes)
+        return replace(self._shared.engine.usage, unflushed_bytes=self._tables_bytes)
 
     @property
     def sizes(self) -> StateSizes:
-        return self._floor.engine.sizes
+        return self._shared.engine.sizes
 
     # --- moments and flushes --------------------------------------------------------------------
 
-    def view(self) -> LayeredView:
+    def view(self, *, may_abort: bool = True) -> LayeredView:
         """Raises StorageError."""
         self._freeze_active()
-        return LayeredView(_Moment(self._frozen, self._floor, self._applied))
+        return self._shared.open_view(self._frozen, self._applied, may_abort=may_abort)
+
+    @property
+    def read_snapshots(self) -> SharedEngine:
+        return self._shared
+
+    @property
+    def needs_flush(self) -> bool:
+        return (
+            self._rewrite is not None or len(self._frozen) > FROZEN_TABLES_MAX or not self.sizes.is_complete
+        )
 
     def freeze(self, *, trims_history: bool = False) -> bool:
         """Also true where only the applied index has risen: a restart then begins from it; and while there
@@ -214,14 +198,15 @@ class LayeredState(RowAccess):
         flush = self._flush
         assert flush is not None, "nothing was frozen"
         try:
-            self._floor.engine.write(tables.merge(flush.tables), flush.applied, flush.history)
+            self._shared.engine.write(tables.merge(flush.tables), flush.applied, flush.history)
         except ExhaustedError:
             if self._rewrite is not None:
                 self._rewrite.give_up()
             flush.found_no_room = True
             raise
+        self._shared.advance(flush.tables)
         if self._rewrite is not None:
-            self._rewrite.go_on(self._floor.engine, tables.merge(flush.tables), flush.applied)
+            self._rewrite.go_on(self._shared.engine, tables.merge(flush.tables), flush.applied)
         flush.is_written = True
 
     def flush_now(self) -> None:
@@ -255,12 +240,12 @@ class LayeredState(RowAccess):
 
     @property
     def cleaned(self) -> Cleaned:
-        cleaned = self._floor.engine.cleaned
+        cleaned = self._shared.engine.cleaned
         assert cleaned is not None, "begin_cleaned comes first"
         return cleaned
 
     def begin_cleaned(self, cleaned: Cleaned) -> None:
-        engine = self._floor.engine
+        engine = self._shared.engine
         if engine.cleaned is None:
             engine.cleaned = cleaned
 
@@ -284,9 +269,9 @@ class LayeredState(RowAccess):
         assert self._flush is None, "exchanged under a flush"
         duration_ms = max(0, time_ms - rewrite.cleaned.time_ms)
         rewrite.engine.cleaned = replace(rewrite.cleaned, time_ms=time_ms, duration_ms=duration_ms)
-        left, self._floor, self._rewrite = self._floor, _Floor(rewrite.engine), None
+        left, self._shared, self._rewrite = self._shared, SharedEngine(rewrite.engine), None
         self._renew_reader()
-        left.leave()
+        left.release()
         self.history.begin_anew(revision)
 
     def abandon_rewrite(self) -> None:
@@ -301,7 +286,7 @@ class LayeredState(RowAccess):
         self.abandon_rewrite()
         self._cache.clear()
         self._reader.close()
-        self._floor.leave()
+        self._shared.release()
 
     def verify(self) -> int:
         """Reads everything that is flushed and compares checksums and digest: how many rows there are.
@@ -309,7 +294,7 @@ class LayeredState(RowAccess):
         Raises CorruptionError.
         """
         digest = rows = 0
-        for key, value in self._reader.scan(b"", None):
+        for key, value in self._reader.stream(b"", None):
             digest = after_change(digest, key, value, None)
             rows += 1
         if digest != self._flushed.digest:
@@ -321,8 +306,8 @@ class LayeredState(RowAccess):
 
     def _renew_reader(self) -> None:
         self._reader.close()
-        self._floor.grow()
-        self._reader = self._floor.engine.reader()
+        self._shared.grow()
+        self._reader = self._shared.engine.reader()
         self._cache, self._cache_bytes, self._misses = {}, 0, 0
 
     def _freeze_active(self) -> None:
@@ -337,78 +322,17 @@ class LayeredState(RowAccess):
         else:
             self._freeze((active, *self._frozen))
 
+    def _thaw(self) -> None:
+        """Makes the newest frozen tables active again once their views are closed. Otherwise each view would
+        slow down all reads until the next flush. It runs between entries, when no scan is in progress."""
+        in_flush = 0 if self._flush is None else len(self._flush.tables)
+        while len(self._frozen) > in_flush and len(self._active.rows) <= THAWED_ROWS_MAX:
+            newest = self._frozen[0]
+            if newest.snapshots:
+                return
+            newest.absorb(self._active)
+            self._active = newest
+            self._freeze(self._frozen[1:])
+
     def _freeze(self, frozen: tuple[Table, ...]) -> None:
         self._frozen, self._frozen_bytes = frozen, sum(table.size_bytes for table in frozen)
-
-
-class _Moment:
-    """The rows of one moment, until the last view of it is closed."""
-
-    __slots__ = ("applied", "floor", "frozen", "lock", "open_views", "reader")
-
-    def __init__(self, frozen: tuple[Table, ...], floor: _Floor, applied: Applied) -> None:
-        """Raises StorageError."""
-        self.frozen = frozen
-        self.reader = floor.engine.reader()
-        self.applied = applied
-        self.floor = floor
-        self.open_views = 0
-        self.lock = threading.Lock()
-        """A reader's moment must not be taken away under its hands, which would be freed memory."""
-        floor.view_opened()
-
-
-class LayeredView:
-    """Implements `kvraft.storage.interfaces.StateView`. May be read in another thread than the store's,
-    by one at a time; closed in the store's, even while the other reads."""
-
-    def __init__(self, moment: _Moment) -> None:
-        self._moment = moment
-        self._is_closed = False
-        moment.open_views += 1
-
-    @property
-    def applied(self) -> Applied:
-        return self._moment.applied
-
-    def get(self, key: bytes) -> bytes | None:
-        """Raises ValueError if the view is closed."""
-        moment = self._moment
-        with moment.lock:
-            self._check_open()
-            return tables.get(moment.frozen, moment.reader, key)
-
-    def scan(
-        self, start: bytes, end: bytes | None, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
-        """Raises ValueError if the view is closed before its last row was read: an end too early would
-        look like a smaller state."""
-        moment = self._moment
-        rows = tables.scan(moment.frozen, moment.reader, start, end, reverse=reverse)
-        while True:
-            with moment.lock:
-                self._check_open()
-                row = next(rows, None)
-            if row is None:
-                return
-            yield row
-
-    def view(self) -> LayeredView:
-        self._check_open()
-        return LayeredView(self._moment)
-
-    def close(self) -> None:
-        moment = self._moment
-        with moment.lock:
-            if self._is_closed:
-                return
-            self._is_closed = True
-            moment.open_views -= 1
-            if moment.open_views:
-                return
-            moment.reader.close()
-        moment.floor.view_closed()
-
-    def _check_open(self) -> None:
-        if self._is_closed:
-            raise ValueError("the view of the state is closed")

@@ -27,12 +27,13 @@ cdef class Table:
     cdef public dict rows
     cdef list _by_first_byte
     cdef set _replacing
-    cdef public Py_ssize_t size_bytes
+    cdef public Py_ssize_t size_bytes, snapshots
 
     cpdef put(self, bytes key, bytes value, bytes previous)
     @cython.locals(keys=_Keys)
     cdef _add(self, bytes key)
     @cython.locals(keys=_Keys)
     cpdef order(self)
+    cpdef absorb(self, Table upper)
     @cython.locals(keys=_Keys)
     cpdef scan(self, bytes start, bytes end, bint reverse)

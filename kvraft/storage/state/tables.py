@@ -92,7 +92,7 @@ class Table:
     row that is created and deleted in one table, as most queued messages are, leaves nothing to flush.
     """
 
-    __slots__ = ("_by_first_byte", "_replacing", "rows", "size_bytes")
+    __slots__ = ("_by_first_byte", "_replacing", "rows", "size_bytes", "snapshots")
 
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes | None] = {}
@@ -100,6 +100,8 @@ class Table:
         self._replacing: set[bytes] = set()
         """The keys that a layer below has too, and whose deletion therefore needs a tombstone."""
         self.size_bytes = 0
+        self.snapshots = 0
+        """The number of read snapshots that need it to stay unchanged."""
 
     def put(self, key: bytes, value: bytes | None, previous: bytes | None) -> None:
         """Sets a row, or deletes it if `value` is None. `previous` is its value in this or a lower layer."""
@@ -155,25 +157,19 @@ class Table:
                 if (value := self.rows.get(key, _ABSENT)) is not _ABSENT:
                     yield key, value
 
+    def absorb(self, upper: Table) -> None:
+        """Applies the changes of the next newer table."""
+        for key, value in upper.rows.items():
+            # Of a row in a lower layer, `put` needs to know only that it exists.
+            self.put(key, value, self.rows.get(key, b"" if key in upper._replacing else None))
+
     def overlaid(self, upper: Table) -> Table:
-        """Returns a new table, which is only read: these rows under those of `upper`."""
+        """Returns a new, ordered table with the changes of both."""
         merged = Table()
-        merged.rows = self.rows | upper.rows
-        for key, value in merged.rows.items():
-            merged._add(key)
-            merged.size_bytes += len(value or b"")
+        merged.absorb(self)
+        merged.absorb(upper)
         merged.order()
         return merged
-
-
-def get(tables: Iterable[Table], below: StateReader, key: bytes) -> bytes | None:
-    """Returns the newest value; `tables` newest first."""
-    for table in tables:
-        found = table.rows.get(key, _ABSENT)
-        if found is not _ABSENT:
-            value: bytes | None = found
-            return value
-    return below.get(key)
 
 
 def scan(

@@ -208,7 +208,7 @@ def test_what_is_larger_than_allowed_goes(state: LayeredState) -> None:
         flush(state)
     assert len(read(state, state.history.oldest_revision)) < 60
     assert read(state, state.history.oldest_revision)[-1][0] == 200
-    extent = state._floor.engine.history
+    extent = state._shared.engine.history
     assert extent is not None
     blocks = list(state._reader.history(history.first_key(1)))
     assert extent.size_bytes == sum(map(disk_bytes, blocks)) <= 100_000
@@ -365,7 +365,7 @@ def test_each_start_writes_a_new_file_and_old_ones_go_when_nothing_in_them_is_ke
     state.history.begin(30, HistoryLimits(revisions_max=5, bytes_max=1 << 30, age_ms_max=1 << 40))
     record(state, 31, 31)
     flush(state)
-    reader = state._floor.engine.reader()
+    reader = state._shared.engine.reader()
     assert state.history.oldest_revision > 20
     assert "00000001.blocks" in block_files(tmp_path), "whoever reads the moment before still may"
     record(state, 32, 32)

@@ -142,7 +142,7 @@ def test_the_file_format_does_not_follow_the_environment(tmp_path: Path) -> None
     assert check(tmp_path) == (0, 0)
 
 
-def test_the_file_grows_for_an_open_view_and_no_more_once_it_is_closed(tmp_path: Path) -> None:
+def test_an_open_view_does_not_make_the_file_grow(tmp_path: Path) -> None:
     state = open_first(tmp_path)
 
     def growth_bytes() -> int:
@@ -154,7 +154,7 @@ def test_the_file_grows_for_an_open_view_and_no_more_once_it_is_closed(tmp_path:
     growth_bytes()
     assert growth_bytes() == 0
     view = state.view()
-    assert growth_bytes() >= 4 * 100_000
+    assert growth_bytes() == 0
     view.close()
     assert growth_bytes() == 0
     state.close()

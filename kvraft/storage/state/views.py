@@ -1,0 +1,241 @@
+"""Read snapshots that can stay open for hours without a long transaction.
+
+LMDB reuses no page that was freed after its oldest open transaction began. Under a long one, every flushed
+page would extend the file, by about 150 kB for each chat message.
+
+A snapshot therefore *advances* after each flush: it saves the old values of the flushed rows in its undo
+file, and continues in a new transaction. Reads consult its frozen tables, the undo file and the transaction,
+in this order. The invariant is that a row which is in neither of the first two has not changed since the
+snapshot was opened.
+
+A snapshot that fails to advance, as on a full disk, is *pinned*: it keeps its transaction and stays correct.
+The node aborts snapshots before they take the space that writes need (`kvraft.node.jobs`).
+"""
+
+from __future__ import annotations
+
+import copy
+import threading
+import time
+from collections.abc import Iterator
+from itertools import islice
+
+from kvraft.storage.errors import StorageError
+from kvraft.storage.interfaces import Applied
+from kvraft.storage.state import tables
+from kvraft.storage.state.engine import WRITE_CHUNK_ROWS, WRITE_PAUSE_S, Engine, Row, Undo
+from kvraft.storage.state.tables import Table
+
+ADVANCING_MAX = 16
+"""Each snapshot that advances lengthens the flush. Beyond this number, the newest are pinned."""
+_SAVE_BYTES_MAX = 1 << 20
+
+
+class SharedEngine:
+    """An engine and its read snapshots. Implements `kvraft.storage.interfaces.ReadSnapshots`.
+
+    The engine stays open until the store has released it and the last snapshot is closed."""
+
+    def __init__(self, engine: Engine) -> None:
+        self.engine = engine
+        self._snapshots: list[_Snapshot] = []
+        """Oldest first. Only the owner's thread changes the list."""
+        self._is_released = False
+
+    def __len__(self) -> int:
+        return len(self._snapshots)
+
+    def open_view(self, frozen: tuple[Table, ...], applied: Applied, *, may_abort: bool) -> LayeredView:
+        """Raises StorageError."""
+        snapshot = _Snapshot(self, frozen, applied)
+        view = LayeredView(snapshot, may_abort=may_abort)  # first, or `advance` could take it for closed
+        self._snapshots.append(snapshot)
+        for table in frozen:
+            table.snapshots += 1
+        return view
+
+    def advance(self, flushed: tuple[Table, ...]) -> None:
+        """Runs in the flushing thread after each write. A snapshot that is opened meanwhile need not take
+        part, because `flushed` is among its own tables."""
+        advanced = 0
+        for snapshot in self._snapshots.copy():
+            if not snapshot.is_pinned and advanced < ADVANCING_MAX and snapshot.advance(flushed):
+                advanced += 1
+            else:
+                snapshot.is_pinned = True
+
+    @property
+    def extra_bytes(self) -> int:
+        if not self._snapshots:
+            return 0
+        undo_bytes = sum(snapshot.undo.size_bytes for snapshot in self._snapshots if snapshot.undo)
+        if self._is_released:
+            return undo_bytes + self.engine.usage.file_bytes
+        is_pinned = any(snapshot.is_pinned for snapshot in self._snapshots)
+        return undo_bytes + (self.engine.usage.reusable_bytes if is_pinned else 0)
+
+    def abort(self, error: Exception) -> bool:
+        costly = [each for each in self._snapshots if self._is_released or each.is_pinned or each.undo]
+        views = [view for snapshot in costly for view in snapshot.views if view.may_abort]
+        for view in views:
+            view.abort(error)
+        return bool(views)
+
+    def grow(self) -> None:
+        """Lets the engine grow, unless a snapshot has a transaction."""
+        if not self._snapshots:
+            self.engine.grow()
+
+    def release(self) -> None:
+        """Ends the store's use of the engine."""
+        self._is_released = True
+        self._close_if_unused()
+
+    def remove(self, snapshot: _Snapshot) -> None:
+        self._snapshots.remove(snapshot)
+        for table in snapshot.frozen:
+            table.snapshots -= 1
+        self._close_if_unused()
+
+    def _close_if_unused(self) -> None:
+        if self._is_released and not self._snapshots:
+            self.engine.close()
+
+
+class _Snapshot:
+    """The rows at one time, until their last view is closed."""
+
+    def __init__(self, shared: SharedEngine, frozen: tuple[Table, ...], applied: Applied) -> None:
+        self.shared, self.frozen, self.applied = shared, frozen, applied
+        self.reader = shared.engine.reader()
+        self.undo: Undo | None = None
+        self.is_pinned = False
+        self.views: list[LayeredView] = []
+        self.lock = threading.Lock()
+        """Guards `reader`, `undo` and `views`. Ending a transaction during a read would free its memory."""
+
+    def get(self, key: bytes) -> bytes | None:
+        for table in self.frozen:
+            if key in table.rows:
+                return table.rows[key]
+        saved = None if self.undo is None else self.undo.find(key)
+        return self.reader.get(key) if saved is None else saved[1]
+
+    def rows(self, start: bytes, end: bytes | None, *, reverse: bool) -> Iterator[Row]:
+        """Returns rows and tombstones. The iterator is valid until `reader` is replaced."""
+        layers = [rows for table in self.frozen if (rows := table.scan(start, end, reverse)) is not None]
+        if self.undo is not None:
+            layers.append(self.undo.scan(start, end, reverse=reverse))
+        layers.append(
+            self.reader.scan(start, end, reverse=True) if reverse else self.reader.stream(start, end)
+        )
+        return tables.merge_layers(layers, reverse=reverse)
+
+    def advance(self, flushed: tuple[Table, ...]) -> bool:
+        """Saves the old rows, and only then replaces the transaction. Returns False if that has failed, or if
+        the snapshot was closed."""
+        changes = tables.merge(table for table in flushed if table not in self.frozen)
+        try:
+            while True:
+                with self.lock:
+                    if not self.views:
+                        return False
+                    if not self._save_some(changes):
+                        previous, self.reader = self.reader, self.shared.engine.reader()
+                        previous.close()
+                        return True
+                time.sleep(WRITE_PAUSE_S)
+        except StorageError:
+            return False  # what was saved equals the rows of the old transaction, so it is harmless
+
+    def _save_some(self, changes: Iterator[Row]) -> bool:
+        """Returns whether changes may be left."""
+        needed_from = min(view.needed_from for view in self.views)
+        old_rows, count, size_bytes = list[Row](), 0, 0
+        for key, _ in islice(changes, WRITE_CHUNK_ROWS):
+            count += 1
+            if key >= needed_from:
+                old_rows.append((key, value := self.reader.get(key)))
+                if (size_bytes := size_bytes + len(value or b"")) >= _SAVE_BYTES_MAX:
+                    break
+        if old_rows:
+            self.undo = self.undo or self.shared.engine.new_undo()
+            self.undo.add(old_rows, needed_from)
+        return count == WRITE_CHUNK_ROWS or size_bytes >= _SAVE_BYTES_MAX
+
+
+class LayeredView:
+    """Implements `kvraft.storage.interfaces.StateView`. Any thread may read it. Only the store's thread
+    closes it, also during a read. Reads then raise ValueError, because an early end would look like a smaller
+    state."""
+
+    def __init__(self, snapshot: _Snapshot, *, may_abort: bool = True) -> None:
+        self._snapshot = snapshot
+        self.may_abort = may_abort
+        self.needed_from = b""
+        """`consume` has passed the keys before this one."""
+        self._error: Exception | None = None
+        with snapshot.lock:
+            snapshot.views.append(self)
+
+    @property
+    def applied(self) -> Applied:
+        return self._snapshot.applied
+
+    def get(self, key: bytes) -> bytes | None:
+        with self._snapshot.lock:
+            self._check_readable(key)
+            return self._snapshot.get(key)
+
+    def scan(
+        self, start: bytes, end: bytes | None, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        snapshot, reader, row = self._snapshot, None, None
+        rows: Iterator[Row] = iter(())
+        while True:
+            with snapshot.lock:
+                if reader is not snapshot.reader or self._error is not None:
+                    if row is not None:
+                        start, end = (start, row[0]) if reverse else (row[0] + b"\0", end)
+                    self._check_readable(start)
+                    if end is not None and start >= end:
+                        return
+                    reader, rows = snapshot.reader, snapshot.rows(start, end, reverse=reverse)
+                row = next(rows, None)
+            if row is None:
+                return
+            if row[1] is not None:
+                yield row[0], row[1]
+
+    def consume(self) -> Iterator[tuple[bytes, bytes]]:
+        for row in self.scan(b"", None):
+            self.needed_from = row[0]
+            yield row
+
+    def view(self) -> LayeredView:
+        self._check_readable(b"")
+        return LayeredView(self._snapshot)
+
+    def close(self) -> None:
+        self.abort(ValueError("the view of the state is closed"))
+
+    def abort(self, error: Exception) -> None:
+        """Closes the view. Later reads raise `error`."""
+        snapshot = self._snapshot
+        with snapshot.lock:
+            if self._error is not None:
+                return
+            self._error = error
+            snapshot.views.remove(self)
+            if snapshot.views:
+                return
+            snapshot.reader.close()
+            if snapshot.undo is not None:
+                snapshot.undo.close()
+        snapshot.shared.remove(snapshot)
+
+    def _check_readable(self, key: bytes) -> None:
+        if self._error is not None:
+            raise copy.copy(self._error)
+        if key < self.needed_from:
+            raise ValueError("these rows of the view are consumed")
