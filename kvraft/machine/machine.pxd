@@ -21,6 +21,7 @@ cdef class Machine:
     cdef object _caller, _clients, _level, _revision_row, _migrated, _state, _store, _tracker
     cdef list _counts
     cdef bint _has_request_id, _needs_result
+    cdef public bint reads_slowly
     cdef public long long allowance
     cdef readonly long long _work
 

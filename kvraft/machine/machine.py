@@ -124,6 +124,7 @@ class Machine:
         "load",
         "local_work",
         "node_id",
+        "reads_slowly",
         "revision",
         "shards",
         "touched",
@@ -151,6 +152,8 @@ class Machine:
         """The work that remains until `apply` pauses. The caller sets it; it may become negative."""
         self.local_work: Callable[[], int] = int
         """Returns this node's uncounted work since the last call. It only uses up `allowance`."""
+        self.reads_slowly = False
+        """Whether this node waits for its disk, so that a command may need to pause whatever it announces."""
         self.node_id: int | None = None
         """If set, the responses to the groups of other nodes are discarded, and may be incomplete."""
         self._needs_result = True
@@ -521,7 +524,7 @@ class Machine:
     ) -> Generator[None, None, ResultT]:
         """Runs the steps of a command, pausing whenever the allowance is used up. Its changes stay invisible,
         and no other command runs, until it completes."""
-        charged = 0
+        charged, is_first = 0, True
         while True:
             try:
                 work = next(steps)
@@ -535,12 +538,19 @@ class Machine:
                 charged = users.work
                 if self.allowance <= 0:
                     yield None
-            elif work > self.allowance and not users.changed:
+            elif not users.changed and (work > self.allowance or (is_first and self._is_disk_slow())):
                 # The announced work does not fit. Pausing before the first change lets the node take the read
                 # snapshot that serves reads until the command completes.
                 self.is_amid_command = True
                 yield from self._pause()
                 users.touched = self.touched  # `_pause` has replaced it
+            is_first = False
+
+    def _is_disk_slow(self) -> bool:
+        """The command's own first reads may show it. Their work is dropped, because a shorter allowance could
+        start a pause at a later step."""
+        self.local_work()
+        return self.reads_slowly
 
     def _finish_steps(self, space: KvSpace, result: Result, *, changed: bool) -> _Pauses:
         """Like `_finish`. A command that has paused does so once more, so that the node publishes its changes
@@ -579,7 +589,8 @@ class Machine:
         if command.term != term:
             return False
         if command.user_data:
-            yield due.work_ahead(users)
+            # The estimate itself reads a page for each queue.
+            yield ENDLESS if self.reads_slowly else due.work_ahead(users)
         ended = yield from lease_commands.expire(users, command.lease_ids)
         lease_commands.expire_gateways(users, command.gateway_lease_ids)
         forgotten, work = self._clients.forget_idle(command.client_ids, self.clock_ms)

@@ -4,8 +4,8 @@ Work decides results, so all nodes must count it alike: a command above `COMMAND
 refused, and a list stops at `LIST_WORK_MAX`. This bounds the time and memory that any log entry can take,
 however small it is.
 
-Work that differs between nodes, such as skipping tombstones that are not flushed yet, only decides when a
-node pauses (`Machine.local_work`).
+Work that differs between nodes, such as skipping unflushed tombstones or waiting for the disk, only decides
+when a node pauses (`Machine.local_work`).
 """
 
 from __future__ import annotations

@@ -2,16 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import asyncio
+from collections.abc import Sequence
 
 from kvraft.internal.v1.cell_peer_pb2 import HandOverResponse
 from kvraft.machine.plain import Recipient
 from kvraft.machine.users.accounts.fanout import recipients
+from kvraft.machine.users.core import keys
+from kvraft.node.read_turns import TURN_S
 from kvraft.node.serving import Serving
 from kvraft.v1 import message_pb2
 
+_UNPAUSED_USERS_MAX = 32
 
-def to_members(node: Serving, message: message_pb2.Message, member_ids: Iterable[str]) -> HandOverResponse:
+
+async def cache_users(node: Serving, user_ids: Sequence[str]) -> None:
+    """Reads the rows of many users with pauses, so that `recipients` does not block the node on the disk."""
+    if len(user_ids) > _UNPAUSED_USERS_MAX:
+        now_s = node.cells.now_s
+        until_s = now_s() + TURN_S
+        for user_id in user_ids:
+            node.state.get(keys.user_key(user_id))
+            if now_s() >= until_s:
+                await asyncio.sleep(0)
+                until_s = now_s() + TURN_S
+
+
+def to_members(node: Serving, message: message_pb2.Message, member_ids: Sequence[str]) -> HandOverResponse:
     """Hands a group message to those of the members whom this cell serves."""
     served = [member_id for member_id in member_ids if node.cells.serves(member_id)]
     return to_recipients(node, message, recipients(node.state, message, served))

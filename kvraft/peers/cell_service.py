@@ -132,6 +132,7 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
             if message.HasField("event"):
                 await self._node.cells.reaction_events.hand_over(message, request.member_ids)
                 return cell_peer_pb2.HandOverResponse()
+            await ephemeral.cache_users(self._node, request.member_ids)
             return ephemeral.to_members(self._node, message, request.member_ids)
 
         return await self._serve(request.envelope, hand_over, cell_peer_pb2.HandOverResponse)
@@ -168,7 +169,7 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
                 raise refusal
             async with aclosing(self._backup_parts(request.partial_id)) as parts:
                 async for part in parts:
-                    async with asyncio.timeout(BACKUP_PART_S):  # the read snapshot pins pages meanwhile
+                    async with asyncio.timeout(BACKUP_PART_S):  # the read snapshot grows meanwhile
                         await context.write(cell_peer_pb2.BackUpResponse(part=part))
             return cell_peer_pb2.BackUpResponse()
 

@@ -67,14 +67,18 @@ def work_ahead(space: UserSpace) -> int:
 def process(space: UserSpace) -> Iterator[int]:
     """Processes what is due, up to a bounded amount of work, in steps of one queue."""
     budget = MESSAGES_AT_ONCE_MAX
-    for user_id, device_id in list(islice(due_index.until(space.state, space.clock_ms), budget)):
+    devices = []
+    for device in islice(due_index.until(space.state, space.clock_ms), budget):
+        devices.append(device)
+        yield 0
+    for user_id, device_id in devices:
         if budget <= 0:
             break
         budget -= 1 + _process(space, OpenQueue(space, user_id, device_id), budget)
         yield _SCAN_WORK
     deduplication.forget(space, SENT_AT_ONCE_MAX)
     revocations.sweep(space)
-    log_sweep.step(space)
+    yield from log_sweep.step(space)
     yield from timers.fire(space)
 
 

@@ -31,8 +31,8 @@ from kvraft.machine.work import QUEUE_WORK
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.message_pb2 import CONTENT_TYPE_EVENT, CONTENT_TYPE_RECEIPT, Message
 
-BATCH_SIZE = 32
-"""Users or queues that are handled between two chances to pause."""
+BATCH_SIZE = 12
+"""Users or queues that are handled between two chances to pause. Each may take 3 uncached reads."""
 _INLINE_BYTES_MAX = 256
 
 
@@ -242,13 +242,21 @@ def _receive_in_steps(space: UserSpace, user_ids: Sequence[str], effect: Effect)
     """Queues a message for several users, and extends their views if the group's history has it."""
     message, order = effect.message, effect.body
     if effect.prepared is None:
-        readers, devices = _resolve_targets(space, user_ids, effect)
+        readers, devices = _resolve_targets(space, user_ids[:BATCH_SIZE], effect)
+        for first in range(BATCH_SIZE, len(user_ids), BATCH_SIZE):
+            yield 0
+            more_readers, more_devices = _resolve_targets(space, user_ids[first : first + BATCH_SIZE], effect)
+            readers += more_readers
+            devices += more_devices
         accepting, full = yield from open_for(space, devices, message)
     else:
         readers, accepting, full = effect.prepared
     yield from enqueue(space, effect, accepting, full)
     if message.group_id:
-        _add_to_journals(space, readers, effect)
+        for first in range(0, len(readers), BATCH_SIZE):
+            if first:
+                yield 0
+            _add_to_journals(space, readers[first : first + BATCH_SIZE], effect)
     if order.log_number:
         log = Thread(order.log_number, effect.revision, trimmed_revision=order.log_floor_revision)
         log.active_revision, log.messages_from = effect.arrival_revision, order.log_messages_from

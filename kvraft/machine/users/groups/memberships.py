@@ -274,6 +274,7 @@ def announce(
         event.event.group_update.CopyFrom(change)
     effect = Effect(space, "enqueue", Order(), outgoing(event))
     members = group_rows.member_ids(space.state, group.group_id)  # without any, its history is deleted
+    yield 0
     if members and isinstance(change, Change):  # released clients expect no other event in history
         history.add_to_group(space, effect)
     yield from effects.Route(space, group.group_id, [*members, *departed]).send(effect)

@@ -8,6 +8,7 @@ moved.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import islice
 
@@ -62,7 +63,7 @@ def note_write(space: UserSpace) -> None:
         sweeps.resume_after(space.state, _SWEEP, b"")
 
 
-def step(space: UserSpace) -> None:
+def step(space: UserSpace) -> Iterator[int]:
     """Examines the next timers."""
     if (position := _position(space.state, space.level)) is None:
         return
@@ -83,6 +84,7 @@ def step(space: UserSpace) -> None:
                 packing.adopt(space, place, log)
                 if (row := log.encode()) != previous:
                     space.put(row_key, row, previous)
+            yield 0
     sweeps.resume_after(
         space.state, _SWEEP, subject + (found[-1][0] if len(found) == TIMERS_AT_ONCE else timers.ALL[1])
     )

@@ -25,6 +25,8 @@ from kvraft.v1 import message_pb2, session_pb2
 
 RECEIPT_MESSAGES_MAX = 1_000
 """Message IDs in one receipt, which then fits the payload limit."""
+_UNPAUSED_MAX = 16
+"""Each message may cause a receipt to another user, whose rows may be uncached."""
 STEP_MESSAGES_MAX = 500
 """A command that acknowledges more goes in steps of this size."""
 _HONORING_BLOCKS = Order(honors_blocks=True)
@@ -59,8 +61,10 @@ def apply(
     if highest_seq >= row.next_seq:
         return Failed(Reason.SEQ_NOT_GIVEN, name=str(highest_seq))
     acknowledging = _Acknowledging(space, queue)
-    if row.live > STEP_MESSAGES_MAX and max(through_seq - row.ack_floor, len(seqs)) > STEP_MESSAGES_MAX:
-        return _in_steps(acknowledging, queues.work_of(row), through_seq, seqs, nacks)
+    count_max = min(row.live, max(through_seq - row.ack_floor, len(seqs)))
+    if count_max > _UNPAUSED_MAX:
+        work_ahead = queues.work_of(row) if count_max > STEP_MESSAGES_MAX else 0
+        return _in_steps(acknowledging, work_ahead, through_seq, seqs, nacks)
     acknowledging.through(through_seq)
     response = acknowledging.finish(seqs, nacks)
     for sender_id in acknowledging.receipts:

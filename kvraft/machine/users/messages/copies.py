@@ -7,7 +7,7 @@ the sender or has cleared the message gets deletions, but no edits.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 
 from kvraft.api.limits import DEVICES_MAX
 from kvraft.internal.v1 import cell_pb2
@@ -32,7 +32,17 @@ from kvraft.v1.message_pb2 import Message
 def work_ahead(space: UserSpace, user_ids: Sequence[str]) -> int:
     """Returns the work to announce before a change for these users (`registry.Steps`)."""
     for_queues = work.ahead_for_queues(2 * DEVICES_MAX * len(user_ids))  # the copies and the event
-    return for_queues + queued_copies.search_work(space.state, user_ids)
+    return for_queues or queued_copies.search_work(space.state, user_ids)
+
+
+def _select(user_ids: Sequence[str], is_wanted: Callable[[str], bool]) -> Generator[int, None, list[str]]:
+    """Filters users in steps, because the rows of each may be uncached."""
+    selected = []
+    for user_id in user_ids:
+        if is_wanted(user_id):
+            selected.append(user_id)
+        yield 0
+    return selected
 
 
 @effects.handler("change", for_users=True)
@@ -50,7 +60,7 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
         user_ids = [*user_ids, *former]
     elif not is_edit and event.sender_id in user_ids:
         recording.deleted_for_sender(space, event)
-    blockers = {each for each in user_ids if blocks.rejects(space.state, each, event)}
+    blockers = set((yield from _select(user_ids, lambda each: blocks.rejects(space.state, each, event))))
     skipped = blockers if is_edit or space.level < features.MESSAGE_LIFETIME else set()
     for user_id in () if event.silent else user_ids:
         _change_history(space, user_id, event, effect.revision, is_skipped=user_id in skipped)
@@ -58,18 +68,17 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
     search = Search(space, event, effect.body.accept_ms)
     found: dict[Device, Versions] = {}
     # The sending device has a copy only of a message to its own user.
-    for device in [
-        each for user_id in user_ids if user_id not in skipped for each in devices_of(space.state, user_id)
-    ]:
-        found[device] = yield from search.find(*device)
-        yield 0
+    for user_id in user_ids:
+        for device in () if user_id in skipped else devices_of(space.state, user_id):
+            found[device] = yield from search.find(*device)
+            yield 0
     yield from _change_versions(space, event, list(found.values()), payloads)
     # The users who must not be assumed to have seen the message. They get the event only if a copy is queued.
     unaware = {each for each in blockers if not _has_blocked_since(space, each, event, effect.body)}
     if effect.body.is_repeated:
         unaware.update(user_ids)
     if is_edit:
-        unaware.update(each for each in user_ids if _has_cleared(space, each, event, effect))
+        unaware.update((yield from _select(user_ids, lambda each: _has_cleared(space, each, event, effect))))
     notified = [
         device
         for device, held in found.items()

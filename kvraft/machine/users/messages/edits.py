@@ -366,6 +366,10 @@ def _change(
         # Also for an edit: that of a blocked sender must get a revision like any other.
         record.rewrite(space, is_deleted=event.event.HasField("deleted"))
     if event.group_id:
+        # `versions.keep` reads the same blocks without a pause, so they must be cached by then.
+        for user_id in route.local if event.event.HasField("edited") else ():
+            space.state.get(keys.blocked_key(user_id, event.sender_id))
+            yield 0
         revisions.change_entry(space, history_rows.group_log(event.group_id), event)
     effect = Effect(space, "change", order, outgoing(event))
     effect.knows_owners = not event.group_id

@@ -368,9 +368,13 @@ def _send_to_group(
     if (refused := permissions.refusal(space.state, message, space.clock_ms)) is not None:
         return refused
     route = Route(space, message.group_id, group_rows.member_ids(space.state, message.group_id))
-    to = recipients(space.state, message, route.local)
+    to = recipients(space.state, message, ())
     if isinstance(to, Failed):
         return to
+    ahead = work.ahead_for_queues(len(route.local))
+    for first in range(0, len(route.local), fanout.BATCH_SIZE):
+        yield 0 if first else ahead
+        to += fanout.recipients(space.state, message, route.local[first : first + fanout.BATCH_SIZE])
     devices = [(each.user_id, device_id) for each in to for device_id in each.device_ids]
     yield work.ahead_for_queues(len(devices))
     space.looked_at += 2 * len(to) + len(devices)

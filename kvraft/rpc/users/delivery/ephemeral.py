@@ -58,12 +58,13 @@ async def _hand_over(
         )
     message, cells = request.message, node.cells
     by_cell: dict[int, list[str]] = {}
-    here: list[str] | None = None
+    here = group_rows.member_ids(node.state, message.group_id) if message.group_id else []
     if message.group_id and cells.is_sharded:
-        for member_id in group_rows.member_ids(node.state, message.group_id):
+        for member_id in here:
             cell_id = cells.cell_id if cells.serves(member_id) else cells.owner_of(member_id)
             by_cell.setdefault(cell_id, []).append(member_id)
         here = list(filter(cells.serves, by_cell.pop(cells.cell_id, ())))
+    await ephemeral.cache_users(node, here)
     to = permissions.refusal(node.state, message, node.clock_ms) or recipients(node.state, message, here)
     if isinstance(to, Failed):
         raise request_error(to)
