@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import IO
 
@@ -59,6 +59,8 @@ class Backup:
     """Equal in the backups of a cluster before and after a restore in place; 0 if it is unknown."""
     peer_addresses: tuple[str, ...] = ()
     """Of the members."""
+    state_bytes: int = field(default=0, compare=False)
+    """The approximate size of the restored state."""
 
     @classmethod
     def of(cls, manifest: backup_pb2.BackupManifest, summary: backup_pb2.BackupSummary) -> Backup:
@@ -83,6 +85,7 @@ class Backup:
             history_id=manifest.history_id,
             deployment_id=manifest.deployment_id,
             peer_addresses=tuple(manifest.peer_addresses),
+            state_bytes=manifest.state_bytes,
         )
 
 

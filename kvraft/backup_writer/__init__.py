@@ -10,4 +10,5 @@ Modules:
     own_history        tells this cluster's files from those of others
     recent             the latest committed entries, in memory
     archive_upkeep     deletes its expired files, and rehearses a restore
+    restore_tests      runs the weekly tests in a child process
 """

@@ -11,9 +11,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-import shutil
-import subprocess
-import sys
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from dataclasses import replace
@@ -21,17 +18,23 @@ from functools import partial
 
 import structlog
 
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.backup.archive import catalog, histories, lineage
 from kvraft.backup.archive.histories import History, Record
 from kvraft.backup.archive.names import UNFINISHED, File, Kind
 from kvraft.backup.archive.store import Store
+from kvraft.backup.errors import BackupError
 from kvraft.backup.origin import Origin
+from kvraft.backup_writer import restore_tests
 from kvraft.backup_writer.own_history import OwnHistory
 from kvraft.config.settings import ServerConfig
+from kvraft.machine import erased_answers
 from kvraft.machine.cells import directory
 from kvraft.machine.users.core import calendar_time
 from kvraft.media.threads import DaemonThreads
 from kvraft.node.node import Node
+from kvraft.storage.data_directory import ARCHIVE_SCRATCH
 from kvraft.storage.errors import StorageError
 from kvraft.v1.cell_pb2 import CELL_STATE_REMOVED
 
@@ -45,6 +48,9 @@ _UNDELETED_MAX = 100
 _RETRY_SURVEYS = 6
 _LEADER_SURVEYS = 2
 """How long the leader leaves a rehearsal to the followers."""
+_BASE_BYTES_PER_MS = 5_000
+"""A cautious estimate of how fast a compressed base is written."""
+_TEST = "the restore test of the log archive"
 
 
 class ArchiveUpkeep:
@@ -63,7 +69,7 @@ class ArchiveUpkeep:
         self._node, self._own, self._config = node, own, config
         self._store, self._threads, self._add_base = store, threads, add_base
         self._keep_ms = config.backup_archive_keep_ms
-        self._scratch = config.data_dir / "archive-rehearsal"
+        self._scratch = config.data_dir / ARCHIVE_SCRATCH
         self._base_times_ms = [0]
         """Until the store has been listed, it may hold any base."""
         self._retry_s = 0.0
@@ -115,7 +121,6 @@ class ArchiveUpkeep:
 
     async def run(self) -> None:
         """Runs until it is cancelled."""
-        await asyncio.to_thread(shutil.rmtree, self._scratch, ignore_errors=True)
         is_first = True
         while True:
             try:
@@ -142,11 +147,24 @@ class ArchiveUpkeep:
                 await self._threads.run(partial(self._prune_removed, cell.cell_id, origin, calendar_ms))
         if not (may_change and self._base_times_ms and self.is_sound):
             return
-        if any(each.time_ms >= oldest_ms for each in catalog.of_kind(history, Kind.BASE)):
-            if self._is_rehearsal_due(history):
-                await self._rehearse(history)
-        elif not node.leads:
+        if not any(each.time_ms >= oldest_ms for each in catalog.of_kind(history, Kind.BASE)):
+            if not node.leads:
+                await self._add_base()
+        elif self._writes_next_base(history):
             await self._add_base()
+        elif self._is_rehearsal_due(history):
+            await self._rehearse(history)
+
+    def _writes_next_base(self, history: Sequence[File]) -> bool:
+        """Returns whether this follower should spare the leader its next base. It begins so early that the
+        leader's survey finds the result in time. If it does not, the leader writes its own."""
+        node, now_ms, survey_ms = self._node, self._node.time_ms(), 1_000 * self.survey_s
+        if node.node_id != min(set(node.members.voters) - {node.leader_id}, default=None):
+            return False
+        shares_store = any(each.time_ms > now_ms - survey_ms for each in catalog.of_kind(history, Kind.LOG))
+        base = catalog.of_kind(history, Kind.BASE)[-1]
+        ahead_ms = min(self._keep_ms / 4, 2 * survey_ms + base.size_bytes / _BASE_BYTES_PER_MS)
+        return shares_store and 0 < base.time_ms + self._keep_ms / 2 - now_ms <= ahead_ms
 
     def _prune(self, origin: Origin, oldest_ms: int, calendar_ms: int) -> list[File]:
         """Returns the files of this history that are left."""
@@ -207,8 +225,8 @@ class ArchiveUpkeep:
         return gone
 
     def _is_rehearsal_due(self, history: Sequence[File]) -> bool:
-        node, room = self._node, self._node.replica.upkeep.room
-        if room is None or not room.fits_copy:
+        node = self._node
+        if node.jobs.room is None:
             return False
         if self._failure:
             return time.monotonic() >= self._retry_s
@@ -218,34 +236,46 @@ class ArchiveUpkeep:
         return node.time_ms() >= due_ms + (_LEADER_SURVEYS * 1_000 * self.survey_s if has_followers else 0)
 
     async def _rehearse(self, history: Sequence[File]) -> None:
-        mark = replace(history[0], kind=Kind.REHEARSAL, time_ms=self._node.time_ms(), first=0, last=0)
+        jobs = self._node.jobs
+        # A base from a bucket is downloaded first.
+        size_bytes = jobs.state_copy_bytes + catalog.of_kind(history, Kind.BASE)[-1].size_bytes
+        try:
+            if not jobs.may_copy(size_bytes):
+                return
+            await self._replay(history, size_bytes)
+        except RequestError as error:
+            if error.reason is not Reason.NO_SPACE:
+                raise
+            jobs.report(_TEST, error)
+        except BackupError as error:
+            self._failure = str(error)
+            self._retry_s = time.monotonic() + _RETRY_SURVEYS * self.survey_s
+            logger.error("the rehearsal of the log archive failed; writing a new base", error=self._failure)
+            await self._add_base()
+        else:
+            self._failure = ""
+            jobs.resolve(_TEST)
+            logger.info("the log archive was replayed and checked", archive=str(self._store))
+
+    async def _replay(self, history: Sequence[File], size_bytes: int) -> None:
+        node, config = self._node, self._config
+        mark = replace(history[0], kind=Kind.REHEARSAL, time_ms=node.time_ms(), first=0, last=0)
         await self._threads.run(partial(self._store.write, mark.name, ()))
         for earlier in catalog.of_kind(history, Kind.REHEARSAL):
             await self._threads.run(partial(self.discard, earlier.name))
-        if not (problem := await self._replay()):
-            self._failure = ""
-            logger.info("the log archive was replayed and checked", archive=str(self._store))
-            return
-        self._failure = problem
-        self._retry_s = time.monotonic() + _RETRY_SURVEYS * self.survey_s
-        logger.error("the rehearsal of the log archive failed; writing a new base", error=problem)
-        await self._add_base()
-
-    async def _replay(self) -> str:
-        """Returns what is wrong. It runs in a process, because a replay would hold the GIL for minutes."""
-        config = self._config
-        command = [
-            *(sys.executable, "-m", "kvraft.rescue.rehearsal", config.archive_location),
-            *(config.cluster_name, config.backup_s3_endpoint or "", config.backup_s3_region or ""),
-            *map(str, (config.cell, config.backup_key_file, self._scratch, self._own.history_id)),
-        ]
-        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)  # noqa: ASYNC220, S603
-        try:
-            printed, _ = await self._threads.run(process.communicate)
-        finally:
-            process.kill()
-        await asyncio.to_thread(shutil.rmtree, self._scratch, ignore_errors=True)
-        return (printed.strip() or f"exit code {process.returncode}") if process.returncode else ""
+        with contextlib.closing(node.jobs.begin()) as job:
+            # A base from before the last rewrite would bring back users whom this node has reported as
+            # erased.
+            is_outdated = (
+                catalog.of_kind(history, Kind.BASE)[-1].time_ms <= node.replica.store.cleaned.time_ms
+            )
+            if is_outdated and erased_answers.erased_before(node.state):
+                await self._add_base()
+            await restore_tests.run(
+                *(job, size_bytes, self._scratch, config.archive_location, config.cluster_name),
+                *(config.backup_s3_endpoint or "", config.backup_s3_region or ""),
+                *(config.cell, config.backup_key_file, self._scratch, self._own.history_id),
+            )
 
 
 def _unfinished(listing: Iterable[str], of: Iterable[History], oldest_ms: int) -> list[str]:

@@ -15,6 +15,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from pathlib import Path
 from queue import SimpleQueue
 from typing import TypeVar
 
@@ -39,6 +40,7 @@ from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.core import calendar_time, keys
 from kvraft.media.threads import DaemonThreads
 from kvraft.node.node import Node
+from kvraft.process.directories import share_disk
 from kvraft.raft.types import Entry, Index, Term
 from kvraft.rpc.cluster.backups import encoded_parts
 from kvraft.storage.data_directory import FORMAT_VERSION
@@ -60,7 +62,7 @@ REPLAY_BYTES_MAX = 512 << 20
 LOG_FILE_BYTES_MAX = 512 << 20
 """A larger backlog is replaced by a base, because a restore holds the entries of one file in memory."""
 STALL_S = 600.0
-"""A base is abandoned if the store takes no data for this long, because its snapshot makes the state grow."""
+"""A base is abandoned if the store takes no data for this long, because its read snapshot grows meanwhile."""
 STOP_S = 2.0
 """How long a node that stops waits for its last cycle."""
 _LOOK_S = 0.25
@@ -107,7 +109,7 @@ class Archiver:
 
     def __init__(self, node: Node, identity: Identity, log: LogStorage, config: ServerConfig) -> None:
         assert config.backup_key_file is not None
-        self._node, self._identity, self._log = node, identity, log
+        self._node, self._identity, self._log, self._config = node, identity, log, config
         self._key_file, self._cell_id = config.backup_key_file, config.cell
         self._own = OwnHistory(node, identity.cluster_id, config.cell)
         self._interval_s = config.backup_archive_interval_ms / 1_000
@@ -407,6 +409,15 @@ class Archiver:
 
     async def _write_base(self, key: bytes) -> File:
         """Runs beside the cycles, because a large state takes many of them."""
+        location, data_dir = self._config.archive_location, self._config.data_dir
+        with contextlib.closing(self._node.jobs.begin()) as job:
+            job.keeps_files = "://" not in location and await self._threads.run(
+                partial(share_disk, Path(location), data_dir)
+            )
+            async with job.stoppable():
+                return await self._stream_base(key)
+
+    async def _stream_base(self, key: bytes) -> File:
         time_ms = self._node.time_ms()
         async with contextlib.aclosing(encoded_parts(self._node, self._identity, new_id())) as parts:
             first = await anext(parts)

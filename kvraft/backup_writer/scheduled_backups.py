@@ -17,9 +17,10 @@ import asyncio
 import contextlib
 import shlex
 import subprocess
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from io import BufferedReader
 from pathlib import Path
 
 import structlog
@@ -31,10 +32,11 @@ from kvraft.backup import cell_set
 from kvraft.backup.archive.names import time_of
 from kvraft.backup.erasures import ErasureList
 from kvraft.backup.errors import BackupError
+from kvraft.backup.parts import Backup
 from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import AT_WORK, DONE, LOADED
 from kvraft.backup.shelf import Shelf, is_foreign
-from kvraft.backup_writer import backup_files
+from kvraft.backup_writer import backup_files, restore_tests
 from kvraft.backup_writer.own_history import OwnHistory
 from kvraft.backup_writer.partial_backups import PartialBackups
 from kvraft.config.settings import ServerConfig
@@ -43,9 +45,12 @@ from kvraft.machine import leases, shards
 from kvraft.machine.cells import directory
 from kvraft.machine.machine import read_revision
 from kvraft.machine.users.auth import audit
+from kvraft.node.jobs import Job
 from kvraft.node.serving import Serving
-from kvraft.rescue.restoring import rehearse
+from kvraft.node.space import copy_bytes
+from kvraft.process.directories import share_disk
 from kvraft.rpc.cluster.backups import encoded_parts
+from kvraft.storage.data_directory import BACKUP_SCRATCH
 from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import Identity
 
@@ -57,6 +62,7 @@ LOOK_S = 30.0
 WEEK_S = 7 * 86_400.0
 LEADER_LOOKS = 3
 """So often a leader looks away while a backup is due, so that another node may make it."""
+_BACKUP, _TEST = "a scheduled backup", "the restore test of a backup"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,7 +93,7 @@ class BackupSettings:
             retention=config.backup_keep,
             key_file=config.backup_key_file,
             command=config.backup_command,
-            scratch=config.data_dir / "rehearsal",
+            scratch=config.data_dir / BACKUP_SCRATCH,
             cell=config.cell,
             partial_command=config.backup_partial_command,
         )
@@ -96,12 +102,10 @@ class BackupSettings:
 class ScheduledBackups:
     """What one node does for the backups of its cluster."""
 
-    def __init__(
-        self, node: Serving, identity: Identity, settings: BackupSettings, fits_copy: Callable[[], bool]
-    ) -> None:
-        """`fits_copy` returns whether the disk of the node has room for another state."""
+    def __init__(self, node: Serving, identity: Identity, settings: BackupSettings) -> None:
         self._node = node
-        self._fits_copy = fits_copy
+        self.testing: asyncio.Task[None] | None = None
+        """The last restore test. It runs beside later backups."""
         self._identity = identity
         self._settings = settings
         self._own = OwnHistory(node, identity.cluster_id, settings.cell)
@@ -135,9 +139,14 @@ class ScheduledBackups:
 
     async def run(self) -> None:
         """Looks after them until it is cancelled."""
-        while True:
-            await self.run_once()
-            await asyncio.sleep(self._look_s)
+        try:
+            while True:
+                await self.run_once()
+                await asyncio.sleep(self._look_s)
+        finally:
+            if self.testing is not None:
+                self.testing.cancel()
+                await asyncio.wait((self.testing,))
 
     async def run_once(self) -> None:
         """Does what is due. A failure is logged and retried, and blocks nothing else; only a failure of the
@@ -148,7 +157,7 @@ class ScheduledBackups:
         for duty, do in (
             ("updating the erasure list", self._note_erasures),
             ("deleting old backups", self._prune),
-            ("a scheduled backup", self._back_up),
+            (_BACKUP, self._back_up),
             ("a partial backup", self._back_up_partially),
             ("deleting old partial backups", self.partial.prune),
         ):
@@ -157,8 +166,29 @@ class ScheduledBackups:
             except StorageError as error:
                 self._node.fail(error)
             except Exception as error:  # noqa: BLE001 - whatever it is, it neither ends the node nor the backups
-                self.failures += 1
-                logger.error(f"{duty} failed", kind=type(error).__name__, error=str(error))
+                self._note_failure(duty, error)
+            else:
+                # Until the retry is due, `_back_up` succeeds by doing nothing.
+                if duty != _BACKUP or self._is_new_enough:
+                    self._node.jobs.resolve(duty)
+        if leases.get(self._node.state, LOADED) is not None:
+            self._node.jobs.resolve(_TEST)
+
+    def _note_failure(self, duty: str, error: Exception) -> None:
+        self.failures += 1
+        logger.error(f"{duty} failed", kind=type(error).__name__, error=str(error))
+        # An outage has its own alarms, and an election needs none.
+        if not isinstance(error, RequestError) or error.reason is Reason.NO_SPACE:
+            self._node.jobs.report(duty, error, is_lasting=duty == _TEST)
+
+    @contextlib.asynccontextmanager
+    async def _writing(self) -> AsyncIterator[None]:
+        """Stops a backup before it fills the node's own disk."""
+        settings = self._settings
+        with contextlib.closing(self._node.jobs.begin()) as job:
+            job.keeps_files = await asyncio.to_thread(share_disk, settings.directory, settings.scratch)
+            async with job.stoppable():
+                yield
 
     @property
     def done(self) -> datetime | None:
@@ -184,7 +214,8 @@ class ScheduledBackups:
 
     async def _back_up_partially(self) -> None:
         if missing := await self.partial.due():
-            self._partial_to_hand_on = await self.partial.make(missing, await self._key())
+            async with self._writing():
+                self._partial_to_hand_on = await self.partial.make(missing, await self._key())
         path, command = self._partial_to_hand_on, self._settings.partial_command
         if path is not None and command:
             await _run([*shlex.split(command), str(path)])
@@ -208,25 +239,46 @@ class ScheduledBackups:
         return self.done is not None and time_of(self._node.time_ms()) - self.done < self._settings.interval
 
     async def _make(self) -> None:
-        """Writes a backup, reads it again, lets go of old ones, and hands it on."""
-        settings, key = self._settings, await self._key()
-        time, parts = time_of(self._node.clock_ms), encoded_parts(self._node, self._identity)
-        if self._is_sharded:
-            path, saved = await backup_files.save_cells(self._shelf, time, key, parts, self._node.cells)
-            files = {path / cell_set.file_name(cell_id): backup for cell_id, backup in saved.items()}
-        else:
-            path, made = await backup_files.save(self._shelf, time, key, parts)
-            files = {path: made}
-        for file, backup in files.items():
-            logger.info("backup created", file=str(file), revision=backup.revision, rows=backup.row_count)
-        # Before whatever may fail: a backup that is tried again and again must not fill the disk.
-        await self._prune()
-        if leases.get(self._node.state, LOADED) is None and self._fits_copy():
-            for file in files:
-                await asyncio.to_thread(rehearse, file, key, settings.scratch)
-            await self._renew(LOADED, WEEK_S)
-            logger.info("backup loaded", file=str(path))
+        """Writes and verifies a backup, deletes old ones, starts the weekly test, and runs the command."""
+        with contextlib.ExitStack() as stack:
+            # Before the rows are read, so that the test brings back no user who was reported as erased.
+            job = stack.enter_context(contextlib.closing(self._node.jobs.begin()))
+            if self._is_sharded:
+                job.other_cells_ms = self._node.time_ms()
+            async with self._writing():
+                path, files = await self._save()
+            for file, backup in files.items():
+                logger.info("backup created", file=str(file), revision=backup.revision, rows=backup.row_count)
+            # Before whatever may fail: a backup that is tried again and again must not fill the disk.
+            await self._prune()
+            if leases.get(self._node.state, LOADED) is None and (not self.testing or self.testing.done()):
+                # The command may move the files away, and a later backup may delete them.
+                opened = {stack.enter_context(file.open("rb")): backup for file, backup in files.items()}
+                self.testing, resources = asyncio.create_task(self._test(job, path, opened)), stack.pop_all()
+                self.testing.add_done_callback(lambda _: resources.close())
         await self._hand_on(path)
+
+    async def _save(self) -> tuple[Path, dict[Path, Backup]]:
+        key = await self._key()
+        time, parts = time_of(self._node.clock_ms), encoded_parts(self._node, self._identity)
+        if not self._is_sharded:
+            path, made = await backup_files.save(self._shelf, time, key, parts)
+            return path, {path: made}
+        path, saved = await backup_files.save_cells(self._shelf, time, key, parts, self._node.cells)
+        return path, {path / cell_set.file_name(cell_id): backup for cell_id, backup in saved.items()}
+
+    async def _test(self, job: Job, path: Path, files: Mapping[BufferedReader, Backup]) -> None:
+        """Restores each file and checks its state. After a failure, the next backup is tested too."""
+        scratch, key_file = self._settings.scratch, self._settings.key_file or ""
+        try:
+            for file, backup in files.items():
+                arguments = "--backup", file, key_file, scratch
+                await restore_tests.run(job, copy_bytes(backup.state_bytes), scratch, *arguments)
+            await self._renew(LOADED, WEEK_S)
+        except (BackupError, OSError, RequestError) as error:
+            self._note_failure(_TEST, error)
+        else:
+            logger.info("backup loaded", file=str(path))
 
     async def _hand_on(self, path: Path) -> None:
         if self._settings.command:

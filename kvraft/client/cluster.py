@@ -152,6 +152,8 @@ class AlarmKind(StrEnum):
     """The log archive cannot be written or pruned, or its newest restorable time is over a minute old."""
     ISSUERS_OVERLAP = "issuers-overlap"
     """Several JWT issuers sign for the same user IDs, and nobody has chosen that."""
+    JOB_FAILED = "job-failed"
+    """A backup, restore test, rewrite or long read of the member has failed, or lacks disk space."""
 
 
 _ALARM_KINDS = members_by_number(AlarmKind, cluster_pb2.AlarmKind.DESCRIPTOR)

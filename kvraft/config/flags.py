@@ -73,6 +73,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "memory_bytes_max": "Maximum bytes of unflushed writes in memory. Further writes wait for the flush.",
         "flush_interval_ms": "Interval between flushes to the state file, in milliseconds. Affects restart "
         "time, not durability.",
+        "flush_replay_ms": "Postpone periodic flushes until a restart would replay for this long, in "
+        "milliseconds, which saves most disk writes; 0 disables it. `kvraft init` sets 5 s.",
         "segment_bytes": "Size of a log segment file in bytes.",
         "erasure_delay_ms": "Delay in milliseconds between erasing a user and the file rewrite that "
         "removes the user's bytes from disk. If unset, it is 30 minutes, or as long as rewrites need to stay "

@@ -63,6 +63,7 @@ class ServerConfig:
     heartbeat_interval_ms: int = Settings().heartbeat_interval_ms
     thrift_ms: int = Settings().thrift_ms
     flush_interval_ms: int = NodeSettings().flush_interval_ms
+    flush_replay_ms: int = NodeSettings().flush_replay_ms
     segment_bytes: int = 64 << 20
     erasure_delay_ms: int | None = None
     erasure_deadline_ms: int = NodeSettings().erasure_deadline_ms

@@ -241,6 +241,7 @@ KEYS: Mapping[str, ValueKind] = {
     "heartbeat_interval_ms": _duration(10, 30_000),
     "thrift_ms": _duration(0, 100),
     "flush_interval_ms": _duration(100, 600_000),
+    "flush_replay_ms": _duration(0, 600_000),
     "segment_bytes": _size(64 << 10, 1 << 30, multiple_of=4_096),
     "erasure_delay_ms": _duration(0, 1 << 40),
     "erasure_deadline_ms": _duration(1_000, 30 * 86_400_000),

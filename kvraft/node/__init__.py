@@ -19,6 +19,7 @@ Modules:
     core             state shared by the replica's components
     leading          the leader's handling of local and forwarded requests
     applying         applies committed entries, with bounded work per turn
+    turn_timer       bounds that work by time, for uncached reads
     members          requested and automatic membership changes
     membership       callers waiting for a membership change
     initial_members  the bootstrap configuration
@@ -37,6 +38,7 @@ Modules:
     offers           decides whether to accept an offered snapshot
     erasures         schedules the file rewrites that remove erased data
     space            disk usage and its thresholds
+    jobs             the disk space and the rows that background jobs hold
     expiry           expiry driven by the leader
     leader_clock     the source of replicated time
     growth           admission of writes by the voters' free space

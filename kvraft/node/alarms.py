@@ -27,6 +27,7 @@ ADVISORY = frozenset(
         cluster_pb2.ALARM_KIND_MEDIA_STORE_UNUSABLE,
         cluster_pb2.ALARM_KIND_ARCHIVE_STALLED,
         cluster_pb2.ALARM_KIND_ISSUERS_OVERLAP,
+        cluster_pb2.ALARM_KIND_JOB_FAILED,
     }
 )
 """Kinds that do not make maintenance unsafe. They have a field of their own in the status, because released
@@ -108,14 +109,17 @@ class Alarms:
         for kind, problem in self._certificates.items():
             message = f"node {own}: {problem}; replace the files, which are reloaded without a restart"
             yield cluster_pb2.Alarm(kind=kind, member_id=own, message=message)
-        if overdue_ms := replica.upkeep.erasures.overdue_ms(replica.time_ms(now_ms)):
+        if overdue_ms := replica.upkeep.overdue_ms(replica.time_ms(now_ms)):
             yield cluster_pb2.Alarm(
                 kind=cluster_pb2.ALARM_KIND_ERASURE_OVERDUE,
                 member_id=own,
                 message=f"the files of node {own} still hold erased data {overdue_ms / 1000:,.0f} s after "
                 "`erasure_deadline_ms`; their rewrite needs a leader, no frozen shard, and disk space for a "
-                "copy of the state",
+                "copy of the state, and earlier backups and restore tests must end",
             )
+        if failures := replica.upkeep.jobs.failures:
+            message = f"on node {own}, {'; '.join(failures)}"
+            yield cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_JOB_FAILED, member_id=own, message=message)
         if replica.fence.refusal is not None:
             yield _diverged(
                 own,

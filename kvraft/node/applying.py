@@ -20,6 +20,7 @@ from kvraft.node.fence import Fence
 from kvraft.node.membership import MembershipRequests
 from kvraft.node.proposals import Proposals
 from kvraft.node.trail import Trail
+from kvraft.node.turn_timer import TurnTimer
 from kvraft.node.upkeep import Upkeep
 from kvraft.node.watches.watching import WatchHub
 from kvraft.raft.configuration import Configuration
@@ -46,6 +47,8 @@ class Applying:
 
     def __init__(self, replica: ApplyingReplica) -> None:
         self._replica = replica
+        self.timer = TurnTimer()
+        """The node replaces it with one that has a clock."""
         self.on_cells_changed: Callable[[Touched], None] = lambda _: None
         self.on_committed: Callable[[Sequence[Entry]], None] = lambda _: None
         self._entries: deque[Entry] = deque()
@@ -92,14 +95,14 @@ class Applying:
         replica = self._replica
         replica.machine.node_id = replica.node_id
         replica.machine.allowance = replica.settings.turn_work_max
-        replica.machine.local_work = replica.store.take_scan_work
-        replica.store.take_scan_work()  # discards the work of reads, which must not use up this budget
+        self.timer.begin(replica.machine, replica.store.take_scan_work)
         while self._entries and replica.machine.allowance > 0:
             was_half_applied = self.is_amid_entry
             self._apply(self._entries[0])
             if was_half_applied and not self.is_amid_entry:
                 # A flush needs an entry boundary, and under load every turn may end within an entry.
                 replica.upkeep.flush_if_due(now_ms)
+        replica.upkeep.replay_s += self.timer.elapsed_s
         if not self._entries:
             waiting, self._on_views = self._on_views, []
             for on_view, _ in waiting:
@@ -162,7 +165,7 @@ class Applying:
         elif self._before is None:
             self._revocations_before = self._replica.watches.revocations
             self._publish()
-            self._before = self._replica.state = self._replica.store.view()
+            self._before = self._replica.state = self._replica.store.view(may_abort=False)
 
     def _unhide_state(self) -> None:
         """Switches reads back to the store after `_pause` has hidden a partly applied command."""

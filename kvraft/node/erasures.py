@@ -171,9 +171,14 @@ class Erasures:
             return max(end_ms, forced_ms + pace.position * pace.turn_ms)
         return max(end_ms, self._planned_ms(start_ms, end_ms, pace.duration_ms, pace))
 
+    @property
+    def deadline_ms(self) -> int | None:
+        """By when the oldest pending erasure must have left the files."""
+        return None if self._first_ms is None else self._first_ms + self._deadline_ms
+
     def overdue_ms(self, time_ms: int) -> int:
         """Returns by how much the oldest pending erasure has missed its deadline, or 0."""
-        return 0 if self._first_ms is None else max(0, time_ms - self._first_ms - self._deadline_ms)
+        return 0 if self.deadline_ms is None else max(0, time_ms - self.deadline_ms)
 
 
 def cleanable_revision(state: StateReader, revision: int) -> int:

@@ -41,6 +41,7 @@ from kvraft.node.replica import Replica
 from kvraft.node.stages import STAGES, TRACES
 from kvraft.node.status import status_of
 from kvraft.node.submissions import AT_ONCE, Stages, Submission, Submissions
+from kvraft.node.turn_timer import TurnTimer, count_page_faults
 from kvraft.node.views import Views
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term
@@ -90,6 +91,8 @@ class Node:
         self.watches = replica.watches
         self.deliveries = replica.deliveries
         self.queue_waiters = replica.queue_waiters
+        replica.applying.timer = TurnTimer(time.perf_counter, count_page_faults)
+        self.jobs = replica.upkeep.jobs
         self.views = Views(lambda: replica.state.view())  # noqa: PLW0108 - the state is exchanged
         self._stopped: asyncio.Future[None] | None = None
         """Exists while `run` runs, and is done when turns must end."""
@@ -309,8 +312,8 @@ class Node:
         # Truncated like `StatusResponse.state_digest`, to fit a JavaScript number.
         return None if digest is None else digest & NUMBER_MAX
 
-    def erasure(self, erasure_id: int) -> ErasureProgress:
-        return self.replica.upkeep.erasure(erasure_id)
+    def erasure(self, erasure_id: int, remote_ms: int = 0) -> ErasureProgress:
+        return self.replica.upkeep.erasure(erasure_id, remote_ms)
 
     # --- turns --------------------------------------------------------------------------------
 

@@ -282,6 +282,8 @@ class Replica:
 
     def snapshot_sent(self, target: NodeId, *, succeeded: bool) -> None:
         """Reports the end of a snapshot transfer to Raft."""
+        if succeeded:
+            self.upkeep.snapshot_sent(target)
         self._inbox.append(SnapshotReported(target=target, succeeded=succeeded))
 
     # --- turns --------------------------------------------------------------------------------

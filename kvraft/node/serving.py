@@ -19,6 +19,7 @@ from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
 from kvraft.node.erasures import ErasureProgress
 from kvraft.node.forwarding import ChangeRequest
+from kvraft.node.jobs import Jobs
 from kvraft.node.reads import OnFresh
 from kvraft.node.submissions import Submissions
 from kvraft.node.views import Views
@@ -41,6 +42,8 @@ class Serving(Protocol):
     """Delivers messages to attached devices, on the leader."""
     queue_waiters: QueueWaiters
     """Calls that wait for a message, at any node."""
+    jobs: Jobs
+    """The account of background jobs."""
     views: Views
     """Read snapshots for long-running calls."""
     command_seconds: Histogram
@@ -156,8 +159,9 @@ class Serving(Protocol):
         """Returns the state's digest as of a log index, or None if it is no longer or not yet known."""
         ...
 
-    def erasure(self, erasure_id: int) -> ErasureProgress:
-        """Returns this node's progress with an erasure, whose ID is its revision."""
+    def erasure(self, erasure_id: int, remote_ms: int = 0) -> ErasureProgress:
+        """Returns this node's progress with an erasure, whose ID is its revision. For that of another
+        cell, `remote_ms` is its time, and the ID is that of the rewrite that it caused here."""
         ...
 
     def wake(self) -> None:

@@ -39,6 +39,8 @@ class NodeSettings:
     flush_interval_ms: int = 2_000
     flush_bytes: int = 16 << 20
     """The memory table is flushed when it is this old or this large."""
+    flush_replay_ms: int = 0
+    """If set, a table that is old enough waits until applying its entries has taken this long."""
     memory_bytes_max: int = 128 << 20
     """Above this size of the unflushed rows, committed entries wait for a flush."""
     erasure_delay_ms: int | None = None

@@ -37,6 +37,10 @@ class Room:
     """The limit on the state's size; 0: none."""
     usage: StateUsage
     log_bytes: int
+    borrowed_bytes: int = 0
+    """The space that background jobs give back before writes need it (`jobs`)."""
+    was_full: bool = False
+    """Whether growth is rejected already."""
 
     def fullness(self, before: Fullness) -> Fullness:
         """Returns the node's fullness. `before` is the previous result, for hysteresis."""
@@ -54,22 +58,28 @@ class Room:
     @property
     def shortage(self) -> str:
         """The limit that is closest, as the rest of a sentence that begins with the node's name."""
+        state = f"has {megabytes(self.usage.rows_bytes)} of state"
         if self._map_used >= max(QUOTA_LOW, self._quota_used):
             return (
-                f"has {_mb(self.usage.rows_bytes)} of state in a memory map of {_mb(self.usage.map_bytes)}, "
+                f"{state} in a memory map of {megabytes(self.usage.map_bytes)}, "
                 "which could not grow (raise the limit of its address space, `ulimit -v`, and restart it)"
             )
         if self._quota_used >= QUOTA_LOW:
-            return f"has {_mb(self.usage.rows_bytes)} of state, with a quota of {_mb(self.quota_bytes)}"
-        return (
-            f"has {_mb(self.space.free_bytes)} of free disk, of which {_mb(self.reserve_bytes)} are reserved"
-        )
+            return f"{state}, with a quota of {megabytes(self.quota_bytes)}"
+        return self.disk_shortage
+
+    @property
+    def disk_shortage(self) -> str:
+        """Like `shortage`, for the disk alone."""
+        free, reserved = megabytes(self.space.free_bytes), megabytes(self.reserve_bytes)
+        return f"has {free} of free disk, of which {reserved} are reserved"
 
     @property
     def disk_is_full(self) -> bool:
         """Whether only the reserve is left, or too little space outside the state's file: the log cannot use
         that file's free pages."""
-        return self._growable_bytes < 0 or self._free_bytes < self._indispensable_bytes
+        credit_bytes = 0 if self.was_full else self.borrowed_bytes
+        return self._growable_bytes + credit_bytes < 0 or self._free_bytes < self._indispensable_bytes
 
     @property
     def disk_stays_full(self) -> bool:
@@ -103,9 +113,17 @@ class Room:
         return self._share(self.log_bytes)
 
     @property
-    def fits_copy(self) -> bool:
-        """Whether a rewrite fits on the disk, with a margin of one eighth."""
-        return self._free_bytes - self._indispensable_bytes > self.usage.rows_bytes * 9 // 8
+    def lendable_bytes(self) -> int:
+        """The space left for temporary files. It ends before the disk is full, by a margin for the time that
+        a job needs to stop. A node that is full already needs no margin, and may need a rewrite to
+        recover."""
+        margin_bytes = 0 if self.was_full and self.disk_stays_full else self._indispensable_bytes
+        return self._free_bytes - self._indispensable_bytes - margin_bytes
+
+    @property
+    def storable_bytes(self) -> int:
+        """The space left for files that stay, such as backups, with the same margin."""
+        return min(self._growable_bytes - self._indispensable_bytes, self.lendable_bytes)
 
     @property
     def is_wasteful(self) -> bool:
@@ -154,5 +172,11 @@ class Room:
         return 0 if self.disk_is_full else (self._headroom_bytes + taken_bytes) // 4
 
 
-def _mb(size_bytes: int) -> str:
+def copy_bytes(state_bytes: int) -> int:
+    """Returns the space for a copy of a state, with a margin of one eighth."""
+    return state_bytes * 9 // 8
+
+
+def megabytes(size_bytes: int) -> str:
+    """Formats a size for a message."""
     return f"{size_bytes / 1_000_000:,.0f} MB"

@@ -15,13 +15,14 @@ from typing import Protocol
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.node.core import Core
-from kvraft.node.erasures import ErasureProgress, Erasures, Pace, cleanable_revision
+from kvraft.node.erasures import DELAY_MS, ErasureProgress, Erasures, Pace, cleanable_revision
 from kvraft.node.growth import Growth
+from kvraft.node.jobs import Job, Jobs
 from kvraft.node.ports import Disk
 from kvraft.node.space import Room
 from kvraft.raft.events import Compacted, Event
 from kvraft.raft.messages import InstallSnapshot
-from kvraft.raft.types import Fullness, Index, SnapshotMetadata
+from kvraft.raft.types import Fullness, Index, NodeId, SnapshotMetadata
 from kvraft.storage.interfaces import Cleaned, DiskSpace, InstalledSnapshot, LogStorage
 from kvraft.storage.state.rewrite import COPY_BYTES_PER_FLUSH
 
@@ -41,8 +42,17 @@ class Phase(Enum):
 
 RETRY_MS = 500
 """The delay before retrying a flush that found the disk full."""
+POSTPONED_MS_MAX = 600_000
+POSTPONED_SHARE = 16
+"""A flush is postponed for at most that time, and while the changes are less than this part of the state.
+Both bound the error of the sizes in the status, which count flushed rows."""
+REWRITE_RETRY_MS_MAX = 1_800_000
+"""The delay after a rewrite that ran out of space doubles up to this."""
+REWRITE = "rewriting the state"
 LAG_MAX = 64
 """A follower that lacks at most this many entries counts as keeping up."""
+CATCH_UP_SILENCE_MS = 10_000
+"""After so long without a response, no log is kept for a follower that has received a snapshot."""
 ALLOWED_TRANSITIONS = {
     Phase.IDLE: {Phase.FLUSHING, Phase.INSTALLING},
     Phase.FLUSHING: {Phase.IDLE, Phase.INSTALL_WAITS, Phase.REBASING},
@@ -83,10 +93,23 @@ class Upkeep:
         self._running: Cleaned | None = None
         """The revision and start of the rewrite that this node began last."""
         self._flushed_ms = now_ms
-        self.room: Room | None = None
-        """The last measurement of disk space, or None if there is none."""
+        self.replay_s = 0.0
+        """The time that applying the unflushed entries has taken, and that a restart would take again."""
+        self._catching_up: set[NodeId] = set()
+        """The followers that have received a snapshot, and still lack many of the entries after it."""
+        self.jobs = Jobs()
+        self._rewrite_job: Job | None = None
+        """Lasts until the files of the replaced state, or of the abandoned copy, are deleted."""
+        self._rewrite_after_ms, self._rewrite_retry_ms = now_ms, RETRY_MS
+        self._held_deadlines: dict[int, int] = {}
+        """The deadlines of the rewrites whose erased rows a job may still hold, by revision."""
         self.erasures = Erasures(replica.settings.erasure_delay_ms, replica.settings.erasure_deadline_ms)
         self.reset_erasures()
+
+    @property
+    def room(self) -> Room | None:
+        """The last measurement of disk space, or None if there is none."""
+        return self.jobs.room
 
     def _become(self, phase: Phase) -> None:
         assert phase in ALLOWED_TRANSITIONS[self._phase], (self._phase, phase)
@@ -104,12 +127,11 @@ class Upkeep:
             # The table stays large while the disk is full, so its size would cause a retry in every turn.
             due = now_ms - self._flushed_ms >= RETRY_MS
         else:
-            due = (
-                now_ms - self._flushed_ms >= settings.flush_interval_ms
-                or state.memory_bytes >= settings.flush_bytes
-            )
+            age_ms = now_ms - self._flushed_ms
+            is_old = age_ms >= settings.flush_interval_ms and not self._may_postpone(age_ms)
+            due = is_old or state.memory_bytes >= min(settings.flush_bytes, settings.memory_bytes_max)
         if due and not self._replica.is_amid_entry:
-            self._flushed_ms = now_ms
+            self._flushed_ms, self.replay_s = now_ms, 0.0
             if state.freeze(trims_history=self._must_trim_history):
                 self._become(Phase.FLUSHING)
                 self._disk.flush_state(state)
@@ -117,13 +139,25 @@ class Upkeep:
                 # Nothing to flush, but a follower may have kept the last compaction from dropping segments.
                 self._compact()
 
+    def _may_postpone(self, age_ms: int) -> bool:
+        """Returns whether a periodic flush may wait. LMDB copies the path of pages to each changed row, so a
+        larger flush writes far less for each message. Deletions free space only when they are flushed."""
+        replica, room = self._replica, self.jobs.room
+        return (
+            1_000 * self.replay_s < replica.settings.flush_replay_ms
+            and age_ms < POSTPONED_MS_MAX
+            and replica.growth.measured is Fullness.ROOMY
+            and not replica.store.needs_flush
+            and (room is None or POSTPONED_SHARE * replica.store.memory_bytes < room.usage.rows_bytes)
+        )
+
     def state_flushed(self) -> None:
         """Handles the end of a flush, and starts what had to wait for it: an installation, the switch to a
         rewritten state, or a compaction."""
         state = self._replica.store
         state.flush_done()
         if state.rewrite is not None and state.rewrite.has_failed:
-            self._disk.abandon_rewrite()
+            self._give_up_rewrite()
         if self._phase is Phase.INSTALL_WAITS:
             self._become(Phase.INSTALLING)
         elif self._may_rebase:
@@ -142,6 +176,7 @@ class Upkeep:
         if self.room is not None:
             retained_bytes = min(retained_bytes, self.room.log_retained_bytes)
         droppable = min(replica.store.flushed_index, replica.raft.compactable_index, self._followed_index)
+        droppable = min(droppable, self._catch_up_index())
         base_index = self._log.plan_compaction(Index(droppable), retained_bytes)
         if base_index >= replica.raft.first_log_index:
             self._is_compacting = True
@@ -165,6 +200,28 @@ class Upkeep:
             default=applied,
         )
 
+    def snapshot_sent(self, follower: NodeId) -> None:
+        """Keeps the entries that a follower needs after its snapshot."""
+        self._catching_up.add(follower)
+
+    def _catch_up_index(self) -> Index:
+        """Returns the index after which followers that have received a snapshot need the log. A transfer may
+        take hours, and dropping the entries of that time would start the next one. They are kept while the
+        follower responds, and the log is within its share of the disk."""
+        replica, raft = self._replica, self._replica.raft
+        heard_after_ms = replica.now_ms - CATCH_UP_SILENCE_MS
+        positions = {
+            node_id: max(progress.match_index, Index(raft.first_log_index - 1))
+            for node_id, progress in raft.followers.items()
+            if node_id in self._catching_up
+            and progress.last_heard_ms > heard_after_ms
+            and raft.applied_index - progress.match_index > LAG_MAX
+        }
+        self._catching_up = set(positions)
+        if self.room is not None and self.room.log_bytes > self.room.log_retained_bytes:
+            return raft.applied_index
+        return min(positions.values(), default=raft.applied_index)
+
     def log_compacted(self) -> None:
         """Handles the end of a compaction."""
         self._is_compacting = False
@@ -175,13 +232,16 @@ class Upkeep:
         """Applies a measurement of disk space: updates the fullness, and limits the watch history and the
         log."""
         state, growth = self._replica.store, self._replica.growth
-        room = self.room = Room(
+        room = Room(
             space=space,
             reserve_bytes=reserve_bytes,
             quota_bytes=quota_bytes,
             usage=state.usage,
             log_bytes=self._log.size_bytes,
+            borrowed_bytes=self.jobs.borrowed_bytes,
+            was_full=growth.measured >= Fullness.FULL,
         )
+        self.jobs.measured(room, self._replica.now_ms)
         growth.measured = room.fullness(growth.measured)
         state.history.limit_bytes(0 if self._lacks_disk else room.history_bytes_max)
         if room.log_retained_bytes < self._replica.settings.log_retained_bytes:
@@ -206,18 +266,17 @@ class Upkeep:
 
     # --- new files ----------------------------------------------------------------------------
 
-    @property
-    def _fits_copy(self) -> bool:
-        return self._replica.growth.measured < Fullness.FULL if self.room is None else self.room.fits_copy
-
     def want_rewrite(self) -> None:
         """Requests a rewrite, unless one is running. Raises RequestError if there is no space for the
         copy."""
-        if not self._fits_copy:
+        try:
+            self.jobs.may_copy(self.jobs.state_copy_bytes)
+        except RequestError:
             raise RequestError.of(
                 Reason.NO_SPACE,
                 f"node {self._replica.node_id} has too little disk space for a copy of its state",
-            )
+            ) from None
+        self._rewrite_after_ms = self._replica.now_ms
         self._is_rewrite_wanted = self._replica.store.rewrite is None
 
     @property
@@ -234,20 +293,38 @@ class Upkeep:
         replica = self._replica
         if self._phase is not Phase.IDLE:
             return
-        fits = self._fits_copy
-        if replica.store.rewrite is not None:
-            if not fits:
-                self._disk.abandon_rewrite()
-        elif fits:
-            time_ms = replica.time_ms(now_ms)
-            is_wasteful = self.room is not None and self.room.is_wasteful
-            pace = self._pace
-            if self._is_rewrite_wanted or is_wasteful or self.erasures.are_due(replica.store, time_ms, pace):
-                self._is_rewrite_wanted = False
-                revision = cleanable_revision(replica.store, replica.machine.revision)
-                # The expected duration counts if the node stops before it has recorded the real one.
-                self._running = Cleaned(revision=revision, time_ms=time_ms, duration_ms=pace.duration_ms)
-                self._disk.rewrite_state(self._running)
+        if (job := self._rewrite_job) is not None:
+            if replica.store.rewrite is not None:
+                if self.jobs.lacks_space(job):
+                    self._give_up_rewrite()
+            elif self._disk.is_tidy:
+                job.close()
+                self._rewrite_job = None
+            return
+        time_ms, pace = replica.time_ms(now_ms), self._pace
+        is_needed = self._is_rewrite_wanted or self.erasures.are_due(replica.store, time_ms, pace)
+        if now_ms < self._rewrite_after_ms or not (is_needed or (self.room and self.room.is_wasteful)):
+            return
+        try:
+            if not self.jobs.may_copy(self.jobs.state_copy_bytes):
+                return
+        except RequestError as error:
+            if is_needed:
+                self.jobs.report(REWRITE, error)
+            return
+        self._is_rewrite_wanted = False
+        revision = cleanable_revision(replica.store, replica.machine.revision)
+        self._rewrite_job = job = self.jobs.begin()
+        job.clean_revision, job.copy_bytes = revision, self.jobs.state_copy_bytes
+        # The expected duration counts if the node stops before it has recorded the real one.
+        self._running = Cleaned(revision=revision, time_ms=time_ms, duration_ms=pace.duration_ms)
+        self._disk.rewrite_state(self._running)
+
+    def _give_up_rewrite(self) -> None:
+        self._disk.abandon_rewrite()
+        self.jobs.report(REWRITE, self.jobs.no_space())
+        self._rewrite_after_ms = self._replica.now_ms + self._rewrite_retry_ms
+        self._rewrite_retry_ms = min(2 * self._rewrite_retry_ms, REWRITE_RETRY_MS_MAX)
 
     @property
     def _pace(self) -> Pace:
@@ -273,6 +350,7 @@ class Upkeep:
             rewrite is not None
             and rewrite.is_complete
             and self._replica.store.flushed.index <= self._replica.raft.compactable_index
+            and self._replica.store.flushed.index <= self._catch_up_index()
             and not self._is_compacting
             and self._staged is None
         )
@@ -309,13 +387,28 @@ class Upkeep:
         state, machine = self._replica.store, self._replica.machine
         revision = cleanable_revision(state, machine.revision)
         state.begin_cleaned(Cleaned(revision=revision, time_ms=machine.clock_ms))
+        self.jobs.note_generation(state.cleaned.revision, state.read_snapshots)
+        self.jobs.resolve(REWRITE)
+        self._rewrite_retry_ms = RETRY_MS
+        if (deadline_ms := self.erasures.deadline_ms) is not None:
+            self._held_deadlines.setdefault(state.cleaned.revision, deadline_ms)
         self.erasures.begin(state)
 
-    def erasure(self, erasure_id: int) -> ErasureProgress:
-        """Returns this node's progress with an erasure, whose ID is its revision."""
+    def overdue_ms(self, time_ms: int) -> int:
+        """Returns how long erased data has outlived its deadline, in the state's files or in a job's."""
+        held = {revision: ms for revision, ms in self._held_deadlines.items() if self.jobs.may_hold(revision)}
+        self._held_deadlines = held
+        return max(self.erasures.overdue_ms(time_ms), time_ms - min(held.values(), default=time_ms))
+
+    def erasure(self, erasure_id: int, remote_ms: int = 0) -> ErasureProgress:
+        """See `Serving.erasure`."""
         cleaned = self._replica.store.cleaned
         is_copied = cleaned.revision >= erasure_id
-        log_clean, state_clean = is_copied and self._log.is_tidy, is_copied and self._disk.is_tidy
+        # The user's cell keeps stored responses for up to one more delay.
+        delay_ms = self._replica.settings.erasure_delay_ms
+        kept_ms = remote_ms and remote_ms + (DELAY_MS if delay_ms is None else delay_ms)
+        log_clean = is_copied and self._log.is_tidy
+        state_clean = is_copied and self._disk.is_tidy and not self.jobs.may_hold(erasure_id, kept_ms)
         applied, state = self._replica.machine.revision >= erasure_id, self._replica.store
         running = None if state.rewrite is None else self._running
         is_pending = applied and not is_copied

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import time
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -40,6 +42,8 @@ ACCEPT_S = 2.0
 """How long a node may go without accepting any tunnel while one waits."""
 BACKUP_PART_S = 60.0
 """How long either end of a backup waits for the other."""
+FOLLOWER_S = 1.0
+"""How long a backup waits for a follower to begin. Effects between cells are paused meanwhile."""
 
 
 @dataclass(slots=True)
@@ -156,22 +160,45 @@ class CellLinks:
             reading.cancel()
 
     async def backup(self, cell_id: int, partial_id: int = 0) -> AsyncGenerator[bytes, None]:
-        address, callee = await self.connect(cell_id)
-        call = callee.stub.BackUp(
-            cell_peer_pb2.BackUpRequest(envelope=self.envelope(cell_id), partial_id=partial_id)
-        )
+        """Reads from a follower if one responds promptly, because the leader is the busiest node. The
+        choice is random, so that one that fails during the transfer does not fail every retry."""
+        leader, _ = await self.connect(cell_id)
+        followers = [each for each in self._cell(cell_id).addresses if each != leader]
+        for address in (*random.sample(followers, min(1, len(followers))), leader):
+            async with aclosing(self._backup_from(cell_id, address, partial_id)) as parts:
+                try:
+                    async with asyncio.timeout(None if address == leader else FOLLOWER_S):
+                        manifest = await anext(parts)
+                except (RequestError, TimeoutError):
+                    if address == leader:
+                        raise
+                    continue
+                yield manifest
+                async for part in parts:
+                    yield part
+                return
+
+    async def _backup_from(self, cell_id: int, address: str, partial_id: int) -> AsyncGenerator[bytes, None]:
+        """A follower's replies and failures say nothing about the health of its cell."""
+        request = cell_peer_pb2.BackUpRequest(envelope=self.envelope(cell_id), partial_id=partial_id)
         try:
-            while isinstance(
-                frame := await asyncio.wait_for(call.read(), BACKUP_PART_S), cell_peer_pb2.BackUpResponse
-            ):
-                self.note_reply(cell_id, address, frame.reply)
-                if not frame.part:
-                    return
-                yield frame.part
-        except (grpc.aio.AioRpcError, TimeoutError):
-            self.note_failure(cell_id, address)
-        finally:
-            call.cancel()
+            call = (await self._callee(address)).stub.BackUp(request)
+            try:
+                while isinstance(
+                    frame := await asyncio.wait_for(call.read(), BACKUP_PART_S), cell_peer_pb2.BackUpResponse
+                ):
+                    if address == self._cell(cell_id).preferred:
+                        self.note_reply(cell_id, address, frame.reply)
+                    elif (error := answers.error_of(frame.reply)) is not None:
+                        raise error
+                    if not frame.part:
+                        return
+                    yield frame.part
+            finally:
+                call.cancel()
+        except (grpc.aio.BaseError, grpc.aio.AioRpcError, TimeoutError):
+            if address == self._cell(cell_id).preferred:
+                self.note_failure(cell_id, address)
         raise RequestError.of(Reason.NO_LEADER, f"the backup of cell {cell_id} was interrupted")
 
     async def rejoin(

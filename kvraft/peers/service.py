@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import closing
 from typing import Any, NoReturn, TypeVar
 
 import grpc
@@ -205,7 +206,10 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         check: SnapshotCheck,
     ) -> int:
         async with self._reception:
-            return await snapshots.receive(parts, metadata, self._new_receiver, check)
+            with closing(self._node.jobs.begin()) as job:
+                # Never refused or stopped, because the node cannot catch up without it.
+                job.copy_bytes = job.account.state_copy_bytes
+                return await snapshots.receive(parts, metadata, self._new_receiver, check)
 
     async def _open(self, frames: AsyncIterator[Any], context: Context) -> NodeId:
         """Reads the first frame of a stream, which says who speaks."""

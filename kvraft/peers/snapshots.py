@@ -17,6 +17,7 @@ from typing import Any
 import grpc.aio
 import structlog
 
+from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import raft_pb2
 from kvraft.machine.snapshot_check import SnapshotCheck
 from kvraft.peers.convert import PeerProtocolError
@@ -89,7 +90,7 @@ async def _parts(
     )
     loop = asyncio.get_running_loop()
     checksum = RowsChecksum()
-    read = chunks(view.scan(b"", None))
+    read = chunks(view.consume())
     try:
         while (part := await loop.run_in_executor(reader, _read_chunk, read, checksum)) is not None:
             yield part
@@ -117,12 +118,18 @@ async def send(
     logger.info("sending snapshot", peer=order.target, index=order.snapshot.index)
     loop = asyncio.get_running_loop()
     progress_s = loop.time()
+    aborted: asyncio.Future[None] = loop.create_future()
 
     async def parts() -> AsyncIterator[raft_pb2.InstallSnapshotRequest]:
         nonlocal progress_s
-        async for part in _parts(order, view, envelope, reader, failures):
-            progress_s = loop.time()
-            yield part
+        try:
+            async for part in _parts(order, view, envelope, reader, failures):
+                progress_s = loop.time()
+                yield part
+        except RequestError as error:  # the view was aborted; a missing trailer would violate the protocol
+            logger.warning("snapshot was not installed", peer=order.target, detail=str(error))
+            aborted.set_result(None)
+            await asyncio.wait((call,))
 
     call = asyncio.ensure_future(stub.InstallSnapshot(parts()))
     try:
@@ -130,7 +137,9 @@ async def send(
             if (left_s := progress_s + STALL_TIMEOUT_S - loop.time()) <= 0:
                 logger.warning("snapshot was not installed", peer=order.target, detail="the transfer stalled")
                 return False
-            await asyncio.wait((call,), timeout=left_s)
+            await asyncio.wait((call, aborted), timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
+            if aborted.done():
+                return False
         call.result()
     except grpc.aio.AioRpcError as error:
         if failures:

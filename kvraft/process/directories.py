@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -34,3 +35,18 @@ def create_directory(path: Path) -> None:
     path.mkdir(mode=0o700, exist_ok=True)
     fsync_directory(path)
     fsync_directory(path.parent)
+
+
+def remove_tree(path: Path) -> None:
+    """Deletes a directory durably, if it exists. Raises OSError if any of it stays."""
+    if path.is_dir():
+        shutil.rmtree(path, ignore_errors=True)  # another process may be deleting it too
+        if path.exists():
+            shutil.rmtree(path)
+        fsync_directory(path.parent)
+
+
+def share_disk(path: Path, other: Path) -> bool:
+    """Returns whether two paths, which need not exist yet, are on one file system. Raises OSError."""
+    existing = (next(filter(Path.exists, (each, *each.absolute().parents))) for each in (path, other))
+    return len({each.stat().st_dev for each in existing}) == 1

@@ -213,6 +213,7 @@ class _Server:
         self._peer_port = peer_port
         self._directory = directory
         self._log = open_log(directory, config)
+        directory.remove_scratch()
         identity = self._identity = self._log.identity
         self._address_book = AddressBook(identity.founders, config.initial_members)
         installed = self._log.recovered.installed_snapshot
@@ -285,6 +286,7 @@ class _Server:
             settings=NodeSettings(
                 leaderless_timeout_ms=config.election_timeout_ms,
                 flush_interval_ms=config.flush_interval_ms,
+                flush_replay_ms=config.flush_replay_ms,
                 memory_bytes_max=config.memory_bytes_max,
                 pace_writes=config.pace_writes,
                 erasure_delay_ms=config.erasure_delay_ms,
@@ -404,14 +406,7 @@ class _Server:
             # Packs and encrypts, which takes memory, for those who want it.
             from kvraft.backup_writer.scheduled_backups import BackupSettings, ScheduledBackups
 
-            settings = BackupSettings.of(self._config)
-            upkeep = self._node.replica.upkeep
-            self._backups = ScheduledBackups(
-                self._node,
-                self._identity,
-                settings,
-                fits_copy=lambda: upkeep.room is not None and upkeep.room.fits_copy,
-            )
+            self._backups = ScheduledBackups(self._node, self._identity, BackupSettings.of(self._config))
             await self._backups.run()
 
     async def _archive(self) -> None:

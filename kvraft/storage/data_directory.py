@@ -7,6 +7,7 @@
     REMOVED   there if the node was removed from its cluster, and is never to start again
     log/      the Raft log (`kvraft.storage.log`); the node is initialised when it has a segment
     state/    the states, one directory per generation (`kvraft.storage.state`)
+    rehearsal/, archive-rehearsal/  the files of a running restore test; deleted by a start
     new.tmp/  another node in the making, which is to take the place of this one; deleted by a start
     new/      the same when it is whole: the next start finishes the exchange
     replaced/ the node that was exchanged: a data directory of its own, for its owner to delete
@@ -26,7 +27,7 @@ import re
 import shutil
 from pathlib import Path
 
-from kvraft.process.directories import create_directory, fsync_directory
+from kvraft.process.directories import create_directory, fsync_directory, remove_tree
 from kvraft.storage.errors import DataDirectoryError
 from kvraft.storage.interfaces import DiskSpace
 
@@ -43,6 +44,7 @@ _SEGMENT = re.compile(r"[0-9a-f]{16}\.log")
 _NEW_UNFINISHED = "new.tmp"
 _NEW = "new"
 REPLACED = "replaced"
+BACKUP_SCRATCH, ARCHIVE_SCRATCH = "rehearsal", "archive-rehearsal"
 _PARTS = ("log", "state")
 _OWNER_BYTES = 32
 """Of LOCK: always as many, so that it is written over and needs no room."""
@@ -202,6 +204,15 @@ class DataDirectory:
         fsync_directory(self.path)
         _finish_exchange(self.path)
         return self.path / REPLACED
+
+    def remove_scratch(self) -> None:
+        """Deletes the files of interrupted restore tests, which would keep erased users. Raises
+        DataDirectoryError."""
+        for name in (BACKUP_SCRATCH, ARCHIVE_SCRATCH):
+            try:
+                remove_tree(self.path / name)
+            except OSError as error:
+                raise DataDirectoryError(f"cannot delete {self.path / name}: {error}") from error
 
     def space(self) -> DiskSpace:
         """Returns how much room its file system has. Raises OSError."""

@@ -56,11 +56,13 @@ metadata:
     app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
+  annotations: {kvraft.dev/postpones-flushes: "true"}
 stringData:
   pod-1.toml: |
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
+    flush_replay_ms = "5s"
     insecure = true
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
@@ -76,6 +78,7 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
+    flush_replay_ms = "5s"
     insecure = true
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
@@ -91,6 +94,7 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
+    flush_replay_ms = "5s"
     insecure = true
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"

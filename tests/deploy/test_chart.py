@@ -389,6 +389,22 @@ def test_the_autoscaler_owns_the_number_of_gateways() -> None:
     assert scaler["behavior"]["scaleDown"]["policies"] == [{"type": "Pods", "value": 1, "periodSeconds": 300}]
 
 
+@pytest.mark.needs("helm")
+@pytest.mark.parametrize(
+    ("word", "postpones"),
+    [
+        ("--set=cells=2", True),
+        ("--is-upgrade", False),
+        ("--set=image.tag=0.6.0", False),
+        ("--set=config.flush_replay_ms=0", False),
+        ("--set=config.flush_interval_ms=1s", False),
+    ],
+)
+def test_only_a_new_installation_postpones_flushes_by_default(word: str, postpones: bool) -> None:
+    rendered = template(word)
+    assert (rendered.returncode, 'flush_replay_ms = "5s"' in rendered.stdout) == (0, postpones)
+
+
 def gateway_container(*settings: str) -> dict[str, Any]:
     return rendered_with(*settings)["Deployment/chat-gateway"]["spec"]["template"]["spec"]["containers"][0]
 

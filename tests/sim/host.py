@@ -10,6 +10,7 @@ import random
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from itertools import count
 from operator import attrgetter
 
 from kvraft.api.errors import RequestError
@@ -19,6 +20,7 @@ from kvraft.node.forwarding import ForwardAnswer, ForwardedGroup, ForwardedRead,
 from kvraft.node.levels import FeatureLevelError
 from kvraft.node.replica import Replica
 from kvraft.node.settings import NodeSettings
+from kvraft.node.turn_timer import TurnTimer
 from kvraft.raft.configuration import NOBODY, Configuration
 from kvraft.raft.events import Unreachable
 from kvraft.raft.messages import Message
@@ -201,7 +203,7 @@ class Host:
         self.wake()
 
     def _replica(self, log: LogStorage, state: StateStore) -> Replica:
-        return Replica(
+        replica = Replica(
             node_id=self.node_id,
             settings=replace(self.world.settings, build=self.build),
             raft_settings=self.world.raft_settings,
@@ -213,6 +215,11 @@ class Host:
             rng=self.world.contended or self.chance,
             now_ms=self.now_ms(),
         )
+        if self.node_id == 2 and replica.settings.turn_work_max > 5:
+            # Each step of this node waits 2 ms for a page, so it pauses where the others do not.
+            replica.applying.timer = TurnTimer(count(step=0.002).__next__, count().__next__)
+            replica.settings = replace(replica.settings, flush_replay_ms=200)
+        return replica
 
     def is_too_old(self) -> None:
         """The program stops, and somebody starts the new one."""

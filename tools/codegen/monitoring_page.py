@@ -42,6 +42,7 @@ _GUIDES = {
     "JWKS_REFRESH_FAILED": "../guides/jwts.md",
     "ISSUERS_OVERLAP": "../guides/jwts.md",
     "MEDIA_STORE_UNUSABLE": "media-store.md#errors",
+    "JOB_FAILED": "capacity.md#background-jobs",
     "ARCHIVE_STALLED": "backups.md",
 }
 _RUNBOOK = re.compile(r"((?:^ +# .*\n)+) +- alert: (\w+)$", re.MULTILINE)

@@ -42,7 +42,7 @@ async def parts_of(
     # The snapshot lies between two log entries, so that it matches the manifest's index and digest.
     with node.views.admit(), closing(await node.moment()) as view:
         yield backup_pb2.BackupResponse(manifest=_manifest(node, identity, view, partial_id))
-        read = chunks(view.scan(b"", None))
+        read = chunks(view.consume())
         row_count = key_count = 0
         while chunk := await asyncio.to_thread(next, read, None):
             keys, values = zip(*chunk, strict=True)

@@ -20,6 +20,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import leases
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.interfaces import Identity
+from tests.unit.node.test_space import room
 from tests.unit.rpc.fake_node import FakeNode
 
 DAY = timedelta(days=1)
@@ -54,7 +55,7 @@ class Story:
             scratch=self.scratch,
             cell=cell,
         )
-        self.backups = ScheduledBackups(self.node, IDENTITY, settings, fits_copy=lambda: True)
+        self.backups = ScheduledBackups(self.node, IDENTITY, settings)
         self.erased: list[int] = []
         """The revisions of erasures."""
 
@@ -193,18 +194,51 @@ def test_what_another_cluster_makes_stays(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_a_backup_counts_when_it_has_passed_every_step(tmp_path: Path) -> None:
+def test_a_backup_counts_only_if_its_command_succeeds(tmp_path: Path) -> None:
     async def story() -> None:
         at = Story(tmp_path, command="false")
-        at.scratch.touch()
         for failures in (1, 2):
             await at.backups.run_once()
+            await at.backups.run_once()  # before the retry is due
             assert (at.backups.done, at.backups.failures, len(at.files)) == (None, failures, 1)
+            assert "backup_command false failed" in at.node.jobs.failures[0]
             at.node.wall_ms += 400_000
             await at.expire()
-        at.scratch.unlink()
+        await at.made_elsewhere()
         await at.backups.run_once()
-        assert (at.backups.done, at.backups.failures) == (None, 3), "it could be loaded, and not be handed on"
+        assert at.node.jobs.failures == []
+
+    asyncio.run(story())
+
+
+def test_a_restore_test_delays_no_backup_and_raises_the_alarm_until_one_passes(tmp_path: Path) -> None:
+    async def story() -> None:
+        at = Story(tmp_path, command="rm")  # like a command that moves the file away
+        at.scratch.touch()
+        await at.backups.run_once()
+        assert (at.backups.done, at.backups.testing.done()) == (NOW, False)
+        await at.backups.testing
+        await at.backups.run_once()
+        assert at.node.jobs.failures[0].startswith("the restore test of a backup failed: ")
+        at.scratch.unlink()
+        at.node.wall_ms += 86_400_000
+        await at.backups.run_once()
+        assert at.node.jobs.may_hold(1)
+        await at.backups.testing
+        await at.backups.run_once()
+        assert (at.node.jobs.failures, at.backups.failures) == ([], 1)
+        assert (at.scratch.exists(), at.node.jobs.may_hold(1)) == (False, False)
+
+    asyncio.run(story())
+
+
+def test_a_backup_does_not_fill_the_disk_of_its_node(tmp_path: Path) -> None:
+    async def story() -> None:
+        at = Story(tmp_path)
+        at.node.jobs.measured(room(free=300), 0)
+        await at.backups.run_once()
+        assert (at.backups.done, at.files) == (None, [])
+        assert "writes need the remaining disk space" in at.node.jobs.failures[0]
 
     asyncio.run(story())
 

@@ -11,6 +11,7 @@ from kvraft.api import errors
 from kvraft.node.alarms import Alarms
 from kvraft.node.divergence import DigestAnswer, DigestComparison
 from kvraft.node.erasures import Erasures
+from kvraft.node.jobs import Jobs
 from kvraft.node.peer_refusals import PeerRefusals
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import Configuration
@@ -26,6 +27,7 @@ class Asked:
 
     def __init__(self) -> None:
         self.now_ms = 1_000_000
+        erasures = Erasures(None)
         self.replica = SimpleNamespace(
             node_id=OWN,
             settings=NodeSettings(),
@@ -33,7 +35,12 @@ class Asked:
             fence=SimpleNamespace(refusal=None, digests=DigestComparison(16)),
             refusals=PeerRefusals(),
             growth=SimpleNamespace(own=Fullness.ROOMY, voters=dict),
-            upkeep=SimpleNamespace(shortage="has 5 MB of free disk", erasures=Erasures(None)),
+            upkeep=SimpleNamespace(
+                shortage="has 5 MB of free disk",
+                erasures=erasures,
+                overdue_ms=erasures.overdue_ms,
+                jobs=Jobs(),
+            ),
             time_ms=lambda now_ms: now_ms,
             clock_skews=lambda _: {},
             time_ahead_ms=lambda _: 0,

@@ -41,6 +41,8 @@ EPOCH_MS = 1_700_000_000_000
 class Member:
     """A replica whose disk is as quick as its memory."""
 
+    is_tidy = True
+
     def __init__(self, cluster: Cluster, node_id: NodeId) -> None:
         identity = Identity(
             cluster_id=1, cluster_name="test", node_id=node_id, incarnation=1, founders=Configuration.of(IDS)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
-from kvraft.node.space import Room
+from kvraft.node.space import Room, copy_bytes
 from kvraft.raft.types import Fullness
 from kvraft.storage.interfaces import DiskSpace, StateUsage
 
@@ -68,7 +70,7 @@ def test_when_growth_is_refused_there_is_space_for_neither() -> None:
 
 @pytest.mark.parametrize(("free", "fits"), [(64 + 90, False), (64 + 91, True)])
 def test_a_copy_leaves_what_is_indispensable(free: int, fits: bool) -> None:
-    assert room(free=free, rows=80).fits_copy is fits
+    assert (copy_bytes(80 * MIB) < replace(room(free=free), was_full=True).lendable_bytes) is fits
 
 
 @pytest.mark.parametrize(

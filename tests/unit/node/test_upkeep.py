@@ -85,7 +85,11 @@ def test_a_node_that_refuses_writes_keeps_no_history(
     frozen: list[bool] = []
     store.freeze = lambda *, trims_history: frozen.append(trims_history) or True
     replica: Any = SimpleNamespace(
-        settings=NodeSettings(), growth=SimpleNamespace(measured=before), store=store, is_amid_entry=False
+        settings=NodeSettings(),
+        growth=SimpleNamespace(measured=before),
+        store=store,
+        is_amid_entry=False,
+        now_ms=0,
     )
     log: Any = SimpleNamespace(size_bytes=0)
     disk: Any = SimpleNamespace(flush_state=lambda _: None)

@@ -17,6 +17,7 @@ from kvraft.machine.snapshot_check import SnapshotCheck
 from kvraft.node import levels
 from kvraft.node.forwarding import ForwardRequest
 from kvraft.node.initial_members import AddressBook
+from kvraft.node.jobs import Jobs
 from kvraft.node.settings import NodeSettings
 from kvraft.peers import convert, snapshots
 from kvraft.peers.network import PeerNetwork
@@ -111,6 +112,8 @@ class Receiver:
 
 class Node:
     """Takes what arrives."""
+
+    jobs = Jobs()
 
     def __init__(self) -> None:
         self.replica: Any = self

@@ -21,6 +21,7 @@ from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Failed
 from kvraft.node import levels
 from kvraft.node.initial_members import AddressBook, first_members
+from kvraft.node.jobs import Jobs
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Entry, EntryKind
 from kvraft.rescue import new_cluster, point_in_time
@@ -119,7 +120,10 @@ class Site:
         self._world = world
         self.state = open_state(config.data_dir / "state", generation, configuration=identity.founders)
         self.machine = Machine(self.state)
-        self.replica = SimpleNamespace(applying=SimpleNamespace(), upkeep=SimpleNamespace(room=None))
+        self.replica = SimpleNamespace(
+            applying=SimpleNamespace(),
+        )
+        self.jobs = Jobs()
         self.cells = SimpleNamespace(
             cell_id=0,
             identity=SimpleNamespace(refusal=None),

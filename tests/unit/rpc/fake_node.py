@@ -25,6 +25,7 @@ from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
 from kvraft.node.erasures import ErasureProgress
 from kvraft.node.forwarding import ChangeRequest
+from kvraft.node.jobs import Jobs
 from kvraft.node.members import Members
 from kvraft.node.membership import OnChanged
 from kvraft.node.ports import Peers
@@ -91,6 +92,9 @@ class Rows:
             raise self.failure
         return self.history.read(first, MemoryEngine().reader())
 
+    def consume(self):
+        return self.scan(b"", None)
+
     def view(self) -> Rows:
         view = Rows(self.rows.copy())
         self.views.append(view)
@@ -149,6 +153,7 @@ class FakeNode:
         self.deliveries = DeliveryHub(self)
         self.queue_waiters = QueueWaiters()
         self.command_seconds = Histogram(REQUEST_SECONDS)
+        self.jobs = Jobs()
         self.views = Views(lambda: self.state.view())  # noqa: PLW0108 - the state is exchanged
         self.submissions = Submissions(self, NodeSettings().waiting_bytes_max)
         self.gather_s = 0.0
@@ -228,7 +233,7 @@ class FakeNode:
     def feature_level(self) -> int:
         return self.told.feature_level
 
-    def erasure(self, erasure_id: int) -> ErasureProgress:
+    def erasure(self, erasure_id: int, remote_ms: int = 0) -> ErasureProgress:
         return self.erasures[erasure_id]
 
     @staticmethod

@@ -32,12 +32,22 @@
 {{- $_ := set $keys $key $value }}
 {{- end }}
 {{- end }}
+{{- /* A default of new installations, which an annotation carries through upgrades. Nodes before 0.7.0 refuse it. */}}
+{{- $installed := lookup "v1" "Secret" .Release.Namespace (printf "%s-config" (include "kvraft.name" (dict "Release" .Release "cell" 0))) }}
+{{- $postpones := or .Release.IsInstall (dig "metadata" "annotations" "kvraft.dev/postpones-flushes" "" $installed) }}
+{{- $isOlder := regexMatch `^v?0\.[0-6](\D|$)` (toString .Values.image.tag) }}
+{{- if and $postpones (not (or $isOlder (hasKey $keys "flush_replay_ms") (hasKey $keys "flush_interval_ms"))) }}
+{{- $_ := set $keys "flush_replay_ms" "5s" }}
+{{- end }}
 {{- $founders := min .Values.founders .Values.replicas }}
 apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $name }}-config
   labels: {{- include "kvraft.labels" . | nindent 4 }}
+  {{- if $postpones }}
+  annotations: {kvraft.dev/postpones-flushes: "true"}
+  {{- end }}
 stringData:
   {{- range $pod := untilStep 1 (int (add1 .Values.replicas)) 1 }}
   {{- $invitation := get $.Values.invitations (toString $pod) }}

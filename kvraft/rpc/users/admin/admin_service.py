@@ -141,7 +141,7 @@ class AdminServicer(UserService):
         state, rewrite_id = node.state, request.erasure_id
         is_settled = bool(rewrite_id) or erasure_notices.is_settled(state, erase_ms)
         rewrite_id = rewrite_id or rewrites.latest(state)[0]
-        progress = node.erasure(rewrite_id)
+        progress = node.erasure(rewrite_id, erase_ms)
         response = admin_pb2.GetErasureResponse(
             header=self._header(),
             applied=is_settled and progress.applied,

@@ -1,0 +1,63 @@
+"""Runs the weekly restore tests in a child process (`kvraft.rescue.rehearsal`), because they would hold the
+GIL for hours. The child ends when its standard input does, so it cannot outlive the node."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+from collections.abc import Sequence
+from dataclasses import replace
+from io import BufferedReader
+from pathlib import Path
+
+from kvraft.backup.errors import BackupError
+from kvraft.node.jobs import Job
+from kvraft.process.directories import remove_tree
+
+_POLL_S = 0.1
+
+
+async def run(job: Job, copy_bytes: int, scratch: Path, *arguments: object) -> None:
+    """Runs one test once its copy fits, and deletes `scratch`, also if it is cancelled. An argument may be an
+    open file.
+
+    Raises BackupError if the test fails, RequestError (NO_SPACE) if it cannot run, and OSError."""
+    while not job.account.may_copy(copy_bytes):  # noqa: ASYNC110 - other programs free space too
+        await asyncio.sleep(_POLL_S)
+    job.copy_bytes = copy_bytes
+    try:
+        async with job.stoppable():
+            await _execute(arguments)
+    finally:
+        try:
+            await asyncio.to_thread(remove_tree, scratch)
+        except OSError:
+            job.account.running.add(replace(job, copy_bytes=0))  # the rows stay until the next start
+            raise
+        job.copy_bytes = 0
+
+
+async def _execute(arguments: Sequence[object]) -> None:
+    files = {f"/dev/fd/{each.fileno()}": each for each in arguments if isinstance(each, BufferedReader)}
+    words = (
+        f"/dev/fd/{each.fileno()}" if isinstance(each, BufferedReader) else str(each) for each in arguments
+    )
+    with subprocess.Popen(  # noqa: ASYNC220, S603
+        [sys.executable, "-m", "kvraft.rescue.rehearsal", *words],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        pass_fds=[file.fileno() for file in files.values()],
+        text=True,
+    ) as process:
+        assert process.stdout is not None
+        try:
+            problem = await asyncio.to_thread(process.stdout.read)
+            await asyncio.to_thread(process.wait)
+        finally:
+            process.kill()
+            await asyncio.to_thread(process.wait)  # it may be in a long fsync
+    if process.returncode:
+        for path, file in files.items():
+            problem = problem.replace(path, file.name)
+        raise BackupError(problem.strip() or f"exit code {process.returncode}")
