@@ -269,6 +269,10 @@ etcd-clients: install ## Test etcd's clients during leader failover (needs Go)
 restore-drill: install tools ## Destroy one of three cells under chat load and then all, restore and verify them (SCENARIOS='archive cell cell-0 recover')
 	@$(BIN)/python -m tests.cluster.drills.restore_drill $(SCENARIOS)
 
+.PHONY: year-drill
+year-drill: install ## Chat on an aged cluster through a slow backup, a restore test, erasures, a replacement and kills (needs root; VILLAGES=25)
+	@$(BIN)/python -m pytest -qs tests/cluster/drills/year.py
+
 ROUND_TRIP_MS ?= 80
 
 .PHONY: region-drill
@@ -391,10 +395,10 @@ bench-replay: install $(PEERS)/chat ## Count a replica's instructions per chat m
 bench-hub: install $(PEERS)/chat ## Measure a leader's work per message as one of many cells (needs Go, GCC and Valgrind; BEFORE=path/to/older/kvraft OPTIONS=--help)
 	$(BIN)/python -m bench.hub --generator=$(PEERS)/chat $(BEFORE:%=--before=%) $(OPTIONS)
 
-BENCHMARKS := $(addprefix bench-,archive cells failover fairness flush history idle latency links media push restore)
+BENCHMARKS := $(addprefix bench-,archive cells failover fairness flush history idle latency links media push restore year)
 
 .PHONY: $(BENCHMARKS)
-bench-NAME: ## Run bench/NAME.py: archive, cells, failover, fairness, flush, history, idle, latency, links, media, push or restore
+bench-NAME: ## Run bench/NAME.py: archive, cells, failover, fairness, flush, history, idle, latency, links, media, push, restore or year
 $(BENCHMARKS): bench-%: install
 	$(BIN)/python -m bench.$* $(BEFORE:%=--before=%) $(OPTIONS)
 
