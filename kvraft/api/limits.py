@@ -122,6 +122,8 @@ QUEUE_MESSAGES_MAX = 10_000
 """Maximum messages in a device's queue."""
 QUEUE_BYTES_MAX = 64 << 20
 """Maximum size of a device's queue."""
+ABSENT_AFTER_MS_MAX = 30 * DAY_MS
+"""The longest inactivity that `kvctl quota set --absent-after` accepts."""
 QUEUE_UNCOUNTED_MESSAGES_MAX = 256
 """Messages that a queue accepts before it counts each sender's share."""
 QUEUE_UNCOUNTED_BYTES_MAX = 1 << 20

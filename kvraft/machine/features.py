@@ -141,3 +141,5 @@ CANCELED_BY_BLOCK = 5
 """A user is not told of the deletion of a scheduled message that their block has canceled."""
 LATE_ATTEMPTS = 5
 """A routed send that arrives again after its sender's ID got a new owner is still a duplicate."""
+ABSENT_DEVICES = 6
+"""Queue entries record whether history can replace them, and a cluster can omit those for absent devices."""

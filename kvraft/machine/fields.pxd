@@ -23,7 +23,7 @@ cdef enum:
     Effect_Enqueue_due_ms=1, Effect_Enqueue_expire_ms=2, Effect_Enqueue_collapse_key=3
     Effect_Enqueue_honors_blocks=4, Effect_Enqueue_device_id=5, Effect_Enqueue_log_number=6
     Effect_Enqueue_log_floor_revision=7, Effect_Enqueue_log_messages_from=8, Effect_Enqueue_is_expendable=9
-    Effect_Enqueue_is_kept=10
+    Effect_Enqueue_is_kept=10, Effect_Enqueue_needed_by=11
     Effect_Marker_after_revision=1, Effect_Marker_notifies=2, Effect_Marker_blocked_ids=3
     Effect_Marker_spans=4
     LeaseChangesResult_batches=1

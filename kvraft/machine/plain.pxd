@@ -68,6 +68,7 @@ cdef class Order:
     cdef public str device_id
     cdef public int64_t log_number, log_floor_revision, log_messages_from
     cdef public bint is_expendable, is_kept
+    cdef public str needed_by
 
 @cython.final
 @cython.no_gc

@@ -126,6 +126,7 @@ class Order:
     log_messages_from: int = 0
     is_expendable: bool = False
     is_kept: bool = False
+    needed_by: str = ""
 
 
 KEPT_COPY = Order(is_kept=True)
@@ -300,6 +301,7 @@ def _write_order(writer: Writer, order: Order) -> None:
     writer.integer(fields.Effect_Enqueue_log_messages_from, order.log_messages_from)
     writer.integer(fields.Effect_Enqueue_is_expendable, order.is_expendable)
     writer.integer(fields.Effect_Enqueue_is_kept, order.is_kept)
+    writer.text(fields.Effect_Enqueue_needed_by, order.needed_by)
     writer.end(start)
 
 
@@ -601,4 +603,5 @@ def _order(reader: Reader) -> Order:
     order.log_messages_from = reader.integer(fields.Effect_Enqueue_log_messages_from, _INT64_MAX)
     order.is_expendable = reader.integer(fields.Effect_Enqueue_is_expendable, 1) == 1
     order.is_kept = reader.integer(fields.Effect_Enqueue_is_kept, 1) == 1
+    order.needed_by = reader.text(fields.Effect_Enqueue_needed_by)
     return order

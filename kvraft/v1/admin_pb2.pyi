@@ -1,5 +1,6 @@
 import datetime
 
+from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import field_mask_pb2 as _field_mask_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from kvraft.v1 import common_pb2 as _common_pb2
@@ -84,38 +85,44 @@ class GetQuotasRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class GetQuotasResponse(_message.Message):
-    __slots__ = ("header", "quotas", "defaults", "evict_reactions")
+    __slots__ = ("header", "quotas", "defaults", "evict_reactions", "absent_after")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
     DEFAULTS_FIELD_NUMBER: _ClassVar[int]
     EVICT_REACTIONS_FIELD_NUMBER: _ClassVar[int]
+    ABSENT_AFTER_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     quotas: Quotas
     defaults: Quotas
     evict_reactions: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ..., defaults: _Optional[_Union[Quotas, _Mapping]] = ..., evict_reactions: _Optional[bool] = ...) -> None: ...
+    absent_after: _duration_pb2.Duration
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ..., defaults: _Optional[_Union[Quotas, _Mapping]] = ..., evict_reactions: _Optional[bool] = ..., absent_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class UpdateQuotasRequest(_message.Message):
-    __slots__ = ("quotas", "update_mask", "request_id", "evict_reactions")
+    __slots__ = ("quotas", "update_mask", "request_id", "evict_reactions", "absent_after")
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
     UPDATE_MASK_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     EVICT_REACTIONS_FIELD_NUMBER: _ClassVar[int]
+    ABSENT_AFTER_FIELD_NUMBER: _ClassVar[int]
     quotas: Quotas
     update_mask: _field_mask_pb2.FieldMask
     request_id: _common_pb2.RequestId
     evict_reactions: bool
-    def __init__(self, quotas: _Optional[_Union[Quotas, _Mapping]] = ..., update_mask: _Optional[_Union[_field_mask_pb2.FieldMask, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., evict_reactions: _Optional[bool] = ...) -> None: ...
+    absent_after: _duration_pb2.Duration
+    def __init__(self, quotas: _Optional[_Union[Quotas, _Mapping]] = ..., update_mask: _Optional[_Union[_field_mask_pb2.FieldMask, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., evict_reactions: _Optional[bool] = ..., absent_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class UpdateQuotasResponse(_message.Message):
-    __slots__ = ("header", "quotas", "evict_reactions")
+    __slots__ = ("header", "quotas", "evict_reactions", "absent_after")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
     EVICT_REACTIONS_FIELD_NUMBER: _ClassVar[int]
+    ABSENT_AFTER_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     quotas: Quotas
     evict_reactions: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ..., evict_reactions: _Optional[bool] = ...) -> None: ...
+    absent_after: _duration_pb2.Duration
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., quotas: _Optional[_Union[Quotas, _Mapping]] = ..., evict_reactions: _Optional[bool] = ..., absent_after: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class GetLifetimePolicyRequest(_message.Message):
     __slots__ = ()
@@ -246,7 +253,7 @@ class LookupMessageResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., found: _Optional[bool] = ..., revision: _Optional[int] = ..., accept_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., deliver_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., deleted: _Optional[bool] = ..., muted: _Optional[bool] = ..., since_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., devices: _Optional[_Iterable[_Union[DeviceOutcome, _Mapping]]] = ...) -> None: ...
 
 class DeviceOutcome(_message.Message):
-    __slots__ = ("device_id", "outcome", "time", "seq", "attempts", "connected", "queue_full")
+    __slots__ = ("device_id", "outcome", "time", "seq", "attempts", "connected", "queue_full", "absent")
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     TIME_FIELD_NUMBER: _ClassVar[int]
@@ -254,6 +261,7 @@ class DeviceOutcome(_message.Message):
     ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     CONNECTED_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FULL_FIELD_NUMBER: _ClassVar[int]
+    ABSENT_FIELD_NUMBER: _ClassVar[int]
     device_id: str
     outcome: MessageOutcome
     time: _timestamp_pb2.Timestamp
@@ -261,7 +269,8 @@ class DeviceOutcome(_message.Message):
     attempts: int
     connected: bool
     queue_full: bool
-    def __init__(self, device_id: _Optional[str] = ..., outcome: _Optional[_Union[MessageOutcome, str]] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., seq: _Optional[int] = ..., attempts: _Optional[int] = ..., connected: _Optional[bool] = ..., queue_full: _Optional[bool] = ...) -> None: ...
+    absent: bool
+    def __init__(self, device_id: _Optional[str] = ..., outcome: _Optional[_Union[MessageOutcome, str]] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., seq: _Optional[int] = ..., attempts: _Optional[int] = ..., connected: _Optional[bool] = ..., queue_full: _Optional[bool] = ..., absent: _Optional[bool] = ...) -> None: ...
 
 class GetUndeliveredMessagesRequest(_message.Message):
     __slots__ = ("user_id",)

@@ -100,6 +100,17 @@ def test_the_eviction_of_reactions_is_a_choice(served: Served, run: Run) -> None
     assert not evicts()
 
 
+def test_the_policy_for_absent_devices_is_a_choice(served: Served, run: Run) -> None:
+    assert "absent" not in run("quota set --defaults --yes")
+    assert "absent after 7d" in run("quota set --absent-after 7d")
+    assert "absent after 7d" in run("quota set --defaults")
+    assert "1s to 30d" in run("quota set --absent-after 31d", 2)
+    assert json.loads(run("quota show -o json"))["absent_after_s"] == 7 * 86_400
+    assert "absent" not in run("quota set --absent-after off")
+    served.node.node.told.feature_level = 5
+    assert "feature level 6" in run("quota set --absent-after 7d", 1)
+
+
 def test_group_options(run: Run) -> None:
     run("group create news ann bob --admins-only --disappear-after 36h --membership-events")
     assert "senders admins only\nmessages disappear after 36h" in run("group show news")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
@@ -13,11 +14,11 @@ from kvctl.failure import Failure
 from kvctl.groups import CommandGroup
 from kvctl.output import Columns, Table, show
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.units import SIZE, size_text
-from kvraft.api.limits import HISTORY_QUOTA_BYTES_MIN
+from kvctl.units import SIZE, Duration, duration_text, size_text
+from kvraft.api.limits import ABSENT_AFTER_MS_MAX, HISTORY_QUOTA_BYTES_MIN
 
 if TYPE_CHECKING:
-    from kvraft.client import Quotas
+    from kvraft.client import Quotas, QuotasResult, UpdateQuotasResult
 
 _NAMES = {
     "queue_share_percent": "queue-share",
@@ -26,7 +27,6 @@ _NAMES = {
     "user_daily_bytes": "user-daily",
 }
 """The option that sets each field of `Quotas`."""
-_EVICTION = "a group's oldest reactions make room for new ones"
 
 
 @click.group(cls=CommandGroup)
@@ -52,7 +52,7 @@ def show_(settings: Settings) -> None:
     """
     with connect(settings) as client:
         found = client.admin.quotas()
-    show(settings, found, _table(found.quotas, found.defaults), *[_EVICTION] * found.evict_reactions)
+    show(settings, found, _table(found.quotas, found.defaults), *_policies(found))
 
 
 def _size(_context: click.Context, _option: click.Parameter, size: int | None) -> int | None:
@@ -99,10 +99,17 @@ def _size(_context: click.Context, _option: click.Parameter, size: int | None) -
     help="When a group's reactions fill an eighth of its history quota, remove the oldest instead of "
     "refusing new ones. A new cluster does; --defaults does not change it.",
 )
+@click.option(
+    "--absent-after",
+    "absent_after_s",
+    type=Duration(at_most=ABSENT_AFTER_MS_MAX / 1_000, may_be_off=True),
+    help="Inactivity after which the queue of a device that synchronizes omits what history can supply, such "
+    "as 7d, or off. `kvraft init` sets 7d; --defaults does not change it.",
+)
 @click.option("--defaults", is_flag=True, help="Set the omitted quotas to their defaults.")
 @click.option("--yes", is_flag=True, help="Lower a history quota without asking for confirmation.")
 @pass_settings
-def set_(settings: Settings, /, *, defaults: bool, yes: bool, **options: int | None) -> None:
+def set_(settings: Settings, /, *, defaults: bool, yes: bool, **options: float | None) -> None:
     """Change the cluster's quotas.
 
     Omitted quotas are unchanged, unless --defaults is given. Enabling or lowering a history quota
@@ -122,7 +129,7 @@ def set_(settings: Settings, /, *, defaults: bool, yes: bool, **options: int | N
         if not yes:
             _confirm(found.quotas, changes)
         updated = client.admin.update_quotas(**changes)
-    show(settings, updated, _table(updated.quotas, found.defaults), *[_EVICTION] * updated.evict_reactions)
+    show(settings, updated, _table(updated.quotas, found.defaults), *_policies(updated))
 
 
 def _confirm(current: Quotas, changes: dict[str, int]) -> None:
@@ -134,6 +141,13 @@ def _confirm(current: Quotas, changes: dict[str, int]) -> None:
     ]
     if lowered and not click.confirm(f"Delete the history that exceeds {' or '.join(lowered)}?", err=True):
         raise Failure("nothing was changed", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")
+
+
+def _policies(result: QuotasResult | UpdateQuotasResult) -> Iterator[str]:
+    if result.evict_reactions:
+        yield "a group's oldest reactions make room for new ones"
+    if result.absent_after_s:
+        yield f"a device that synchronizes is absent after {duration_text(result.absent_after_s)}"
 
 
 def _table(quotas: Quotas, defaults: Quotas) -> Table[str]:

@@ -14,7 +14,8 @@ from functools import partial
 from itertools import pairwise
 from typing import Any
 
-from kvraft.client.arguments import checked
+from kvraft.api.limits import ABSENT_AFTER_MS_MAX
+from kvraft.client.arguments import check_number, checked
 from kvraft.client.cluster import require_level
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.conversion import convert, members_by_number
@@ -42,7 +43,7 @@ _UNDELIVERED = Method(
     "/kvraft.v1.AdminService/GetUndeliveredMessages", admin_pb2.GetUndeliveredMessagesResponse.FromString
 )
 _QUOTAS = Method("/kvraft.v1.AdminService/GetQuotas", admin_pb2.GetQuotasResponse.FromString)
-_EVICTION_LEVEL = 5
+_EVICTION_LEVEL, _ABSENCE_LEVEL = 5, 6
 _POLICY = Method("/kvraft.v1.AdminService/GetLifetimePolicy", admin_pb2.GetLifetimePolicyResponse.FromString)
 _PREVIEW = Method(
     "/kvraft.v1.AdminService/PreviewLifetimePolicy", admin_pb2.PreviewLifetimePolicyResponse.FromString
@@ -371,7 +372,7 @@ class Admin:
     async def quotas(self) -> QuotasResult:
         """Returns the cluster's quotas and their defaults. Needs feature level 3."""
         response = await self._failover.call(_QUOTAS, admin_pb2.GetQuotasRequest())
-        return convert(QuotasResult, response)
+        return convert(QuotasResult, response, absent_after_s=response.absent_after.ToMilliseconds() / 1_000)
 
     async def update_quotas(
         self,
@@ -381,11 +382,15 @@ class Admin:
         group_history_bytes: int | Keep = KEEP,
         user_daily_bytes: int | Keep = KEEP,
         evict_reactions: bool | Keep = KEEP,
+        absent_after_s: float | Keep = KEEP,
     ) -> UpdateQuotasResult:
         """Changes the given quotas; 0 disables one. The share is at most 100, and each other quota at least
         1 MiB. Setting or lowering a history quota deletes the entries that exceed it. Raises ValueError.
 
-        With `evict_reactions`, a group's oldest reactions make room for new ones. Needs feature level 5."""
+        With `evict_reactions`, a group's oldest reactions make room for new ones. Needs feature level 5.
+
+        After `absent_after_s` of inactivity (1 s to 30 days; 0: never), the queue of a device that
+        synchronizes omits what history can supply. Needs feature level 6."""
         request = admin_pb2.UpdateQuotasRequest()
         for name, value in (
             ("queue_share_percent", queue_share_percent),
@@ -396,13 +401,20 @@ class Admin:
             if value is not KEEP:
                 setattr(request.quotas, name, value)
                 request.update_mask.paths.append(name)
+        if absent_after_s is not KEEP:
+            check_number(
+                "absent_after_s", absent_after_s, int(absent_after_s != 0), ABSENT_AFTER_MS_MAX // 1_000
+            )
+            request.absent_after.FromMilliseconds(round(absent_after_s * 1_000))
+            await require_level(self._failover, _ABSENCE_LEVEL, "the policy for absent devices needs")
         if evict_reactions is not KEEP:
             request.evict_reactions = evict_reactions
             await require_level(self._failover, _EVICTION_LEVEL, "the eviction of reactions needs")
-        elif not request.update_mask.paths:
+        if not request.ListFields():
             raise ValueError("the update of the quotas sets no fields")
         header, response = await write(self._pipeline, "update_quotas", request)
-        return UpdateQuotasResult(header, Quotas.of(response.quotas), response.evict_reactions)
+        period_s = response.absent_after.ToMilliseconds() / 1_000
+        return UpdateQuotasResult(header, Quotas.of(response.quotas), response.evict_reactions, period_s)
 
     async def lifetime_policy(self) -> LifetimePolicyResult:
         """Returns the cluster's lifetime policy."""

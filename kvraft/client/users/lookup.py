@@ -46,6 +46,9 @@ class MessageOutcome(StrEnum):
 
 
 _OUTCOMES = members_by_number(MessageOutcome, admin_pb2.MessageOutcome.DESCRIPTOR)
+_ABSENT = (
+    "The device has been absent, and gets messages with history by synchronizing, which leaves no record."
+)
 _DESCRIPTIONS = {
     MessageOutcome.UNKNOWN: "It is not in the queue, and the records do not show why.",
     MessageOutcome.NOT_FOUND: "There is no record of it.",
@@ -88,6 +91,8 @@ class DeviceOutcome:
     """Whether the device has a session now."""
     queue_full: bool
     """Whether its queue is full for this sender now."""
+    absent: bool = False
+    """Whether the outcome is unknown because the device has been absent since the send."""
 
     @classmethod
     def of(cls, message: admin_pb2.DeviceOutcome) -> DeviceOutcome:
@@ -96,7 +101,7 @@ class DeviceOutcome:
     @property
     def description(self) -> str:
         """The outcome and what else explains it, for an operator."""
-        sentences = [self.outcome.description]
+        sentences = [_ABSENT if self.absent else self.outcome.description]
         if self.attempts:
             sentences.append(f"Failed deliveries: {self.attempts}.")
         if self.outcome is MessageOutcome.QUEUED:

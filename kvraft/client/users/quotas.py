@@ -38,6 +38,8 @@ class QuotasResult:
     """The quotas of a new cluster. An upgraded cluster has none until they are set."""
     evict_reactions: bool = False
     """Whether a group's oldest reactions make room for new ones."""
+    absent_after_s: float = 0.0
+    """The inactivity after which a device is absent; 0: never."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +49,8 @@ class UpdateQuotasResult:
     """The resulting quotas."""
     evict_reactions: bool = False
     """Whether a group's oldest reactions make room for new ones."""
+    absent_after_s: float = 0.0
+    """The inactivity after which a device is absent; 0: never."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Deadlines of queues: expires messages and enqueues scheduled ones.
+"""Deadlines of queues: expires messages, enqueues scheduled ones and prunes those of absent devices.
 
 Each queue has at most one row in the deadline index, at a lower bound of its next deadline. The leader
 proposes an `expire` command when one has passed. The command decides what is due, by replicated time, in
@@ -22,7 +22,7 @@ from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import history_rows, log_sweep
 from kvraft.machine.users.messages import deduplication, scheduled
-from kvraft.machine.users.queues import dead_letters, due_index, missed, outcomes, queues
+from kvraft.machine.users.queues import absence, dead_letters, due_index, missed, outcomes, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue, set_expiry
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
@@ -32,6 +32,8 @@ MESSAGES_AT_ONCE_MAX = 2_000
 """Messages that one command expires, enqueues or examines. Each queue also counts as one."""
 SENT_AT_ONCE_MAX = 10_000
 """Deduplication records that one command deletes."""
+_PRUNE_COST = 4
+"""The messages as which a pruned one counts, because it can rewrite one entry and remove another."""
 _SCAN_WORK = 30
 """The cost of the range scans for one queue."""
 
@@ -85,6 +87,8 @@ def process(space: UserSpace) -> Iterator[int]:
 def _process(space: UserSpace, queue: OpenQueue, budget: int) -> int:
     """Processes what is due in a queue. Returns the number of messages examined."""
     spent = _queue_scheduled(space, queue, budget)
+    more, absent_ms = _prune_if_absent(space, queue, budget - spent)
+    spent += more
     expired = _Missed()
     spent += _expire_by_time(space, queue, budget - spent, expired)
     more, expire_ms = _expire_by_order(space, queue, budget - spent, expired)
@@ -95,7 +99,7 @@ def _process(space: UserSpace, queue: OpenQueue, budget: int) -> int:
     # Otherwise the deadline stays in the past, so that the next command continues with this queue.
     if spent < budget:
         spent += queue.row.dead_letters if space.level >= features.MESSAGE_LIFETIME else 0
-        first = [expire_ms, dead_letters.expire(space, queue), *_next_deadlines(space, queue)]
+        first = [expire_ms, absent_ms, dead_letters.expire(space, queue), *_next_deadlines(space, queue)]
         queue.set_deadline(min([due_ms for due_ms in first if due_ms], default=0))
     queue.close()
     return spent
@@ -117,6 +121,26 @@ def _queue_scheduled(space: UserSpace, queue: OpenQueue, budget: int) -> int:
         set_expiry(entry, space.clock_ms)
         queue.append(entry, entry.encode())
     return len(rows)
+
+
+def _prune_if_absent(space: UserSpace, queue: OpenQueue, budget: int) -> tuple[int, int]:
+    """Begins an absence that is due, and prunes the backlog. Returns the number of messages examined, and
+    when to test for an absence again (0: with the next backlog)."""
+    row, spent = queue.row, 0
+    if not row.live or not absence.period_ms(space):
+        return 0, 0
+    if not row.absent_seq:
+        start_ms = absence.start_ms(space, (queue.user_id, queue.device_id), row)
+        if start_ms > space.clock_ms:
+            return 0, start_ms
+        queue.begin_absence()
+    while spent < budget and (
+        found := queues.first_from(space.state, queue.key, row.absent_seq, row.next_seq)
+    ):
+        queue.prune(*found)
+        row.absent_seq = found[0] + 1
+        spent += _PRUNE_COST
+    return min(spent, budget), 0
 
 
 def _expire_by_time(space: UserSpace, queue: OpenQueue, budget: int, expired: _Missed) -> int:

@@ -39,6 +39,7 @@ ORDER = {
     "log_floor_revision": 4,
     "log_messages_from": 5,
     "is_expendable": True,
+    "needed_by": "phone",
     "is_kept": True,
 }
 

@@ -12,6 +12,7 @@ package kvraftv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	fieldmaskpb "google.golang.org/protobuf/types/known/fieldmaskpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
@@ -453,8 +454,10 @@ type GetQuotasResponse struct {
 	Defaults *Quotas `protobuf:"bytes,3,opt,name=defaults,proto3" json:"defaults,omitempty"`
 	// Whether a group's oldest reactions make room for new ones.
 	EvictReactions bool `protobuf:"varint,4,opt,name=evict_reactions,json=evictReactions,proto3" json:"evict_reactions,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The inactivity after which a device is absent. Unset: never.
+	AbsentAfter   *durationpb.Duration `protobuf:"bytes,5,opt,name=absent_after,json=absentAfter,proto3" json:"absent_after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetQuotasResponse) Reset() {
@@ -515,6 +518,13 @@ func (x *GetQuotasResponse) GetEvictReactions() bool {
 	return false
 }
 
+func (x *GetQuotasResponse) GetAbsentAfter() *durationpb.Duration {
+	if x != nil {
+		return x.AbsentAfter
+	}
+	return nil
+}
+
 // Request for UpdateQuotas.
 type UpdateQuotasRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -527,8 +537,11 @@ type UpdateQuotasRequest struct {
 	// Whether a group's oldest reactions make room for new ones; see SetReaction. Unset: unchanged. It
 	// is true in a cluster that was created at feature level 5, and false in an upgraded one.
 	EvictReactions *bool `protobuf:"varint,4,opt,name=evict_reactions,json=evictReactions,proto3,oneof" json:"evict_reactions,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The inactivity after which a device that synchronizes is absent, and its queue omits what history
+	// can supply; see docs/guides/quotas.md. 1 s to 30 days, or 0 for never. Unset: unchanged.
+	AbsentAfter   *durationpb.Duration `protobuf:"bytes,5,opt,name=absent_after,json=absentAfter,proto3" json:"absent_after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateQuotasRequest) Reset() {
@@ -589,6 +602,13 @@ func (x *UpdateQuotasRequest) GetEvictReactions() bool {
 	return false
 }
 
+func (x *UpdateQuotasRequest) GetAbsentAfter() *durationpb.Duration {
+	if x != nil {
+		return x.AbsentAfter
+	}
+	return nil
+}
+
 // Response from UpdateQuotas.
 type UpdateQuotasResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -598,8 +618,10 @@ type UpdateQuotasResponse struct {
 	Quotas *Quotas `protobuf:"bytes,2,opt,name=quotas,proto3" json:"quotas,omitempty"`
 	// Whether a group's oldest reactions make room for new ones.
 	EvictReactions bool `protobuf:"varint,3,opt,name=evict_reactions,json=evictReactions,proto3" json:"evict_reactions,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The inactivity after which a device is absent. Unset: never.
+	AbsentAfter   *durationpb.Duration `protobuf:"bytes,4,opt,name=absent_after,json=absentAfter,proto3" json:"absent_after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateQuotasResponse) Reset() {
@@ -651,6 +673,13 @@ func (x *UpdateQuotasResponse) GetEvictReactions() bool {
 		return x.EvictReactions
 	}
 	return false
+}
+
+func (x *UpdateQuotasResponse) GetAbsentAfter() *durationpb.Duration {
+	if x != nil {
+		return x.AbsentAfter
+	}
+	return nil
 }
 
 // Request for GetLifetimePolicy.
@@ -1477,7 +1506,10 @@ type DeviceOutcome struct {
 	// Whether the device has a session now.
 	Connected bool `protobuf:"varint,6,opt,name=connected,proto3" json:"connected,omitempty"`
 	// Whether its queue is full for this sender now.
-	QueueFull     bool `protobuf:"varint,7,opt,name=queue_full,json=queueFull,proto3" json:"queue_full,omitempty"`
+	QueueFull bool `protobuf:"varint,7,opt,name=queue_full,json=queueFull,proto3" json:"queue_full,omitempty"`
+	// Whether the outcome is UNKNOWN because the device has been absent since the send. It then reads
+	// messages with history through Synchronize, which leaves no record.
+	Absent        bool `protobuf:"varint,8,opt,name=absent,proto3" json:"absent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1557,6 +1589,13 @@ func (x *DeviceOutcome) GetConnected() bool {
 func (x *DeviceOutcome) GetQueueFull() bool {
 	if x != nil {
 		return x.QueueFull
+	}
+	return false
+}
+
+func (x *DeviceOutcome) GetAbsent() bool {
+	if x != nil {
+		return x.Absent
 	}
 	return false
 }
@@ -2676,30 +2715,33 @@ var File_kvraft_v1_admin_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvraft/v1/admin.proto\x12\tkvraft.v1\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xc0\x01\n" +
+	"\x15kvraft/v1/admin.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xc0\x01\n" +
 	"\x06Quotas\x12.\n" +
 	"\x13queue_share_percent\x18\x01 \x01(\rR\x11queueSharePercent\x12,\n" +
 	"\x12user_history_bytes\x18\x02 \x01(\x04R\x10userHistoryBytes\x12.\n" +
 	"\x13group_history_bytes\x18\x03 \x01(\x04R\x11groupHistoryBytes\x12(\n" +
 	"\x10user_daily_bytes\x18\x04 \x01(\x04R\x0euserDailyBytes\"\x12\n" +
-	"\x10GetQuotasRequest\"\xcf\x01\n" +
+	"\x10GetQuotasRequest\"\x93\x02\n" +
 	"\x11GetQuotasResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
 	"\x06quotas\x18\x02 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12-\n" +
 	"\bdefaults\x18\x03 \x01(\v2\x11.kvraft.v1.QuotasR\bdefaults\x12-\n" +
-	"\x0fevict_reactions\x18\x04 \x01(\bB\x04л\x18\x05R\x0eevictReactions\"\xfa\x01\n" +
+	"\x0fevict_reactions\x18\x04 \x01(\bB\x04л\x18\x05R\x0eevictReactions\x12B\n" +
+	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\x06R\vabsentAfter\"\xbe\x02\n" +
 	"\x13UpdateQuotasRequest\x12)\n" +
 	"\x06quotas\x18\x01 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12;\n" +
 	"\vupdate_mask\x18\x02 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
 	"updateMask\x123\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x122\n" +
-	"\x0fevict_reactions\x18\x04 \x01(\bB\x04л\x18\x05H\x00R\x0eevictReactions\x88\x01\x01B\x12\n" +
-	"\x10_evict_reactions\"\xa3\x01\n" +
+	"\x0fevict_reactions\x18\x04 \x01(\bB\x04л\x18\x05H\x00R\x0eevictReactions\x88\x01\x01\x12B\n" +
+	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\x06R\vabsentAfterB\x12\n" +
+	"\x10_evict_reactions\"\xe7\x01\n" +
 	"\x14UpdateQuotasResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
 	"\x06quotas\x18\x02 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12-\n" +
-	"\x0fevict_reactions\x18\x03 \x01(\bB\x04л\x18\x05R\x0eevictReactions\"\x1a\n" +
+	"\x0fevict_reactions\x18\x03 \x01(\bB\x04л\x18\x05R\x0eevictReactions\x12B\n" +
+	"\fabsent_after\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\x06R\vabsentAfter\"\x1a\n" +
 	"\x18GetLifetimePolicyRequest\"\x81\x01\n" +
 	"\x19GetLifetimePolicyResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x121\n" +
@@ -2758,7 +2800,7 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x05muted\x18\a \x01(\bR\x05muted\x129\n" +
 	"\n" +
 	"since_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\tsinceTime\x122\n" +
-	"\adevices\x18\t \x03(\v2\x18.kvraft.v1.DeviceOutcomeR\adevices\"\xfc\x01\n" +
+	"\adevices\x18\t \x03(\v2\x18.kvraft.v1.DeviceOutcomeR\adevices\"\x9a\x02\n" +
 	"\rDeviceOutcome\x12\x1b\n" +
 	"\tdevice_id\x18\x01 \x01(\tR\bdeviceId\x123\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x19.kvraft.v1.MessageOutcomeR\aoutcome\x12.\n" +
@@ -2767,7 +2809,8 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\battempts\x18\x05 \x01(\rR\battempts\x12\x1c\n" +
 	"\tconnected\x18\x06 \x01(\bR\tconnected\x12\x1d\n" +
 	"\n" +
-	"queue_full\x18\a \x01(\bR\tqueueFull\"8\n" +
+	"queue_full\x18\a \x01(\bR\tqueueFull\x12\x1c\n" +
+	"\x06absent\x18\b \x01(\bB\x04л\x18\x06R\x06absent\"8\n" +
 	"\x1dGetUndeliveredMessagesRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\"\x89\x01\n" +
 	"\x1eGetUndeliveredMessagesResponse\x121\n" +
@@ -2974,95 +3017,99 @@ var file_kvraft_v1_admin_proto_goTypes = []any{
 	(*AuditEntry)(nil),                     // 35: kvraft.v1.AuditEntry
 	(*CheckStateResponse_Finding)(nil),     // 36: kvraft.v1.CheckStateResponse.Finding
 	(*ResponseHeader)(nil),                 // 37: kvraft.v1.ResponseHeader
-	(*fieldmaskpb.FieldMask)(nil),          // 38: google.protobuf.FieldMask
-	(*RequestId)(nil),                      // 39: kvraft.v1.RequestId
-	(*timestamppb.Timestamp)(nil),          // 40: google.protobuf.Timestamp
-	(Consistency)(0),                       // 41: kvraft.v1.Consistency
+	(*durationpb.Duration)(nil),            // 38: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),          // 39: google.protobuf.FieldMask
+	(*RequestId)(nil),                      // 40: kvraft.v1.RequestId
+	(*timestamppb.Timestamp)(nil),          // 41: google.protobuf.Timestamp
+	(Consistency)(0),                       // 42: kvraft.v1.Consistency
 }
 var file_kvraft_v1_admin_proto_depIdxs = []int32{
 	37, // 0: kvraft.v1.GetQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
 	3,  // 1: kvraft.v1.GetQuotasResponse.quotas:type_name -> kvraft.v1.Quotas
 	3,  // 2: kvraft.v1.GetQuotasResponse.defaults:type_name -> kvraft.v1.Quotas
-	3,  // 3: kvraft.v1.UpdateQuotasRequest.quotas:type_name -> kvraft.v1.Quotas
-	38, // 4: kvraft.v1.UpdateQuotasRequest.update_mask:type_name -> google.protobuf.FieldMask
-	39, // 5: kvraft.v1.UpdateQuotasRequest.request_id:type_name -> kvraft.v1.RequestId
-	37, // 6: kvraft.v1.UpdateQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
-	3,  // 7: kvraft.v1.UpdateQuotasResponse.quotas:type_name -> kvraft.v1.Quotas
-	37, // 8: kvraft.v1.GetLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
-	0,  // 9: kvraft.v1.GetLifetimePolicyResponse.policy:type_name -> kvraft.v1.LifetimePolicy
-	37, // 10: kvraft.v1.PreviewLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
-	0,  // 11: kvraft.v1.UpdateLifetimePolicyRequest.policy:type_name -> kvraft.v1.LifetimePolicy
-	39, // 12: kvraft.v1.UpdateLifetimePolicyRequest.request_id:type_name -> kvraft.v1.RequestId
-	37, // 13: kvraft.v1.UpdateLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
-	40, // 14: kvraft.v1.SuspendUserRequest.end_time:type_name -> google.protobuf.Timestamp
-	39, // 15: kvraft.v1.SuspendUserRequest.request_id:type_name -> kvraft.v1.RequestId
-	37, // 16: kvraft.v1.SuspendUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41, // 17: kvraft.v1.GetUserStatusRequest.consistency:type_name -> kvraft.v1.Consistency
-	37, // 18: kvraft.v1.GetUserStatusResponse.header:type_name -> kvraft.v1.ResponseHeader
-	40, // 19: kvraft.v1.GetUserStatusResponse.suspension_end_time:type_name -> google.protobuf.Timestamp
-	3,  // 20: kvraft.v1.GetUserStatusResponse.quotas:type_name -> kvraft.v1.Quotas
-	37, // 21: kvraft.v1.LookupMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	40, // 22: kvraft.v1.LookupMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
-	40, // 23: kvraft.v1.LookupMessageResponse.deliver_time:type_name -> google.protobuf.Timestamp
-	40, // 24: kvraft.v1.LookupMessageResponse.since_time:type_name -> google.protobuf.Timestamp
-	20, // 25: kvraft.v1.LookupMessageResponse.devices:type_name -> kvraft.v1.DeviceOutcome
-	1,  // 26: kvraft.v1.DeviceOutcome.outcome:type_name -> kvraft.v1.MessageOutcome
-	40, // 27: kvraft.v1.DeviceOutcome.time:type_name -> google.protobuf.Timestamp
-	37, // 28: kvraft.v1.GetUndeliveredMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	20, // 29: kvraft.v1.GetUndeliveredMessagesResponse.outcomes:type_name -> kvraft.v1.DeviceOutcome
-	37, // 30: kvraft.v1.ExportUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	39, // 31: kvraft.v1.EraseUserRequest.request_id:type_name -> kvraft.v1.RequestId
-	37, // 32: kvraft.v1.EraseUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	40, // 33: kvraft.v1.EraseUserResponse.revoke_time:type_name -> google.protobuf.Timestamp
-	40, // 34: kvraft.v1.GetErasureRequest.remote_erase_time:type_name -> google.protobuf.Timestamp
-	37, // 35: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
-	40, // 36: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
-	40, // 37: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
-	40, // 38: kvraft.v1.GetErasureResponse.erase_time:type_name -> google.protobuf.Timestamp
-	40, // 39: kvraft.v1.GetErasureResponse.rewrite_time:type_name -> google.protobuf.Timestamp
-	37, // 40: kvraft.v1.ForceRewriteResponse.header:type_name -> kvraft.v1.ResponseHeader
-	37, // 41: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
-	36, // 42: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
-	41, // 43: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
-	37, // 44: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	35, // 45: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
-	40, // 46: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
-	2,  // 47: kvraft.v1.AuditEntry.action:type_name -> kvraft.v1.AuditEntry.Action
-	23, // 48: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
-	25, // 49: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
-	27, // 50: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
-	29, // 51: kvraft.v1.AdminService.ForceRewrite:input_type -> kvraft.v1.ForceRewriteRequest
-	14, // 52: kvraft.v1.AdminService.SuspendUser:input_type -> kvraft.v1.SuspendUserRequest
-	16, // 53: kvraft.v1.AdminService.GetUserStatus:input_type -> kvraft.v1.GetUserStatusRequest
-	18, // 54: kvraft.v1.AdminService.LookupMessage:input_type -> kvraft.v1.LookupMessageRequest
-	21, // 55: kvraft.v1.AdminService.GetUndeliveredMessages:input_type -> kvraft.v1.GetUndeliveredMessagesRequest
-	4,  // 56: kvraft.v1.AdminService.GetQuotas:input_type -> kvraft.v1.GetQuotasRequest
-	6,  // 57: kvraft.v1.AdminService.UpdateQuotas:input_type -> kvraft.v1.UpdateQuotasRequest
-	8,  // 58: kvraft.v1.AdminService.GetLifetimePolicy:input_type -> kvraft.v1.GetLifetimePolicyRequest
-	10, // 59: kvraft.v1.AdminService.PreviewLifetimePolicy:input_type -> kvraft.v1.PreviewLifetimePolicyRequest
-	12, // 60: kvraft.v1.AdminService.UpdateLifetimePolicy:input_type -> kvraft.v1.UpdateLifetimePolicyRequest
-	31, // 61: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
-	33, // 62: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
-	24, // 63: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
-	26, // 64: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
-	28, // 65: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
-	30, // 66: kvraft.v1.AdminService.ForceRewrite:output_type -> kvraft.v1.ForceRewriteResponse
-	15, // 67: kvraft.v1.AdminService.SuspendUser:output_type -> kvraft.v1.SuspendUserResponse
-	17, // 68: kvraft.v1.AdminService.GetUserStatus:output_type -> kvraft.v1.GetUserStatusResponse
-	19, // 69: kvraft.v1.AdminService.LookupMessage:output_type -> kvraft.v1.LookupMessageResponse
-	22, // 70: kvraft.v1.AdminService.GetUndeliveredMessages:output_type -> kvraft.v1.GetUndeliveredMessagesResponse
-	5,  // 71: kvraft.v1.AdminService.GetQuotas:output_type -> kvraft.v1.GetQuotasResponse
-	7,  // 72: kvraft.v1.AdminService.UpdateQuotas:output_type -> kvraft.v1.UpdateQuotasResponse
-	9,  // 73: kvraft.v1.AdminService.GetLifetimePolicy:output_type -> kvraft.v1.GetLifetimePolicyResponse
-	11, // 74: kvraft.v1.AdminService.PreviewLifetimePolicy:output_type -> kvraft.v1.PreviewLifetimePolicyResponse
-	13, // 75: kvraft.v1.AdminService.UpdateLifetimePolicy:output_type -> kvraft.v1.UpdateLifetimePolicyResponse
-	32, // 76: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
-	34, // 77: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
-	63, // [63:78] is the sub-list for method output_type
-	48, // [48:63] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	38, // 3: kvraft.v1.GetQuotasResponse.absent_after:type_name -> google.protobuf.Duration
+	3,  // 4: kvraft.v1.UpdateQuotasRequest.quotas:type_name -> kvraft.v1.Quotas
+	39, // 5: kvraft.v1.UpdateQuotasRequest.update_mask:type_name -> google.protobuf.FieldMask
+	40, // 6: kvraft.v1.UpdateQuotasRequest.request_id:type_name -> kvraft.v1.RequestId
+	38, // 7: kvraft.v1.UpdateQuotasRequest.absent_after:type_name -> google.protobuf.Duration
+	37, // 8: kvraft.v1.UpdateQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
+	3,  // 9: kvraft.v1.UpdateQuotasResponse.quotas:type_name -> kvraft.v1.Quotas
+	38, // 10: kvraft.v1.UpdateQuotasResponse.absent_after:type_name -> google.protobuf.Duration
+	37, // 11: kvraft.v1.GetLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 12: kvraft.v1.GetLifetimePolicyResponse.policy:type_name -> kvraft.v1.LifetimePolicy
+	37, // 13: kvraft.v1.PreviewLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 14: kvraft.v1.UpdateLifetimePolicyRequest.policy:type_name -> kvraft.v1.LifetimePolicy
+	40, // 15: kvraft.v1.UpdateLifetimePolicyRequest.request_id:type_name -> kvraft.v1.RequestId
+	37, // 16: kvraft.v1.UpdateLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
+	41, // 17: kvraft.v1.SuspendUserRequest.end_time:type_name -> google.protobuf.Timestamp
+	40, // 18: kvraft.v1.SuspendUserRequest.request_id:type_name -> kvraft.v1.RequestId
+	37, // 19: kvraft.v1.SuspendUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	42, // 20: kvraft.v1.GetUserStatusRequest.consistency:type_name -> kvraft.v1.Consistency
+	37, // 21: kvraft.v1.GetUserStatusResponse.header:type_name -> kvraft.v1.ResponseHeader
+	41, // 22: kvraft.v1.GetUserStatusResponse.suspension_end_time:type_name -> google.protobuf.Timestamp
+	3,  // 23: kvraft.v1.GetUserStatusResponse.quotas:type_name -> kvraft.v1.Quotas
+	37, // 24: kvraft.v1.LookupMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	41, // 25: kvraft.v1.LookupMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
+	41, // 26: kvraft.v1.LookupMessageResponse.deliver_time:type_name -> google.protobuf.Timestamp
+	41, // 27: kvraft.v1.LookupMessageResponse.since_time:type_name -> google.protobuf.Timestamp
+	20, // 28: kvraft.v1.LookupMessageResponse.devices:type_name -> kvraft.v1.DeviceOutcome
+	1,  // 29: kvraft.v1.DeviceOutcome.outcome:type_name -> kvraft.v1.MessageOutcome
+	41, // 30: kvraft.v1.DeviceOutcome.time:type_name -> google.protobuf.Timestamp
+	37, // 31: kvraft.v1.GetUndeliveredMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	20, // 32: kvraft.v1.GetUndeliveredMessagesResponse.outcomes:type_name -> kvraft.v1.DeviceOutcome
+	37, // 33: kvraft.v1.ExportUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	40, // 34: kvraft.v1.EraseUserRequest.request_id:type_name -> kvraft.v1.RequestId
+	37, // 35: kvraft.v1.EraseUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	41, // 36: kvraft.v1.EraseUserResponse.revoke_time:type_name -> google.protobuf.Timestamp
+	41, // 37: kvraft.v1.GetErasureRequest.remote_erase_time:type_name -> google.protobuf.Timestamp
+	37, // 38: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
+	41, // 39: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
+	41, // 40: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
+	41, // 41: kvraft.v1.GetErasureResponse.erase_time:type_name -> google.protobuf.Timestamp
+	41, // 42: kvraft.v1.GetErasureResponse.rewrite_time:type_name -> google.protobuf.Timestamp
+	37, // 43: kvraft.v1.ForceRewriteResponse.header:type_name -> kvraft.v1.ResponseHeader
+	37, // 44: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
+	36, // 45: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
+	42, // 46: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
+	37, // 47: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 48: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
+	41, // 49: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
+	2,  // 50: kvraft.v1.AuditEntry.action:type_name -> kvraft.v1.AuditEntry.Action
+	23, // 51: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
+	25, // 52: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
+	27, // 53: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
+	29, // 54: kvraft.v1.AdminService.ForceRewrite:input_type -> kvraft.v1.ForceRewriteRequest
+	14, // 55: kvraft.v1.AdminService.SuspendUser:input_type -> kvraft.v1.SuspendUserRequest
+	16, // 56: kvraft.v1.AdminService.GetUserStatus:input_type -> kvraft.v1.GetUserStatusRequest
+	18, // 57: kvraft.v1.AdminService.LookupMessage:input_type -> kvraft.v1.LookupMessageRequest
+	21, // 58: kvraft.v1.AdminService.GetUndeliveredMessages:input_type -> kvraft.v1.GetUndeliveredMessagesRequest
+	4,  // 59: kvraft.v1.AdminService.GetQuotas:input_type -> kvraft.v1.GetQuotasRequest
+	6,  // 60: kvraft.v1.AdminService.UpdateQuotas:input_type -> kvraft.v1.UpdateQuotasRequest
+	8,  // 61: kvraft.v1.AdminService.GetLifetimePolicy:input_type -> kvraft.v1.GetLifetimePolicyRequest
+	10, // 62: kvraft.v1.AdminService.PreviewLifetimePolicy:input_type -> kvraft.v1.PreviewLifetimePolicyRequest
+	12, // 63: kvraft.v1.AdminService.UpdateLifetimePolicy:input_type -> kvraft.v1.UpdateLifetimePolicyRequest
+	31, // 64: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
+	33, // 65: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
+	24, // 66: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
+	26, // 67: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
+	28, // 68: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
+	30, // 69: kvraft.v1.AdminService.ForceRewrite:output_type -> kvraft.v1.ForceRewriteResponse
+	15, // 70: kvraft.v1.AdminService.SuspendUser:output_type -> kvraft.v1.SuspendUserResponse
+	17, // 71: kvraft.v1.AdminService.GetUserStatus:output_type -> kvraft.v1.GetUserStatusResponse
+	19, // 72: kvraft.v1.AdminService.LookupMessage:output_type -> kvraft.v1.LookupMessageResponse
+	22, // 73: kvraft.v1.AdminService.GetUndeliveredMessages:output_type -> kvraft.v1.GetUndeliveredMessagesResponse
+	5,  // 74: kvraft.v1.AdminService.GetQuotas:output_type -> kvraft.v1.GetQuotasResponse
+	7,  // 75: kvraft.v1.AdminService.UpdateQuotas:output_type -> kvraft.v1.UpdateQuotasResponse
+	9,  // 76: kvraft.v1.AdminService.GetLifetimePolicy:output_type -> kvraft.v1.GetLifetimePolicyResponse
+	11, // 77: kvraft.v1.AdminService.PreviewLifetimePolicy:output_type -> kvraft.v1.PreviewLifetimePolicyResponse
+	13, // 78: kvraft.v1.AdminService.UpdateLifetimePolicy:output_type -> kvraft.v1.UpdateLifetimePolicyResponse
+	32, // 79: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
+	34, // 80: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
+	66, // [66:81] is the sub-list for method output_type
+	51, // [51:66] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_admin_proto_init() }

@@ -406,7 +406,8 @@ type ConnectDeviceRequest_Hello struct {
 	// queued. Synchronize returns the read markers that the device missed while it was offline. If
 	// it may have missed any while connected, it receives an ephemeral `synchronize` event, as it
 	// does when a group without `membership_events` changes. The choice holds until the device opens
-	// its next session. Only such a device receives `reacted` events.
+	// its next session. Only such a device receives `reacted` events, and can become absent
+	// (`UpdateQuotasRequest.absent_after`).
 	EphemeralReadReceipts bool `protobuf:"varint,9,opt,name=ephemeral_read_receipts,json=ephemeralReadReceipts,proto3" json:"ephemeral_read_receipts,omitempty"`
 	// If set, the hello replaces only the session with this epoch: that of the device's last `ready`,
 	// or 0. A delayed hello then cannot end a newer connection. If the device has another session, the

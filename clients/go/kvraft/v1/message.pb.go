@@ -1144,8 +1144,8 @@ type MessageEvent_Membership_ struct {
 }
 
 type MessageEvent_Synchronize_ struct {
-	// This device has missed something, because its queue was full or entries expired. The enclosing
-	// message is addressed like one in that conversation, or from the user to themselves.
+	// This device has missed something, because it was absent, its queue was full or entries expired.
+	// The enclosing message is addressed like one in that conversation, or from the user to themselves.
 	Synchronize *MessageEvent_Synchronize `protobuf:"bytes,5,opt,name=synchronize,proto3,oneof"`
 }
 
@@ -1857,7 +1857,8 @@ type DeviceResult struct {
 	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
 	// ID of the device.
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
-	// Sequence number in the device's queue, or 0 if the queue is full or the message is scheduled.
+	// Sequence number in the device's queue, or 0 if the queue is full, the message is scheduled, or
+	// the device is absent and will read it from history.
 	Seq uint64 `protobuf:"varint,3,opt,name=seq,proto3" json:"seq,omitempty"`
 	// Whether the queue is full: it holds 10,000 messages or 64 MiB, or the sender or group has
 	// used up its share (`Quotas.queue_share_percent`).
@@ -2140,7 +2141,8 @@ type SendMessageResponse struct {
 	// full queues (omitted for a duplicate). SERVICE view only, except that the sender of a silent
 	// direct message always gets the recipient's devices with full queues.
 	DeviceResults []*DeviceResult `protobuf:"bytes,5,rep,name=device_results,json=deviceResults,proto3" json:"device_results,omitempty"`
-	// Number of device queues that received the direct or group message. SERVICE view only.
+	// Number of device queues that received the direct or group message, including those of absent
+	// devices. SERVICE view only.
 	QueuedDevices uint32 `protobuf:"varint,6,opt,name=queued_devices,json=queuedDevices,proto3" json:"queued_devices,omitempty"`
 	// Number of group members in other cells of a sharded cluster. The message is queued for them after
 	// this response, so `queued_devices` and `device_results` omit their devices, and a full queue
@@ -3802,7 +3804,7 @@ type Queue struct {
 	Acked uint64 `protobuf:"varint,7,opt,name=acked,proto3" json:"acked,omitempty"`
 	// Cumulative number of messages that expired in the queue.
 	Expired uint64 `protobuf:"varint,8,opt,name=expired,proto3" json:"expired,omitempty"`
-	// Cumulative number of messages replaced through a collapse key.
+	// Cumulative number of messages replaced through a collapse key, or by history for an absent device.
 	Collapsed uint64 `protobuf:"varint,9,opt,name=collapsed,proto3" json:"collapsed,omitempty"`
 	// Cumulative number of messages that became dead letters.
 	Dead uint64 `protobuf:"varint,10,opt,name=dead,proto3" json:"dead,omitempty"`

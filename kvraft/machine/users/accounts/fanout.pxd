@@ -23,6 +23,9 @@ cpdef bint _is_sender_copy(Posted posted) except -1
 cpdef _receive(UserSpace space, user_ids, Effect effect)
 @cython.locals(order=Order)
 cdef _add_to_journals(UserSpace space, list user_ids, Effect effect)
+@cython.locals(order=Order, message=Outgoing)
+cdef bint _is_redundant(UserSpace space, Effect effect) except -1
+@cython.locals(order=Order, queue=OpenQueue)
 cdef _enqueue_at_once(UserSpace space, list devices, Effect effect)
 @cython.locals(order=Order, to=Recipient)
 cdef tuple _resolve_targets(UserSpace space, user_ids, Effect effect)

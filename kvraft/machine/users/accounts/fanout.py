@@ -108,11 +108,33 @@ def enqueue(
     for queue in full:
         _drop(queue, effect)
         yield 0
+    is_redundant = _is_redundant(space, effect)
+    if is_redundant:
+        needing: list[OpenQueue] = []
+        for queue in accepting:
+            if not queue.omits(effect.message):
+                needing.append(queue)
+            if queue.row.absent_seq:
+                yield QUEUE_WORK
+        accepting = needing
     if accepting:
         entry, due_ms = _new_entry(space, effect, len(accepting)), effect.body.due_ms
+        entry.is_redundant = is_redundant
         for first in range(0, len(accepting), BATCH_SIZE):
             open_queue.enqueue(entry, accepting[first : first + BATCH_SIZE], due_ms)
             yield BATCH_SIZE * QUEUE_WORK  # index lookups, which are not counted as rows
+
+
+def _is_redundant(space: UserSpace, effect: Effect) -> bool:
+    """Returns `EntryRow.is_redundant` for the message of an `enqueue` effect. History has no device's own
+    payload, and a collapse key may have to replace a message that it lacks."""
+    message, order = effect.message, effect.body
+    if space.level < features.ABSENT_DEVICES:
+        return False
+    if order.needed_by or message.read_revision:
+        return True
+    has_history = order.is_kept or (order.log_number > 0 and message.content_type != CONTENT_TYPE_EVENT)
+    return bool(has_history and not order.device_id and not order.collapse_key)
 
 
 def _drop(queue: OpenQueue, effect: Effect) -> None:
@@ -234,8 +256,16 @@ def _enqueue_at_once(space: UserSpace, devices: list[Device], effect: Effect) ->
         _open(space, devices, effect.message, accepting, full)
     for queue in full:
         _drop(queue, effect)
-    if accepting:
-        open_queue.enqueue(_new_entry(space, effect, len(accepting)), accepting, effect.body.due_ms)
+    order, is_redundant = effect.body, _is_redundant(space, effect)
+    needing: list[OpenQueue] = []
+    for queue in accepting:
+        if not is_redundant or queue.device_id == order.needed_by or not queue.omits(effect.message):
+            needing.append(queue)
+    if needing:
+        entry = _new_entry(space, effect, len(needing))
+        for queue in needing:
+            entry.is_redundant = is_redundant and queue.device_id != order.needed_by
+            open_queue.enqueue(entry, [queue], order.due_ms)
 
 
 def _receive_in_steps(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:

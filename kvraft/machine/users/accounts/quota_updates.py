@@ -28,6 +28,13 @@ def update(space: UserSpace, request: admin_pb2.UpdateQuotasRequest) -> admin_pb
             )
             subject += f" evict_reactions={str(request.evict_reactions).lower()}"
         response.evict_reactions = quotas.evicts_reactions(space.state)
+    if space.level >= features.ABSENT_DEVICES:
+        if request.HasField("absent_after"):
+            row = request.absent_after.ToMilliseconds().to_bytes(8)
+            space.put(keys.ABSENT_AFTER, row, space.get(keys.ABSENT_AFTER))
+            subject += f" absent_after={request.absent_after.ToJsonString()}"
+        if period_ms := quotas.absent_after_ms(space.state):
+            response.absent_after.FromMilliseconds(period_ms)
     rbac.record_change(space, admin_pb2.AuditEntry.ACTION_UPDATE_QUOTAS, subject)
     return response
 

@@ -30,6 +30,7 @@ from kvraft.machine.users.core.row_kinds import USER, Kind
 from kvraft.machine.users.core.rows import choose_receipts, find_device, find_user, put_user
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.machine.users.push import push_tokens
+from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import session_pb2, user_data_pb2
 
@@ -146,6 +147,12 @@ def open_on(
     space.touched.sessions[user_id, device_id] = None
     if space.level >= features.EPHEMERAL_RECEIPTS and (found := find_user(space.state, user_id)) is not None:
         user, user_row = found
+        if (
+            space.level >= features.ABSENT_DEVICES
+            and (queue := OpenQueue(space, user_id, device_id)).row.absent_seq
+        ):
+            queue.end_absence()
+            queue.close()
         if choose_receipts(user, device_id, are_ephemeral=ephemeral_receipts):
             put_user(space, user_id, user, user_row)
     push_tokens.session_changed(space, user_id, device_id, is_unreachable=is_unreachable)

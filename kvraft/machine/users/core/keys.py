@@ -516,6 +516,7 @@ POLICY = _AUTH + b"p"
 SUBSCRIPTIONS = _AUTH + b"s"
 ISSUER_PAIRS = _AUTH + b"i"
 EVICT_REACTIONS = _AUTH + b"e"
+ABSENT_AFTER = _AUTH + b"a"
 ROLES = (_ROLE, prefix_end(_ROLE))
 PRINCIPALS = (_PRINCIPAL, prefix_end(_PRINCIPAL))
 TOKENS = (_TOKEN, prefix_end(_TOKEN))

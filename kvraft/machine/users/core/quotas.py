@@ -33,6 +33,11 @@ def evicts_reactions(state: StateReader) -> bool:
     return state.get(keys.EVICT_REACTIONS) == b"\1"
 
 
+def absent_after_ms(state: StateReader) -> int:
+    """Returns the period of the policy for absent devices (`queues.absence`), or 0 if it is off."""
+    return int.from_bytes(state.get(keys.ABSENT_AFTER) or b"")
+
+
 def of(state: StateReader) -> Quotas:
     """Returns the quotas. The caller must not modify them."""
     return _decode(state.get(keys.QUOTAS) or b"")

@@ -3,7 +3,7 @@ from libc.stdint cimport int64_t
 
 from kvraft.api cimport binary
 from kvraft.machine cimport fields
-from kvraft.machine.plain cimport Acknowledgement
+from kvraft.machine.plain cimport Acknowledgement, Order
 from kvraft.machine.protowire cimport Writer
 from kvraft.machine.results cimport UserDataResult
 from kvraft.machine.users.core cimport keys
@@ -19,6 +19,8 @@ cdef dict _EPOCHS
 cdef class _Acknowledging:
     cdef OpenQueue _queue
     cdef UserSpace _space
+    cdef bint _is_pull
+    cdef dict _needed_by
     cdef int64_t count
     cdef readonly dict receipts
 

@@ -18,7 +18,7 @@ from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import dead_letters, queues
+from kvraft.machine.users.queues import absence, dead_letters, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.v1 import message_pb2, session_pb2
@@ -29,7 +29,6 @@ _UNPAUSED_MAX = 16
 """Each message may cause a receipt to another user, whose rows may be uncached."""
 STEP_MESSAGES_MAX = 500
 """A command that acknowledges more goes in steps of this size."""
-_HONORING_BLOCKS = Order(honors_blocks=True)
 _EPOCHS: dict[bytes, int] = {}
 """A cache. Every acknowledgement reads its session, which rarely changes."""
 
@@ -60,7 +59,7 @@ def apply(
     # Otherwise `ack_floor` would pass messages that are queued later.
     if highest_seq >= row.next_seq:
         return Failed(Reason.SEQ_NOT_GIVEN, name=str(highest_seq))
-    acknowledging = _Acknowledging(space, queue)
+    acknowledging = _Acknowledging(space, queue, not acknowledgement.epoch)
     count_max = min(row.live, max(through_seq - row.ack_floor, len(seqs)))
     if count_max > _UNPAUSED_MAX:
         work_ahead = queues.work_of(row) if count_max > STEP_MESSAGES_MAX else 0
@@ -113,11 +112,14 @@ def _epoch_of(session: bytes) -> int:
 class _Acknowledging:
     """The acknowledgements of one command."""
 
-    __slots__ = ("_queue", "_space", "count", "receipts")
+    __slots__ = ("_is_pull", "_needed_by", "_queue", "_space", "count", "receipts")
 
-    def __init__(self, space: UserSpace, queue: OpenQueue) -> None:
+    def __init__(self, space: UserSpace, queue: OpenQueue, is_pull: bool) -> None:
         self._space = space
         self._queue = queue
+        self._is_pull = is_pull
+        self._needed_by: dict[str, str] = {}
+        """`Order.needed_by` of the receipts, by sender."""
         self.count = 0
         self.receipts: dict[str, list[str]] = {}
         """The IDs of the messages that request a receipt, by sender and in order."""
@@ -152,6 +154,8 @@ class _Acknowledging:
                 failures += 1
                 dead += dead_letters.count_failure(self._space, queue, nack.reason)
         if self.count or failures:
+            if self._is_pull:
+                queue.note_pull()
             queue.close()
         response = Writer()
         response.integer(fields.AcknowledgeMessagesResponse_acknowledged, self.count)
@@ -163,6 +167,8 @@ class _Acknowledging:
         """Queues the receipts for a sender, unless they are unknown, have a full queue or block the user."""
         space, user_id, device_id = self._space, self._queue.user_id, self._queue.device_id
         message_ids = self.receipts[sender_id]
+        order = Order()  # keyword arguments cost more than assignments
+        order.honors_blocks, order.needed_by = True, self._needed_by[sender_id]
         for number, first in enumerate(range(0, len(message_ids), RECEIPT_MESSAGES_MAX)):
             receipt = message_pb2.Receipt(
                 user_id=user_id,
@@ -181,7 +187,7 @@ class _Acknowledging:
             )
             if space.level >= features.MESSAGE_LIFETIME:
                 message.receipt.CopyFrom(receipt)
-            effect = Effect(space, "enqueue", _HONORING_BLOCKS, outgoing(message))
+            effect = Effect(space, "enqueue", order, outgoing(message))
             # A full outbox drops the receipt instead of failing the acknowledgement.
             effect.is_optional = True
             effects.send(space, user_id, (sender_id,), effect)
@@ -208,4 +214,9 @@ class _Acknowledging:
         state = self._space.state
         message = queues.message_of(state, entry)
         if not revocations.is_erased_since(state, message.sender_id, entry.accept_ms, entry.revision):
-            self.receipts.setdefault(message.sender_id, []).append(message.message_id)
+            sender_id = message.sender_id
+            self.receipts.setdefault(sender_id, []).append(message.message_id)
+            # An absent device keeps the receipts for its own messages, and for those without history.
+            needed_by = (message.sender_device_id or absence.NO_DEVICE) if entry.is_redundant else ""
+            if self._needed_by.setdefault(sender_id, needed_by) != needed_by:
+                self._needed_by[sender_id] = ""

@@ -22,7 +22,7 @@ from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import history, history_rows, retention, revisions, versions
 from kvraft.machine.users.messages import cleared_rows, device_payloads
-from kvraft.machine.users.queues import missed, outcomes, queued_copies, queues
+from kvraft.machine.users.queues import absence, missed, outcomes, queued_copies, queues
 from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS, new_entry
 from kvraft.machine.users.queues.queued_copies import Copy, Search, Versions
 from kvraft.v1 import contact_pb2
@@ -86,13 +86,14 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
         and _may_have_seen(held, effect.body.due_ms <= space.clock_ms and device[0] not in unaware)
     ]
     # Each side of a direct conversation has its own retention.
-    is_split = effect.body.is_kept and not event.group_id
+    is_split = is_edit and effect.body.is_kept and not event.group_id
     for side in [[each] for each in user_ids] if is_split else [user_ids]:
         held = [each for device, each in found.items() if not is_split or device[0] in side]
         order: Order | None = Order()
         if is_edit and space.level >= features.MESSAGE_LIFETIME:
             order = _edit_order(space, effect.body, side, held, search.edit_key)
         if order is not None:
+            order.needed_by = absence.NO_DEVICE if effect.body.is_kept and not payloads else ""
             devices = [each for each in notified if not is_split or each[0] in side]
             yield from _notify(space, effect, order, devices, payloads)
 

@@ -185,6 +185,8 @@ def delete(space: UserSpace, request: message_pb2.DeleteMessageRequest) -> Steps
     deleted, order = event.event.deleted, _change_body({}, 0)
     deleted.message_id, deleted.revision = request.message_id, target.revision
     deleted.moderator_id = moderator_id
+    if space.level >= features.ABSENT_DEVICES and not target.is_deleted:
+        order.is_kept = target.lifetime.is_kept or any(_direct_entries(space, request, target.revision))
     order.is_repeated = target.is_deleted and not _has_returned(space, request, target)
     yield from _change(space, target, route, event, order)
     media_grants.withdraw(space, request, target.revision)

@@ -16,7 +16,7 @@ from kvraft.machine.users.queues.open_queue cimport OpenQueue, enqueue, new_entr
 cpdef send_plain(UserSpace space, Outgoing message)
 @cython.locals(to=Recipient)
 cdef _send_to_user(UserSpace space, Outgoing message, SendRecord record, Times times, collapse_key, payloads)
-@cython.locals(queue=OpenQueue, accepting=list, full=list, result=SendResult)
+@cython.locals(queue=OpenQueue, accepting=list, needing=list, full=list, result=SendResult)
 cdef SendResult _queue(UserSpace space, Outgoing message, Recipient to, Times times, collapse_key)
 cdef Times _limited_to_retention(UserSpace space, Outgoing message, Times times)
 cdef _prepare_for_sender(UserSpace space, Outgoing message)

@@ -238,11 +238,18 @@ def _queue(
     if to.is_blocking:
         return _blocked(space, message, to, full)
     result = accepted(_SCHEDULED if times.due_ms else _QUEUED, space.revision, space.clock_ms, len(accepting))
-    if accepting:
-        seqs = enqueue(
-            new_entry(space, message, len(accepting), times, collapse_key), accepting, times.due_ms
-        )
-        for position, queue in enumerate(accepting):
+    is_redundant = bool(message.keep_history) and not collapse_key and space.level >= features.ABSENT_DEVICES
+    needing: list[OpenQueue] = []
+    for queue in accepting:
+        if is_redundant and queue.omits(message):
+            result.add_device(queue.device_id, 0)
+        else:
+            needing.append(queue)
+    if needing:
+        entry = new_entry(space, message, len(needing), times, collapse_key)
+        entry.is_redundant = is_redundant
+        seqs = enqueue(entry, needing, times.due_ms)
+        for position, queue in enumerate(needing):
             result.add_device(queue.device_id, seqs[position])
     for queue in full:
         queue.drop(message, space.revision, space.clock_ms, message.keep_history)

@@ -94,6 +94,11 @@ def _newest_unread(
                 if not is_muted(each) and (alert := _from_history(space, user_id, each, after, row)):
                     return alert
                 yield 0
+        elif queued.is_redundant and queued.collapse_key and message.event.HasField("deleted"):
+            # For an absent device, the deleted message may have replaced one that was not announced.
+            each = missed.conversation_of(message, user_id)
+            if not is_muted(each) and (alert := _from_history(space, user_id, each, 0, row)):
+                return alert
         elif queued.expire_ms > space.clock_ms and _may_alert(space, user_id, message):
             conversation = missed.conversation_of(message, user_id)
             if not is_muted(conversation) and (

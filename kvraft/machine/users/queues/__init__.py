@@ -5,6 +5,7 @@ bodies, queued_copies            message bodies that queues share; finding a mes
 locators                         the indexes that this uses
 sequences, collapse_keys         the first sequence number; replacement of messages
 queue_quotas, missed             each sender's quota; events for what a device has missed
+absence                          the policy for absent devices
 dead_letters, purges             failed deliveries; emptying a queue
 outcomes                         the messages that a device did not acknowledge
 due_index, push_feed             indexes of queues by deadline, and of offline devices with messages

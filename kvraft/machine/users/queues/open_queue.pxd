@@ -31,6 +31,9 @@ cdef class OpenQueue:
     cpdef int64_t append(self, EntryRow entry, bytes encoded) except -1
     cdef _collapse(self, EntryRow entry, int64_t seq)
     cdef _add_deadline(self, int64_t due_ms)
+    cdef _watch_for_absence(self)
+    cpdef bint omits(self, Outgoing message) except -1
+    cpdef note_pull(self)
     cpdef EntryRow take(self, int64_t seq, bytes encoded)
     cpdef release(self, EntryRow entry)
     cpdef taken_through(self, int64_t seq)

@@ -16,6 +16,7 @@ from kvraft.machine.plain import DEFAULT_TIMES, Outgoing, Times
 from kvraft.machine.users.core import keys, quotas
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import (
+    absence,
     bodies,
     collapse_keys,
     due_index,
@@ -147,6 +148,10 @@ class OpenQueue:
         row.live_bytes += entry.size_bytes
         self._appended = True
         self._add_deadline(entry.expire_ms)
+        if row.absent_seq:
+            self.prune(seq, encoded)
+        elif entry.is_redundant and row.live > 1:  # a device that keeps up pays nothing
+            self._watch_for_absence()
         return seq
 
     def _locate(self, entry: EntryRow, encoded: bytes) -> bytes:
@@ -242,6 +247,72 @@ class OpenQueue:
         if due_ms:
             due_index.put(self._space, due_ms, self.user_id, self.device_id)
         self.row.due_ms = due_ms
+
+    # --- absent devices ---------------------------------------------------------------------------
+
+    def _watch_for_absence(self) -> None:
+        """Ensures a deadline within the policy's period, at which `due` tests for an absence."""
+        period_ms = absence.period_ms(self._space)
+        if period_ms and self.row.due_ms > self._space.clock_ms + period_ms:
+            self._add_deadline(absence.start_ms(self._space, (self.user_id, self.device_id), self.row))
+
+    def omits(self, message: Outgoing) -> bool:
+        """Returns whether a redundant message bypasses the queue, which then need not be closed."""
+        if not self.row.absent_seq:
+            return False
+        parsed = Message.FromString(message.encoded)
+        return (
+            absence.need(self._space, (self.user_id, self.device_id), self.row, parsed) is absence.Need.NONE
+        )
+
+    def prune(self, seq: int, encoded: bytes) -> None:
+        """Removes an entry that the absent device does not need, or the one that it supersedes."""
+        space, entry = self._space, decode_entry(encoded)
+        if not entry.is_redundant:
+            return
+        message = queues.message_of(space.state, entry)
+        need = absence.need(space, (self.user_id, self.device_id), self.row, message)
+        if need is absence.Need.NONE:
+            self._remove_redundant(seq, encoded)
+        elif need is absence.Need.LATEST and not entry.collapse_key:
+            entry.collapse_key = absence.latest_key(message, self.user_id)
+            other = collapse_keys.find(space, self.key, entry.collapse_key)
+            if other is not None and other[0] > seq:  # it arrived while the backlog was being pruned
+                self._remove_redundant(seq, encoded)
+                return
+            if other is not None:
+                self._remove_redundant(*other)
+            space.put(keys.entry_key(self.key, seq), entry.encode(), encoded)
+            space.put(keys.collapse_row_key(self.key, entry.collapse_key), _seq_row(seq), None)
+
+    def _remove_redundant(self, seq: int, encoded: bytes) -> None:
+        """Records no outcome, because a lookup infers it from the absence."""
+        self.release(self.take(seq, encoded))
+        self.row.collapsed += 1
+
+    def begin_absence(self) -> None:
+        """Marks the device as absent. The caller prunes the backlog."""
+        # The event is for a device that returns by pulling. One with a push token finds the latest messages
+        # instead, and must not be woken now.
+        if not self.row.push:
+            self.append_synchronize(missed.ANY, 0)
+        self.row.absent_seq = self.row.ack_floor + 1
+
+    def end_absence(self, announces: bool = True) -> None:
+        """Resumes normal delivery. The event covers all that was omitted, which includes edits of any age."""
+        if self.row.absent_seq:
+            self.row.absent_seq, self.row.return_ms = 0, self._space.clock_ms
+            if announces:
+                self.append_synchronize(missed.ANY, 0)
+
+    def note_pull(self) -> None:
+        """Records an acknowledgement without a session, which `Device.last_seen_time` does not show."""
+        space = self._space
+        if space.level >= features.ABSENT_DEVICES and absence.synchronizes(
+            space.state, (self.user_id, self.device_id)
+        ):
+            self.row.pull_ms = space.clock_ms
+            self.end_absence()
 
     # --- removing messages ------------------------------------------------------------------------
 

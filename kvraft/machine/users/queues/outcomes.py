@@ -7,7 +7,7 @@
 An acknowledgement writes nothing: it is inferred from the absence of a record. Every other way for a message
 to skip or leave a queue must therefore add one. The record QUEUED supports that inference where a message
 joins a queue long after it was accepted. Events, receipts and senders' copies have no records, and a record
-has no IDs.
+has no IDs. An absence (`absence`) adds none either, and rules out the inference instead.
 """
 
 from __future__ import annotations

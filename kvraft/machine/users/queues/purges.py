@@ -38,6 +38,7 @@ def purge(space: UserSpace, request: message_pb2.PurgeQueueRequest) -> Steps:
         yield 0
     if purged or unscheduled:
         queue.taken_through(row.next_seq - 1)
+        queue.end_absence(announces=False)  # the next backlog begins another, with a new event
         # Only dead letters are left to expire.
         queue.set_deadline(dead_letters.expire(space, queue))
         queue.close()

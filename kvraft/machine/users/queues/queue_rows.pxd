@@ -12,7 +12,7 @@ cdef class QueueRow:
     cdef public int64_t next_seq, due_ms, live, live_bytes, ack_floor, acked, default_from_seq
     cdef public int64_t expired, collapsed, dead, purged, scheduled, scheduled_bytes, dead_letters
     cdef public int64_t suspect_seq, attempts, skipped, skipped_after_seq, skipped_through_seq, push, dropped
-    cdef public int64_t indexed
+    cdef public int64_t indexed, absent_seq, return_ms, pull_ms
 
     cpdef bytes encode(self)
 
@@ -38,6 +38,7 @@ cdef class EntryRow:
     cdef public bytes message, sources
     cdef public bint was_scheduled, is_expendable
     cdef public uint64_t locator
+    cdef public bint is_redundant
 
     @cython.locals(head=_EntryHead, owner=bytes, key=bytes, reason=bytes)
     cpdef bytes encode(self)

@@ -47,6 +47,12 @@ class QueueRow:
     dropped: int = 0
     indexed: int = 0
     """How many of the scheduled messages have an index row (`locators`)."""
+    absent_seq: int = 0
+    """0 unless the device is absent (`absence`). The entries before this sequence number are pruned."""
+    return_ms: int = 0
+    """When its last absence ended."""
+    pull_ms: int = 0
+    """When a device that synchronizes last acknowledged a message without a session."""
 
     def skip_through(self, seq: int) -> None:
         """Makes the next sequence number greater than `seq`."""
@@ -72,7 +78,7 @@ class QueueRow:
         return _QUEUE.encode(self)
 
 
-_QUEUE = Layout(QueueRow, "<QQIIQQQQQQQIIIQIQQQQQI", True)
+_QUEUE = Layout(QueueRow, "<QQIIQQQQQQQIIIQIQQQQQIQQQ", True)
 """The fields that are usually 0 come last, because trailing zeros are omitted."""
 
 
@@ -93,7 +99,7 @@ class _EntryHead:
     request_receipt: bool
     flags: int
     """`own_expiry`, `was_scheduled` and `is_expendable` in bits 0 to 2, plus the length of the sources, which
-    is a multiple of 8."""
+    is a multiple of 8, and `is_redundant` in bit 7."""
     body_id: int
     dead_ms_or_locator: int
     """The locator if `attempts` is 0."""
@@ -142,6 +148,8 @@ class EntryRow:
     """Whether it is an `edited` event whose message is not in the history when the event expires."""
     locator: int = 0
     """How a search finds it (`locators`). 0 for a dead letter."""
+    is_redundant: bool = False
+    """Whether a device that synchronizes can do without it (`absence`). False below feature level 6."""
 
     @staticmethod
     def decode(row: bytes) -> EntryRow:
@@ -161,6 +169,7 @@ class EntryRow:
         )
         head.accept_ms, head.expire_ms, head.attempts = self.accept_ms, self.expire_ms, self.attempts
         head.flags = self.own_expiry + 2 * self.was_scheduled + 4 * self.is_expendable + len(self.sources)
+        head.flags += 128 * self.is_redundant
         head.body_id, head.dead_ms_or_locator = self.body_id, self.dead_ms if self.attempts else self.locator
         head.owner_bytes, head.key_bytes, head.reason_bytes = len(owner), len(key), len(reason)
         strings = binary.joined(owner, key, reason)
@@ -178,12 +187,13 @@ def decode_entry(row: bytes) -> EntryRow:
     entry.accept_ms, entry.expire_ms, entry.attempts = head.accept_ms, head.expire_ms, head.attempts
     entry.own_expiry, entry.was_scheduled = head.flags & 1 == 1, head.flags & 2 == 2
     entry.is_expendable, entry.body_id = head.flags & 4 == 4, head.body_id
+    entry.is_redundant = head.flags & 128 == 128
     entry.dead_ms = head.dead_ms_or_locator if head.attempts else 0
     entry.locator = 0 if head.attempts else head.dead_ms_or_locator
     key_at = _ENTRY_HEAD.size + head.owner_bytes
     reason_at = key_at + head.key_bytes
     sources_at = reason_at + head.reason_bytes
-    message_at = sources_at + (head.flags & ~7)
+    message_at = sources_at + (head.flags & 0x78)
     entry.body_owner = row[_ENTRY_HEAD.size : key_at].decode() if head.owner_bytes else ""
     entry.collapse_key = row[key_at:reason_at].decode() if head.key_bytes else ""
     entry.reason = row[reason_at:sources_at].decode() if head.reason_bytes else ""

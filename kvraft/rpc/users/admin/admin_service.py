@@ -206,12 +206,15 @@ class AdminServicer(UserService):
         self, _request: admin_pb2.GetQuotasRequest, _context: Context
     ) -> admin_pb2.GetQuotasResponse:
         await self._node.fresh()
-        return admin_pb2.GetQuotasResponse(
+        response = admin_pb2.GetQuotasResponse(
             header=self._header(),
             quotas=quotas.of(self._node.state),
             defaults=quotas.DEFAULTS,
             evict_reactions=quotas.evicts_reactions(self._node.state),
         )
+        if period_ms := quotas.absent_after_ms(self._node.state):
+            response.absent_after.FromMilliseconds(period_ms)
+        return response
 
     async def GetLifetimePolicy(
         self, _request: admin_pb2.GetLifetimePolicyRequest, _context: Context

@@ -257,6 +257,11 @@ class Lookup:
             described.outcome = _UNKNOWN  # a restored cell accepted a retry under another revision
         else:
             described.outcome = send.outcome or self._infer(device, send)
+        if described.outcome == admin_pb2.MESSAGE_OUTCOME_ACKNOWLEDGED:
+            queue = queues.find(self._view, self._request.user_id, device.device_id)
+            margin_ms = CLOCK_MARGIN_MS if self._may_be_late else 0
+            if queue.absent_seq or (queue.return_ms and send.accept_ms - margin_ms <= queue.return_ms):
+                described.outcome, described.absent = _UNKNOWN, True
 
     def _infer(self, device: session_pb2.Device, send: Send) -> MessageOutcome:
         """Returns the outcome for a device that has neither a copy nor a record. That means an
