@@ -49,8 +49,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "`local_socket`.",
         "pace_writes": "Limit each end user's expensive writes to a quarter of the node's time while others "
         "write. `kvraft init` enables it.",
-        "initial_auth_file": "JSON file of principals, token digests and JWT issuers, as written by `kvraft "
-        "init`. A new cluster applies it once and enables auth. Needs `require_auth`.",
+        "initial_auth_file": "JSON file of principals, token digests, JWT issuers and `absent_after`, as "
+        "written by `kvraft init`. A new cluster applies it once and enables auth. Needs `require_auth`.",
         "local_socket": "Path of a Unix socket that grants all permissions without a token.",
     },
     "Replication": {

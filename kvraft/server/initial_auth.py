@@ -1,7 +1,8 @@
 """`initial_auth_file`: the roles, principals, token digests and issuers with which a new cluster starts.
 
 The leader of cell 0 proposes them in one log entry that also enables auth, unless auth has ever been
-configured. Until then, `require_auth` keeps every node from serving clients.
+configured. Until then, `require_auth` keeps every node from serving clients. The same entry can set the
+policy for absent devices, which is stored among the auth rows.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from kvraft.api import text_files
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import DAY_MS, TOKEN_DAYS_MAX
 from kvraft.api.reasons import Reason
+from kvraft.api.units import parse_duration_ms
 from kvraft.config.settings import ServerConfig
 from kvraft.config.values import ConfigError
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch
@@ -44,6 +46,7 @@ from kvraft.v1.user_data_pb2 import UserDataCommand
 
 POLL_S = 0.05
 _SECTIONS = ("roles", "principals", "tokens", "issuers")
+_KEYS = (*_SECTIONS, "absent_after")
 _ANONYMOUS = Caller(rights_revision=1)
 """Enabling auth rejects this caller's commands, so a delayed copy of the entry cannot undo later changes."""
 
@@ -82,8 +85,8 @@ def read(path: Path) -> list[UserDataCommand]:
 
 def commands_of(document: Any) -> list[UserDataCommand]:
     """Returns the commands that a decoded file stands for. Raises ValueError."""
-    if not isinstance(document, dict) or not document.keys() <= set(_SECTIONS):
-        raise ValueError(f"must be a JSON object with only the keys {', '.join(_SECTIONS)}")
+    if not isinstance(document, dict) or not document.keys() <= set(_KEYS):
+        raise ValueError(f"must be a JSON object with only the keys {', '.join(_KEYS)}")
     commands = []
     for section in _SECTIONS:
         if not isinstance(entries := document.get(section, []), list):
@@ -91,6 +94,8 @@ def commands_of(document: Any) -> list[UserDataCommand]:
         commands += [_command(section, number, entry) for number, entry in enumerate(entries, 1)]
     _check_references(commands)
     _check_repeats(commands)
+    if "absent_after" in document:
+        commands.insert(0, _absence_command(document["absent_after"]))
     commands.append(UserDataCommand(enable_auth={}))
     _rehearse(commands)
     return commands
@@ -106,6 +111,18 @@ def _command(section: str, number: int, entry: object) -> UserDataCommand:
         check_command(command)
     except (json_format.ParseError, RequestError, ValueError) as error:
         raise ValueError(f"invalid {noun}{f' number {number}' if number > 1 else ''}: {error}") from None
+    return command
+
+
+def _absence_command(period: object) -> UserDataCommand:
+    command = UserDataCommand()
+    try:
+        command.update_quotas.absent_after.FromMilliseconds(
+            int(parse_duration_ms(str(period), default_unit="s"))
+        )
+        check_command(command)
+    except (RequestError, ValueError) as error:
+        raise ValueError(f"invalid absent_after: {error}") from None
     return command
 
 
@@ -227,10 +244,24 @@ def _level_of(commands: list[UserDataCommand]) -> int:
     return features.DURABLE_REVOCATION
 
 
+def _supported(commands: list[UserDataCommand], level: int) -> list[UserDataCommand]:
+    """Omits the policy for absent devices below its feature level, so that it never delays auth."""
+    kept = [
+        each for each in commands if level >= features.ABSENT_DEVICES or not each.HasField("update_quotas")
+    ]
+    if len(kept) < len(commands):
+        _log.warning(
+            "absent_after in initial_auth_file is ignored",
+            error=f"it needs feature level {features.ABSENT_DEVICES}. Run `kvctl upgrade finalize`, and then "
+            "`kvctl quota set --absent-after`",
+        )
+    return kept
+
+
 async def apply(node: Serving, commands: list[UserDataCommand]) -> None:
     """Returns once auth has been configured, by any node or administrator, or the commands have failed."""
     CALLER.set(_ANONYMOUS)
-    entry, level, has_warned = _entry(commands), _level_of(commands), False
+    level, has_warned = _level_of(commands), False
     while node.state.get(keys.AUTH) is None:
         if 0 < node.members.level < level and not has_warned:
             has_warned = True
@@ -244,6 +275,7 @@ async def apply(node: Serving, commands: list[UserDataCommand]) -> None:
             if problem := _expiry_problem(commands, calendar_time.at(node.state, node.time_ms())):
                 _log.error("initial_auth_file was not applied", problem=problem)
                 return
+            entry = _entry(_supported(commands, node.members.level))
             try:
                 result = (await node.write(entry, grows_state=False)).result
             except RequestError as error:

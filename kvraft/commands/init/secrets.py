@@ -61,6 +61,7 @@ def generate(lifetime: timedelta, issuer: dict[str, Any] | None) -> Secrets:
             for role, token in tokens.items()
         ],
         "issuers": [] if issuer is None else [issuer],
+        "absent_after": "7d",
     }
     for command in commands_of(initial_auth):
         if command.update_issuer.issuer.jwks:  # validation has reduced it to the public signing keys

@@ -16,7 +16,7 @@ from kvraft.api.errors import RequestError
 from kvraft.commands.init.secrets import generate
 from kvraft.machine import features
 from kvraft.machine.users.auth import rbac
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, quotas
 from kvraft.server import initial_auth
 from tests.unit.rpc.fake_node import FakeNode
 from tests.unit.rpc.secured_port import LaggingNode
@@ -72,7 +72,8 @@ def services(count: int) -> dict[str, list]:
 
 
 def extended(**sections: list) -> dict[str, list]:
-    return {name: [*entries, *sections.get(name, ())] for name, entries in SECRETS.initial_auth.items()}
+    base = SECRETS.initial_auth
+    return base | {name: [*base[name], *added] for name, added in sections.items()}
 
 
 @pytest.mark.parametrize(
@@ -95,6 +96,12 @@ def test_a_file_that_would_be_applied_in_part_is_refused(sections: dict[str, lis
         initial_auth.commands_of(extended(**sections))
 
 
+@pytest.mark.parametrize("period", ["soon", "31d", "5ms", "-1d", "9" * 30, None, []])
+def test_an_invalid_period_of_absence_is_refused(period: object) -> None:
+    with pytest.raises(ValueError, match="invalid absent_after"):
+        initial_auth.commands_of(SECRETS.initial_auth | {"absent_after": period})
+
+
 def test_the_usual_spellings_of_digests_times_and_key_sets_are_understood() -> None:
     document = generate(timedelta(days=1), {"name": "login", "audience": "chat"}).initial_auth
     expected = initial_auth.commands_of(document)
@@ -113,6 +120,7 @@ def test_a_large_file_is_applied_whole_without_finalizing_an_upgrade(level: int)
             initial_auth.apply(node, initial_auth.commands_of(extended(**services(250)))), 60
         )
         assert (rbac.is_enabled(node.state), len(list(node.state.scan(*keys.TOKENS)))) == (True, 252)
+        assert quotas.absent_after_ms(node.state) == (7 * 86_400_000 if level >= 6 else 0)
 
     asyncio.run(story())
 
