@@ -17,6 +17,7 @@ import grpc
 
 from kvraft.client import KeyRange, KvraftError
 from kvraft.process import exit_codes
+from tests.cluster.support.absence import AbsenceLoad
 from tests.cluster.support.harness import Cluster, eventually
 from tests.cluster.support.paused_backup import BALLAST, paused_backup
 from tests.cluster.support.unary import UnaryClient
@@ -45,6 +46,7 @@ class Scene:
         self.refused: set[bytes] = set()
         """Keys of writes that are said not to be applied."""
         self.was_last_acknowledged = False
+        self.absence: AbsenceLoad | None = None
         self._asked = 0
 
     @property
@@ -112,6 +114,8 @@ class Scene:
         """The victim has every acknowledged write, no refused one, and the same state as the others."""
         async with self.cluster.client(self.victim) as client:
             found = {kv.key: kv.value async for kv in client.kv.stream_range(KeyRange.prefix(b"key/"))}
+            if self.absence is not None:
+                await self.absence.assert_kept(client)
         lost = [key for key, value in self.acknowledged.items() if found.get(key) != value]
         assert not lost, f"{len(lost)} of {len(self.acknowledged)} acknowledged writes are lost: {lost[:5]}"
         there = sorted(self.refused & found.keys())
@@ -237,6 +241,22 @@ class LongRead(Operation):
 
     def exit_codes(self, point: Point) -> frozenset[int | None]:
         return _GOES_ON
+
+
+class Pruning(Flush):
+    """A device becomes absent, and its pruned queue is flushed."""
+
+    name = "pruning"
+
+    async def prepare(self, scene: Scene) -> None:
+        scene.absence = scene.absence or AbsenceLoad()
+        async with scene.cluster.client() as client:
+            await scene.absence.visit(client, scene.cluster.endpoints)
+        await eventually(scene.is_flushed, "the state is flushed")
+
+    async def perform(self, scene: Scene) -> None:
+        await asyncio.sleep(1)  # the policy's period
+        await super().perform(scene)
 
 
 class HistoryChange(Operation):
@@ -481,6 +501,7 @@ class SnapshotInstall(Operation):
 OPERATIONS: tuple[Operation, ...] = (
     Commit(),
     Flush(),
+    Pruning(),
     HistoryChange(),
     SegmentChange(),
     LongRead(),

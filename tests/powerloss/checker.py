@@ -23,7 +23,7 @@ from tests.powerloss.cuts import QUICK, Cut, Cuts, Effort
 from tests.powerloss.disk import Disk, Image
 from tests.powerloss.events import Answer, Event, Sync, WriteSync
 from tests.powerloss.nodes import SEGMENT_BYTES, rows_at
-from tests.powerloss.recovery import Recovered, Refused, recover
+from tests.powerloss.recovery import Model, Recovered, Refused, recover
 
 LOST, REFUSED, WRONG, RECOVERED = "lost", "refused", "wrong", "recovered"
 BAD = frozenset({LOST, REFUSED, WRONG})
@@ -50,6 +50,8 @@ class Recording:
     needed too. So it holds them."""
     votes: bool = True
     """Likewise elections: it voted for whoever led."""
+    model: Model | None = None
+    """Replaces `history`."""
 
 
 @dataclass(slots=True)
@@ -188,7 +190,9 @@ class _Checker:
         if digest not in self._outcomes:
             directory = self._scratch / "image"
             lay_out(image, directory)
-            found = recover(directory / "data", self._recording.identity, SEGMENT_BYTES)
+            found = recover(
+                directory / "data", self._recording.identity, SEGMENT_BYTES, self._recording.model
+            )
             shutil.rmtree(directory)
             self._outcomes[digest] = outcome = self._outcome_of(found)
             self.report.opened += 1
@@ -200,8 +204,10 @@ class _Checker:
         if isinstance(found, Refused):
             return Outcome(verdict=REFUSED, what=found.error)
         history = self._recording.history
-        what = ""
-        if found.revision > len(history) or found.rows != rows_at(history, found.revision):
+        what = found.problem
+        if not self._recording.model and (
+            found.revision > len(history) or found.rows != rows_at(history, found.revision)
+        ):
             what = f"the rows at revision {found.revision} are not those that were put"
         elif not found.digest_holds:
             what = "the digest of the state is not that of its rows"

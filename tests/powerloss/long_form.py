@@ -60,6 +60,7 @@ def _record(directory: Path) -> Iterator[Recording]:
         yield recorded(again, directory / "again")
     yield from recorded(partial(scenarios.two_nodes, puts=PUTS), directory / "two")
     yield recorded(partial(scenarios.snapshot, puts=PUTS // 2), directory / "snapshot")
+    yield recorded(scenarios.absent_device, directory / "absent")
 
 
 def _check(job: tuple[Recording, int]) -> Report:

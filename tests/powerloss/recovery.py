@@ -25,11 +25,13 @@ from kvraft.raft.settings import Settings
 from kvraft.raft.types import HardState, Index, NodeId, Term
 from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageError
-from kvraft.storage.interfaces import Identity, LogWrite, RecoveredLog, StateStore, StateView
+from kvraft.storage.interfaces import Identity, LogWrite, RecoveredLog, StateReader, StateStore, StateView
 from kvraft.storage.log import SegmentedLog
 from kvraft.storage.state import FIRST_GENERATION, LayeredState, open_state
 
 Rows = dict[bytes, KvRecord]
+Model = Callable[[StateReader, int], str]
+"""Returns what is wrong with the state at a revision, for a workload with more than puts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +50,8 @@ class Recovered:
     """Whether the digest of the state is that of its rows."""
     puts: list[tuple[int, bytes, bytes]]
     """Revision, key and value of what the history has, all from its oldest revision on."""
+    problem: str
+    """What the `Model` has found."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +61,9 @@ class Refused:
     error: str
 
 
-def recover(data_directory: Path, identity: Identity, segment_bytes: int) -> Recovered | Refused:
+def recover(
+    data_directory: Path, identity: Identity, segment_bytes: int, model: Model | None = None
+) -> Recovered | Refused:
     """Starts the node that lives there, applies all that its log holds, and stops it."""
     try:
         with contextlib.ExitStack() as stack:
@@ -75,12 +81,12 @@ def recover(data_directory: Path, identity: Identity, segment_bytes: int) -> Rec
                 configuration=identity.founders,
             )
             stack.callback(state.close)
-            return _start(log, state)
+            return _start(log, state, model)
     except (CorruptionError, DataDirectoryError, StorageError) as error:
         return Refused(f"{type(error).__name__}: {error}")
 
 
-def _start(log: SegmentedLog, state: LayeredState) -> Recovered:
+def _start(log: SegmentedLog, state: LayeredState, model: Model | None) -> Recovered:
     recovered, flushed_index = log.recovered, state.applied.index
     disk = _Disk(log)
     replica = Replica(
@@ -115,7 +121,8 @@ def _start(log: SegmentedLog, state: LayeredState) -> Recovered:
         rows=rows,
         torn_bytes=recovered.torn_bytes,
         digest_holds=digest == state.applied.digest,
-        puts=list(_puts(state)),
+        puts=[] if model else list(_puts(state)),
+        problem=model(state, replica.machine.revision) if model else "",
     )
 
 

@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import tempfile
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
 from kvraft.api.addresses import MemberAddresses
-from kvraft.client import OutcomeUnknown
+from kvraft.client import Client, OutcomeUnknown
 from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.interfaces import Identity
 from kvraft.storage.log import SegmentedLog
+from tests.cluster.support.absence import AbsenceLoad
 from tests.powerloss import strace
 from tests.powerloss.checker import Recording, interrupted, lay_out
 from tests.powerloss.disk import Chosen, Disk, Image
 from tests.powerloss.events import Answer, Event, Sync
-from tests.powerloss.nodes import SEGMENT_BYTES, Load, TracedNodes, led, logged, tidied
+from tests.powerloss.nodes import PATIENCE_S, SEGMENT_BYTES, Load, TracedNodes, led, logged, tidied
+from tests.powerloss.recovery import Model
 from tests.powerloss.translation import answers_of, events_of
 
 SEED = 1
@@ -122,6 +125,29 @@ def snapshot(directory: Path, puts: int) -> Recording:
     return _recordings(nodes, load, "snapshot", [3], needed_after=needed_after, votes=False)[0]
 
 
+def absent_device(directory: Path) -> Recording:
+    """A device becomes absent, misses messages and returns. The chat uses the local socket, whose responses
+    are not recorded, so a put after each step acknowledges it."""
+    load, chat = Load(SEED), AbsenceLoad()
+    with TracedNodes(directory, 1) as nodes, tempfile.TemporaryDirectory() as short_path:
+        nodes.start(1, f"--local-socket={short_path}/socket")
+        address = f"unix:{short_path}/socket"
+
+        async def story() -> None:
+            await load.put(nodes.client(), 1)
+            async with Client(address, timeout_s=PATIENCE_S) as client:
+                for _ in range(2):
+                    await chat.visit(client, address)
+                    await load.put(nodes.client(), 1)
+                    await chat.assert_kept(client)
+                    await chat.send(client)
+                    await load.put(nodes.client(), 1)
+            nodes.stop(1)
+
+        asyncio.run(story())
+    return _recordings(nodes, load, "absent device", [1], model=chat.problem)[0]
+
+
 def one_node_again(directory: Path, first: Recording, scratch: Path, puts: int) -> Recording:
     """Starts on what a power cut left of another recording of one node, so that the power can fail again
     while it recovers."""
@@ -150,6 +176,7 @@ def _recordings(
     needed_after: int = 0,
     votes: bool = True,
     initial: Image | None = None,
+    model: Model | None = None,
 ) -> list[Recording]:
     with nodes.trace.open(encoding="ascii") as lines:
         calls = list(strace.read(lines))
@@ -168,7 +195,8 @@ def _recordings(
                 identity=_identity(directory),
                 before=before,
                 events=sorted([*events, *answers], key=lambda event: event.moment),
-                history=load.history(),
+                history=[] if model else load.history(),
+                model=model,
                 needed_after=needed_after,
                 votes=votes,
             )

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from kvraft.machine.users.queues.open_queue import OpenQueue
 from tests.powerloss import scenarios
 from tests.powerloss.checker import BAD, MEMORY, RECOVERED, Recording, check
 from tests.powerloss.cuts import QUICK
@@ -51,6 +52,19 @@ def test_a_power_cut_loses_nothing(recordings: dict[str, Recording], scratch: Pa
     assert report.opened > report.moments
     for kind in ("page", "size", "name"):
         assert any(kind in each for each in report.images if each.startswith("missing")), report.images
+
+
+@pytest.mark.sampled
+def test_an_absent_device_loses_nothing(
+    tmp_path: Path, scratch: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    recording = recorded(scenarios.absent_device, tmp_path)
+    report = check(recording, scratch, seed=SEED, effort=QUICK)
+    assert report.verdicts.keys() == {RECOVERED}, report.findings
+    assert report.replayed > 0
+    # A mutant: the replay prunes the queue without asking the device to synchronize.
+    monkeypatch.setattr(OpenQueue, "append_synchronize", lambda *_: None)
+    assert "would never get" in check(recording, scratch, seed=SEED, effort=QUICK).findings[0]
 
 
 @pytest.mark.sampled

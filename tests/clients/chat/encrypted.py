@@ -503,10 +503,14 @@ def _has(word: str, contents: list[bytes]) -> bool:
     return any(form in data for data in contents for form in forms)
 
 
-async def run(seed: int, directory: Path) -> None:
-    """Needs the builds of the SDK and of the example."""
-    # The devices start about 30 times, and a bundle loads in a third of the time.
+def bundle(directory: Path) -> None:
+    """Writes the app's chat.mjs. Devices start many times, and a bundle loads in a third of the time."""
     flags = "--bundle", "--platform=node", "--format=esm", "--outfile=chat.mjs"
     build.run(directory, build.BIN / "esbuild", APP, *flags)
+
+
+async def run(seed: int, directory: Path) -> None:
+    """Needs the builds of the SDK and of the example."""
+    bundle(directory)
     async with Deployment(directory) as deployment, AsyncExitStack() as stack:
         await Story(seed, deployment, directory, stack).run()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.chat import build, encrypted, story
+from tests.clients.chat import absence, build, encrypted, story
 
 pytestmark = [
     pytest.mark.needs("node"),
@@ -25,6 +25,11 @@ def test_devices_converge_after_each_fault(tmp_path: Path) -> None:
 def test_encrypted_messages_are_read_or_their_senders_know(tmp_path: Path) -> None:
     build.example()
     asyncio.run(encrypted.run(1, tmp_path))
+
+
+def test_absent_devices_return_to_the_same_conversations(tmp_path: Path) -> None:
+    build.example()
+    asyncio.run(absence.run(tmp_path))
 
 
 @pytest.mark.nightly(covered_by="test_devices_converge_after_each_fault")

@@ -2,5 +2,6 @@
 
 device        the model of a device, which follows the contract in history.proto
 simulation    random operations and faults, on one cell or on three
+absence       the simulation with absent devices, and its mutants
 mutants       known bugs that the simulation must find
 """

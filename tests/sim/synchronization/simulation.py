@@ -249,7 +249,7 @@ class _Run:
             check("settings", name, state.settings.get(name), expected.settings.get(name))
 
 
-def run(seed: int, cells: int, rounds: int = 6, show=None) -> Counter[str]:
+def run(seed: int, cells: int, rounds: int = 6, show=None, workload: type[_Run] = _Run) -> Counter[str]:
     """Runs a seed, and returns what its devices saw. Raises AssertionError if one of them diverges."""
 
     async def play(patch: pytest.MonkeyPatch) -> Counter[str]:
@@ -267,7 +267,7 @@ def run(seed: int, cells: int, rounds: int = 6, show=None) -> Counter[str]:
         patch.setattr(cell_service, "secrets", SimpleNamespace(token_bytes=world.chance.randbytes))
         patch.setattr(leading, "_log", SimpleNamespace(warning=lambda event, **_: world.note(event)))
         CALL.set(SimpleNamespace(is_end_user=False, level=lambda: world.level, state=None))
-        played = _Run(world, Faults(world, patch))
+        played = workload(world, Faults(world, patch))
         await asyncio.wait(
             (world.spawn(played.play(rounds)), world.failure), return_when=asyncio.FIRST_COMPLETED
         )
