@@ -1,8 +1,13 @@
-"""An S3-compatible server on loopback that can be slow, locked, or forbid deletions."""
+"""An S3-compatible server on loopback that can be slow, locked, or forbid deletions.
+
+It has the errors of S3, and its rules for checksums, ranges and multipart uploads.
+"""
 
 from __future__ import annotations
 
+import base64
 import contextlib
+import hashlib
 import re
 import threading
 import time
@@ -10,9 +15,26 @@ from collections import Counter
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qs, unquote, urlsplit
+from uuid import uuid4
 
 _PAGE, _CHUNK_BYTES = 1_000, 16 << 10
 _TIME = "<LastModified>2026-01-01T00:00:00Z</LastModified>"
+_CHECKSUM = "x-amz-checksum-sha256"
+
+_Response = tuple[int, bytes, dict[str, object]]
+
+
+def _xml(root: str, content: str) -> bytes:
+    return f'<?xml version="1.0" encoding="UTF-8"?>\n<{root}>{content}</{root}>'.encode()
+
+
+def _error(status: int, code: str, message: str, details: str = "") -> _Response:
+    content = f"<Code>{code}</Code><Message>{message}</Message>{details}<RequestId>{uuid4()}</RequestId>"
+    return status, _xml("Error", content), {}
+
+
+def _sha256(data: bytes) -> str:
+    return base64.b64encode(hashlib.sha256(data).digest()).decode()
 
 
 class Bucket(ThreadingHTTPServer):
@@ -24,12 +46,14 @@ class Bucket(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.endpoint = f"http://127.0.0.1:{self.server_port}"
         self.objects: dict[str, bytes] = {}
-        self.parts: dict[tuple[str, int], bytes] = {}
+        self.uploads: dict[str, tuple[bool, dict[int, bytes]]] = {}
+        """Whether each incomplete upload has checksums, and its parts."""
+        self.parts_max, self.part_bytes_min = 10_000, 5 << 20
         self.requests = Counter[str]()
         self.delay_s = 0.0
         self.bytes_per_s = 0.0
         """Of the link that all requests share; 0: unlimited."""
-        self.is_locked = self.forbids_deletion = False
+        self.is_locked = self.forbids_deletion = self.has_expired_token = False
         self.active = self.active_max = 0
         self.lock = threading.Lock()
         self._link = threading.Lock()
@@ -70,63 +94,103 @@ class _Handler(BaseHTTPRequestHandler):
         query = {name: value for name, (value,) in parse_qs(url.query, keep_blank_values=True).items()}
         with bucket.lock:
             bucket.active -= 1
-            status, content, headers = self._respond(
-                unquote(url.path).removeprefix("/bucket")[1:], query, bytes(body)
-            )
+            name, _, key = unquote(url.path)[1:].partition("/")
+            data = bytes(body)
+            status, content, headers = self._refusal(name, data) or self._respond(key, query, data)
         self.send_response(status)
         usual = {"Content-Length": len(content), "ETag": 1, "Last-Modified": "Thu, 01 Jan 2026 00:00:00 GMT"}
         for name, value in (usual | headers).items():
             self.send_header(name, str(value))
         self.end_headers()
         with contextlib.suppress(ConnectionError):
-            for start in range(0, len(content), _CHUNK_BYTES):
+            for start in range(0, 0 if self.command == "HEAD" else len(content), _CHUNK_BYTES):
                 bucket.carry(min(_CHUNK_BYTES, len(content) - start))
                 self.wfile.write(content[start : start + _CHUNK_BYTES])
 
-    do_GET = do_PUT = do_POST = do_DELETE = _serve  # noqa: N815
+    do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = _serve  # noqa: N815
 
-    def _respond(self, key: str, query: dict[str, str], body: bytes) -> tuple[int, bytes, dict[str, object]]:
+    def _refusal(self, name: str, body: bytes) -> _Response | None:
+        if self.server.has_expired_token:
+            token = f"<Token-0>{self.headers['x-amz-security-token']}</Token-0>"
+            return _error(400, "ExpiredToken", "The provided token has expired.", token)
+        if name != "bucket":
+            return _error(404, "NoSuchBucket", "The specified bucket does not exist")
+        if self.command != "PUT":
+            return None
+        if (checksum := self.headers[_CHECKSUM]) and checksum != _sha256(body):
+            return _error(400, "BadDigest", "The SHA256 you specified did not match the calculated checksum.")
+        if self.server.is_locked and not checksum:
+            return _error(
+                400,
+                "InvalidRequest",
+                "Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object requests with Object "
+                "Lock parameters",
+            )
+        return None
+
+    def _respond(self, key: str, query: dict[str, str], body: bytes) -> _Response:
         bucket = self.server
         match self.command:
+            case _ if "uploadId" in query:
+                return self._upload(key, query, body)
             case "GET" if not key:
                 return 200, self._listing(query), {}
-            case "GET" if key not in bucket.objects:
-                return 404, b"", {}
-            case "GET" if span := re.fullmatch(r"bytes=0-(\d+)", self.headers.get("Range", "")):
-                part = bucket.objects[key][: int(span[1]) + 1]
-                return 206, part, {"Content-Range": f"bytes 0-{len(part) - 1}/{len(bucket.objects[key])}"}
-            case "GET":
-                return 200, bucket.objects[key], {}
-            case "PUT" if bucket.is_locked and "x-amz-checksum-sha256" not in self.headers:
-                return (
-                    400,
-                    b"<Error><Message>Content-MD5 OR x-amz-checksum- is required</Message></Error>",
-                    {},
-                )
-            case "PUT" if "partNumber" in query:
-                bucket.parts[key, int(query["partNumber"])] = body
+            case "GET" | "HEAD":
+                return self._get(key)
             case "PUT":
                 bucket.objects[key] = body
+                return 200, b"", {}
             case "POST" if "uploads" in query:
-                return (
-                    200,
-                    b"<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>",
-                    {},
-                )
-            case "POST":
-                bucket.objects[key] = b"".join(
-                    bucket.parts.pop(each) for each in sorted(bucket.parts) if each[0] == key
-                )
-                return (
-                    200,
-                    b"<CompleteMultipartUploadResult><ETag>1</ETag></CompleteMultipartUploadResult>",
-                    {},
-                )
-            case "DELETE" if bucket.forbids_deletion:
-                return 403, b"<Error><Code>AccessDenied</Code></Error>", {}
-            case "DELETE" if "uploadId" not in query:
+                bucket.uploads[upload_id := uuid4().hex] = "x-amz-checksum-algorithm" in self.headers, {}
+                return 200, _xml("InitiateMultipartUploadResult", f"<UploadId>{upload_id}</UploadId>"), {}
+            case "DELETE" if not bucket.forbids_deletion:
                 bucket.objects.pop(key, None)
-        return 200, b"", {}
+                return 204, b"", {}
+        return _error(403, "AccessDenied", "Access Denied")
+
+    def _get(self, key: str) -> _Response:
+        if (data := self.server.objects.get(key)) is None:
+            return _error(404, "NoSuchKey", "The specified key does not exist.")
+        if not (span := re.fullmatch(r"bytes=(\d+)-(\d+)", self.headers.get("Range", ""))):
+            return 200, data, {}
+        start, end = int(span[1]), min(int(span[2]) + 1, len(data))
+        if start >= end:
+            return _error(416, "InvalidRange", "The requested range is not satisfiable")
+        return 206, data[start:end], {"Content-Range": f"bytes {start}-{end - 1}/{len(data)}"}
+
+    def _upload(self, key: str, query: dict[str, str], body: bytes) -> _Response:
+        bucket = self.server
+        if (upload_id := query["uploadId"]) not in bucket.uploads:
+            return _error(404, "NoSuchUpload", "The specified upload does not exist.")
+        if self.command == "POST":
+            return self._complete(key, upload_id, body.decode())
+        if self.command == "DELETE":
+            del bucket.uploads[upload_id]
+            return 204, b"", {}
+        has_checksums, parts = bucket.uploads[upload_id]
+        if not 1 <= (number := int(query["partNumber"])) <= bucket.parts_max:
+            limits = f"between 1 and {bucket.parts_max}, inclusive"
+            return _error(400, "InvalidArgument", f"Part number must be an integer {limits}")
+        if has_checksums != (_CHECKSUM in self.headers):
+            return _error(400, "InvalidRequest", "Checksum Type mismatch occurred")
+        parts[number] = body
+        return 200, b"", {_CHECKSUM: self.headers[_CHECKSUM]} if has_checksums else {}
+
+    def _complete(self, key: str, upload_id: str, body: str) -> _Response:
+        has_checksums, parts = self.server.uploads[upload_id]
+        numbers = [int(each) for each in re.findall(r"<PartNumber>(\d+)<", body)]
+        if numbers != sorted(set(numbers)):
+            return _error(400, "InvalidPartOrder", "The list of parts was not in ascending order.")
+        if not numbers or not parts.keys() >= set(numbers):
+            return _error(400, "InvalidPart", "One or more of the specified parts could not be found.")
+        listed = [parts[each] for each in numbers]
+        if has_checksums and re.findall("<ChecksumSHA256>(.*?)<", body) != list(map(_sha256, listed)):
+            return _error(400, "InvalidRequest", "The request must include the checksum for each part.")
+        if any(len(each) < self.server.part_bytes_min for each in listed[:-1]):
+            return _error(400, "EntityTooSmall", "Your proposed upload is smaller than the minimum size")
+        self.server.objects[key] = b"".join(listed)
+        del self.server.uploads[upload_id]
+        return 200, _xml("CompleteMultipartUploadResult", "<ETag>1</ETag>"), {}
 
     def _listing(self, query: dict[str, str]) -> bytes:
         prefix, objects = query.get("prefix", ""), self.server.objects
@@ -134,7 +198,8 @@ class _Handler(BaseHTTPRequestHandler):
             key for key in objects if key.startswith(prefix) and key > query.get("continuation-token", "")
         )
         if "delimiter" in query:
-            folders = {prefix + key.removeprefix(prefix).partition("/")[0] for key in keys}
+            paths = (key.removeprefix(prefix).partition("/") for key in keys)
+            folders = sorted({prefix + folder for folder, slash, _ in paths if slash})
             listed = [f"<CommonPrefixes><Prefix>{each}/</Prefix></CommonPrefixes>" for each in folders]
         else:
             listed = [
@@ -144,7 +209,7 @@ class _Handler(BaseHTTPRequestHandler):
             listed += (
                 [f"<NextContinuationToken>{keys[_PAGE - 1]}</NextContinuationToken>"] if keys[_PAGE:] else []
             )
-        return f"<ListBucketResult>{''.join(listed)}</ListBucketResult>".encode()
+        return _xml("ListBucketResult", "".join(listed))
 
     def log_message(self, *_: object) -> None:
         """Nothing is logged."""

@@ -360,7 +360,7 @@ class Archiver:
             if old.is_marker and old.lead_ms == at.last_files[0].lead_ms:
                 await self._threads.run(partial(self.upkeep.discard, old.name))
 
-    def _write(self, file: File, chunks: Iterator[bytes]) -> int:
+    def _write(self, file: File, chunks: Iterator[bytes], expected_bytes: int = 0) -> int:
         """Stores a file, and returns its size."""
         size_bytes = 0
 
@@ -370,7 +370,7 @@ class Archiver:
                 size_bytes += len(chunk)
                 yield chunk
 
-        self._store.write(file.name, counted())
+        self._store.write(file.name, counted(), expected_bytes)
         return size_bytes
 
     def _batches(self, file: File, recent: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
@@ -423,8 +423,9 @@ class Archiver:
             first = await anext(parts)
             manifest = backup_pb2.BackupResponse.FromString(first).manifest
             file = self._file(Kind.BASE, max(time_ms, manifest.clock.ToMilliseconds()), manifest.index)
+            state_bytes = self._node.status().state_bytes
             size_bytes = await _feed(
-                self._threads, first, parts, lambda it: self._write(file, files.encode(key, it))
+                self._threads, first, parts, lambda it: self._write(file, files.encode(key, it), state_bytes)
             )
         logger.info("archive base written", file=f"{self._store}/{file.name}", revision=manifest.revision)
         return replace(file, size_bytes=size_bytes)

@@ -38,6 +38,9 @@ RETRY_S = 5.0
 """How long a request to a bucket is retried after connection errors, throttling and server errors."""
 TIMEOUT_S = 20.0
 """How long a request may take, or a download of the log archive may be without progress."""
+NEEDS_CHECKSUM = re.compile("Content-MD5|x-amz-checksum", re.IGNORECASE)
+"""In the error of a bucket with Object Lock. Checksums are sent only then: some stores reject them."""
+_ERROR_CHARACTERS_MAX = 1_000
 _THREADS = 16
 _OBJECT = re.compile(r"[0-9a-f]{32}")
 _CREDENTIALS = ("AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI")
@@ -131,19 +134,27 @@ class MediaStore:
         if self._client is None:
             from obstore.store import LocalStore
 
-            settings = self._settings
-            self._client = (
-                open_bucket(settings.location, settings.s3_endpoint, settings.s3_region, "media_s3_endpoint")
-                if self._directory is None
-                else LocalStore(self._directory)
-            )
+            self._client = self._bucket() if self._directory is None else LocalStore(self._directory)
         return self._client
+
+    def _bucket(self, *, sends_checksums: bool = False) -> S3Store:
+        settings = self._settings
+        return open_bucket(
+            *(settings.location, settings.s3_endpoint, settings.s3_region, "media_s3_endpoint"),
+            sends_checksums=sends_checksums,
+        )
 
     def _put(self, path: str, data: bytes | memoryview) -> None:
         file = None if self._directory is None else self._directory / path
         if file is not None:
             create_directory(file.parent)  # durable and private, unlike obstore's
-        self._opened().put(path, data, use_multipart=False)
+        try:
+            self._opened().put(path, data, use_multipart=False)
+        except _library_error() as error:
+            if file is not None or not NEEDS_CHECKSUM.search(_message_of(error)):
+                raise
+            self._client = client = self._bucket(sends_checksums=True)
+            client.put(path, data, use_multipart=False)
         if file is not None:  # obstore does not sync
             with file.open("rb") as written:
                 os.fsync(written.fileno())
@@ -219,12 +230,20 @@ def _library_error() -> type[Exception]:
     return BaseError
 
 
+def _message_of(error: Exception) -> str:
+    """Returns one line. Of an S3 error it keeps the code and message: other elements can hold credentials."""
+    text = " ".join(str(error).partition("\n\nDebug source:")[0].split())
+    if causes := re.findall("<(?:Code|Message)>(.*?)</", text):
+        text = text.partition("<")[0] + ": ".join(causes)
+    return text[:_ERROR_CHARACTERS_MAX]
+
+
 def guarded(function: Callable[..., T], *arguments: Any) -> T:
     """Calls a function that uses obstore. Raises StoreError."""
     try:
         return function(*arguments)
     except (OSError, ValueError, _library_error()) as error:
-        raise StoreError(str(error).partition("\n")[0]) from None
+        raise StoreError(_message_of(error)) from None
     except BaseException as error:
         if type(error).__name__ != "PanicException":  # obstore does not export the class
             raise

@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import re
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, TypeVar
@@ -17,7 +16,7 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 from kvraft.backup.archive.names import UNFINISHED
 from kvraft.backup.shelf import create, create_folder
 from kvraft.media.settings import S3_SCHEME
-from kvraft.media.store import TIMEOUT_S, StoreError, guarded, open_bucket
+from kvraft.media.store import NEEDS_CHECKSUM, TIMEOUT_S, StoreError, guarded, open_bucket
 from kvraft.process.directories import fsync_directory
 
 if TYPE_CHECKING:
@@ -26,12 +25,12 @@ if TYPE_CHECKING:
 
 SUFFIX = ".archive"
 _PART_BYTES = 16 << 20
-"""S3 allows 10,000 parts, so a compressed base may have 156 GiB."""
+"""The minimum. An upload keeps a few parts in memory."""
+_PARTS_PLANNED = 8_000
+"""S3 allows 10,000 parts, so a file may exceed its expected size by a quarter."""
 _PARTS_AT_ONCE = 2
 _UPLOAD_BYTES_PER_S_MIN = 64 << 10
 """The client does not report the progress of an upload, so its timeout follows from its size."""
-_NEEDS_CHECKSUM = re.compile("Content-MD5|x-amz-checksum")
-"""In the response of a bucket with Object Lock."""
 
 T = TypeVar("T")
 
@@ -42,8 +41,9 @@ class Store(Protocol):
     def listing(self, prefix: str = "") -> dict[str, int]:
         """Returns the names and sizes of the files in a folder, and below it."""
 
-    def write(self, name: str, chunks: Iterable[bytes]) -> None:
-        """Stores a file durably. It appears only when it is complete."""
+    def write(self, name: str, chunks: Iterable[bytes], expected_bytes: int = 0) -> None:
+        """Stores a file durably. It appears only when it is complete. A large one needs `expected_bytes`, an
+        estimate from above."""
 
     def read(self, name: str, size_bytes: int | None = None) -> bytes:
         """Returns a file's contents, or only so many bytes at its start."""
@@ -96,7 +96,7 @@ class _Directory:
         self._root.parent.stat()  # a directory that was unmounted meanwhile is not an empty archive
         return sizes
 
-    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+    def write(self, name: str, chunks: Iterable[bytes], expected_bytes: int = 0) -> None:  # noqa: ARG002
         path, unfinished = self._root / name, self._root / f"{name}{UNFINISHED}"
         for folder in reversed(path.parents[: name.count("/") + 1]):  # never a mount point that is missing
             if not folder.is_dir():
@@ -159,21 +159,22 @@ class _Bucket:
             }
         )
 
-    def write(self, name: str, chunks: Iterable[bytes]) -> None:
+    def write(self, name: str, chunks: Iterable[bytes], expected_bytes: int = 0) -> None:
+        part_bytes = max(_PART_BYTES, expected_bytes // _PARTS_PLANNED)
         rest, head = iter(chunks), bytearray()
         while len(head) <= _PART_BYTES and (chunk := next(rest, None)) is not None:
             head.extend(chunk)
         try:
-            self._put(name, bytes(head), rest)
+            self._put(name, bytes(head), rest, part_bytes)
         except OSError as error:
-            if self._sends_checksums or not _NEEDS_CHECKSUM.search(str(error)):
+            if self._sends_checksums or not NEEDS_CHECKSUM.search(str(error)):
                 raise
             self._sends_checksums = True
             if len(head) > _PART_BYTES:  # its parts are gone, so the caller has to try again
                 raise
-            self._put(name, bytes(head), rest)
+            self._put(name, bytes(head), rest, part_bytes)
 
-    def _put(self, name: str, head: bytes, rest: Iterator[bytes]) -> None:
+    def _put(self, name: str, head: bytes, rest: Iterator[bytes], part_bytes: int) -> None:
         if len(head) <= _PART_BYTES:
             _call(lambda: self._client(len(head)).put(name, head, use_multipart=False))
             return
@@ -189,14 +190,19 @@ class _Bucket:
                 raise
 
         try:
-            client = _call(lambda: self._client(_PARTS_AT_ONCE * _PART_BYTES - 1))
-            _call(lambda: client.put(name, parts(), chunk_size=_PART_BYTES, max_concurrency=_PARTS_AT_ONCE))
+            client = _call(lambda: self._client(_PARTS_AT_ONCE * part_bytes - 1))
+            _call(lambda: client.put(name, parts(), chunk_size=part_bytes, max_concurrency=_PARTS_AT_ONCE))
         except Exception as error:  # noqa: BLE001 - raised again
             raise (failures[0] if failures else error) from None
 
     def read(self, name: str, size_bytes: int | None = None) -> bytes:
         options: GetOptions = {} if size_bytes is None else {"range": (0, size_bytes)}
-        return _call(lambda: bytes(self._client().get(name, options=options).bytes()), name)
+        try:
+            return _call(lambda: bytes(self._client().get(name, options=options).bytes()), name)
+        except OSError as error:
+            if "InvalidRange" not in str(error):  # an empty object has no range
+                raise
+            return b""
 
     def local_path(self, name: str, scratch: Path) -> Path:
         def download() -> None:

@@ -7,6 +7,8 @@ import stat
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
+from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -17,6 +19,7 @@ from kvraft.backup.errors import BackupError
 from kvraft.backup_writer import erasure_files
 from kvraft.machine.users.core.rows import users_after
 from kvraft.media import store as media_store
+from kvraft.media.settings import MediaSettings
 from kvraft.rescue import source
 from tests.unit.rescue.sites import KEEP_MS, Site, World, erase, register
 
@@ -89,6 +92,56 @@ def test_a_bucket_with_object_lock_gets_checksums(cloud: World, bucket: Bucket) 
     assert list(users_after(cloud.restore()[0].state, "")) == ["ann"]
     site.archiver._store.write("parts", large := [os.urandom(1 << 20)] * 17)
     assert bucket.objects["chat.archive/parts"] == b"".join(large)
+
+
+def test_a_media_store_with_object_lock_gets_checksums(cloud: World, bucket: Bucket) -> None:
+    bucket.is_locked = True
+    media = media_store.MediaStore(MediaSettings(location="s3://bucket", s3_endpoint=bucket.endpoint))
+    cloud.callback(media.close)
+    cloud.run(media.probe())
+    cloud.run(media.put(b"s", b"n", 0, memoryview(b"photo")))
+    assert [cloud.run(media.read(b"s", b"n", offset, 2)) for offset in (1, 5)] == [b"ho", None]
+
+
+def test_an_error_has_its_cause_and_no_credentials(
+    cloud: World, bucket: Bucket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("AWS_SESSION_TOKEN", "private")
+    with pytest.raises(OSError, match=r"^.*NoSuchBucket: The specified bucket does not exist$"):
+        store.open_store("s3://other", "chat", bucket.endpoint).write("a", ())
+    bucket.has_expired_token = True
+    for call in (cloud.store.listing, cloud.store.read, cloud.store.delete):
+        with pytest.raises(OSError, match=r"^[^<\n]*ExpiredToken: The provided token has expired\.$"):
+            call("a")
+
+
+def test_the_start_of_an_empty_object_is_empty(cloud: World) -> None:
+    cloud.store.write("a", ())
+    assert cloud.store.read("a", 100) == b""
+
+
+@pytest.mark.parametrize("is_locked", [False, True])
+def test_a_large_base_stays_within_the_limit_of_parts(
+    cloud: World, bucket: Bucket, monkeypatch: pytest.MonkeyPatch, is_locked: bool
+) -> None:
+    """Sizes and counts are a thousandth of the real ones, so this stands for 500 GB."""
+    for owner, name in (
+        *((store, each) for each in ("_PART_BYTES", "_PARTS_PLANNED")),
+        *((bucket, each) for each in ("part_bytes_min", "parts_max")),
+    ):
+        monkeypatch.setattr(owner, name, getattr(owner, name) // 1_000)
+    bucket.is_locked = is_locked
+    site = cloud.found()
+    for number in range(10):
+        site.write(put={"key": b"%d" % number, "value": Random(number).randbytes(50_000)})
+        site.archive()
+    site.status = lambda: SimpleNamespace(state_bytes=500_000)
+    cloud.tick(KEEP_MS)
+    site.archive()
+    assert max(cloud.store.listing().values()) > 500_000
+    assert not cloud.restore()[1].warnings
+    with pytest.raises(OSError, match="Part number must be"):
+        site.archiver._store.write("unexpected", [bytes(50_000)] * 10)
 
 
 def test_files_that_cannot_be_deleted_raise_the_alarm_and_stop_nothing(cloud: World, bucket: Bucket) -> None:
