@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import tempfile
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -15,7 +15,7 @@ from kvraft.backup.archive.histories import History
 from kvraft.backup.archive.names import File, time_of
 from kvraft.backup.archive.reader import Downloads
 from kvraft.backup.archive.store import SUFFIX, Store, cluster_names, open_store
-from kvraft.backup.archive.verification import missing_cells, verify_history
+from kvraft.backup.archive.verification import missing_cells, missing_keys, verify_history
 
 _BACKUP = re.compile(r"(.+)-([0-9]{8}T[0-9]{6}Z)\.(kvraft|cells|partial)")
 
@@ -62,11 +62,11 @@ def find(location: str, s3_endpoint: str | None, s3_region: str | None) -> list[
 
 
 def verify(
-    cluster: str, store: Store, key: bytes, tell: Callable[[float], None]
-) -> tuple[list[RestorePoint], list[str]]:
-    """Reads an archive. Returns its intact periods and its problems. `tell` receives the fraction that has
-    been read. Raises OSError."""
-    every, found, problems = histories.read(store, store.listing(), [key]), list[RestorePoint](), list[str]()
+    cluster: str, store: Store, keys: Sequence[bytes], tell: Callable[[float], None]
+) -> tuple[list[RestorePoint], list[str], int]:
+    """Reads an archive. Returns its intact periods, its problems, and the number of files that need an
+    earlier key. `tell` receives the fraction that has been read. Raises OSError."""
+    every = histories.read(store, store.listing(), keys)
     total_bytes, done_bytes = sum(file.size_bytes for each in every for file in each.files), 0
 
     def add(size_bytes: int) -> None:
@@ -75,11 +75,13 @@ def verify(
         tell(done_bytes / (total_bytes or 1))
 
     with tempfile.TemporaryDirectory() as scratch:
-        for history in (each for each in every if each.has_data):
-            verified = verify_history(history, Downloads(store, Path(scratch)), key, add)
-            found += periods(cluster, history, verified.intact)
-            problems += verified.problems
-    return found, [*missing_cells(every), *problems]
+        downloads = Downloads(store, Path(scratch))
+        results = {each: verify_history(each, downloads, keys, add) for each in every if each.has_data}
+    found = [period for history, each in results.items() for period in periods(cluster, history, each.intact)]
+    problems = [problem for each in results.values() for problem in each.problems]
+    unreadable = list(missing_keys(results))
+    earlier = sum(len(each.undecrypted) for each in results.values()) - len(unreadable)
+    return found, [*missing_cells(every), *unreadable, *problems], earlier
 
 
 def _backups(directory: Path) -> Iterator[RestorePoint]:

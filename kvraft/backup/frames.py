@@ -17,9 +17,9 @@ import hashlib
 import os
 import struct
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from typing import IO, TYPE_CHECKING
+from typing import IO, TYPE_CHECKING, TypeVar
 
 from kvraft.api import text_files
 from kvraft.backup.errors import BackupError, WrongKeyError
@@ -44,6 +44,17 @@ BYTES_MIN = _HEAD.size + _LENGTH.size + _CHAIN_BYTES
 """A shorter file is truncated."""
 _LEVEL = 1
 """Higher ones take longer than the network."""
+
+KeyT = TypeVar("KeyT", bound=bytes | None)
+T = TypeVar("T")
+
+
+def with_any_key(read: Callable[[KeyT], T], keys: Sequence[KeyT]) -> T:
+    """Returns the result for the first key that fits. Raises BackupError."""
+    for key in keys[:-1]:
+        with suppress(WrongKeyError):
+            return read(key)
+    return read(keys[-1])
 
 
 class _Sealed:
@@ -139,13 +150,18 @@ class FrameReader:
 
     def frames(self) -> Iterator[bytes]:
         """Yields the data of each frame. Raises BackupError where one is damaged."""
+        for number, packed in enumerate(self.packed_frames()):
+            yield self._unpack(number, packed)
+
+    def packed_frames(self) -> Iterator[bytes]:
+        """Like `frames`, but checks only the chain, so any key will do."""
         number = 0
         while length := self._length():
             packed, chain = self._exactly(length), self._exactly(_CHAIN_BYTES)
             self._chain = _chained(self._chain, packed)
             if chain != self._chain:
                 raise BackupError(f"the backup is damaged: part {number} failed its integrity check")
-            yield self._unpack(number, packed)
+            yield packed
             number += 1
 
     def ends(self) -> tuple[bytes, bytes]:

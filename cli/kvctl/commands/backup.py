@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -185,6 +186,14 @@ def list_(settings: Settings, *, location: str, s3_endpoint: str | None, s3_regi
 @backup.command(cls=Command)
 @click.argument("file")
 @_KEY
+@click.option(
+    "--old-key",
+    "old_keys",
+    type=FILE_THAT_EXISTS,
+    multiple=True,
+    metavar="FILE",
+    help="Key file that was in use before a key change. Repeatable.",
+)
 @_S3_ENDPOINT
 @_S3_REGION
 @pass_settings
@@ -193,6 +202,7 @@ def verify(
     *,
     file: str,
     encryption_key: Path | None,
+    old_keys: Sequence[Path],
     s3_endpoint: str | None,
     s3_region: str | None,
 ) -> None:
@@ -205,26 +215,29 @@ def verify(
 
     FILE may also be a directory or s3://BUCKET[/PREFIX] that holds a log archive. The command then reads all
     files of the archive, lists the periods that are intact, and exits with code 1 if a file is unusable or
-    missing. 'kvraft restore --dry-run' also replays them.
+    missing. 'kvraft restore --dry-run' also replays them. Without --old-key, files from before a key change
+    cause a warning: only their checksums are verified, and their periods are not listed.
 
     \b
     kvctl backup verify monday.kvraft
     kvctl backup verify /mnt/backups --encryption-key backup.key
     """
-    key = _read(encryption_key)
+    from kvraft.backup.frames import with_any_key
+
+    key, earlier = _read(encryption_key), [each.read_bytes() for each in old_keys]
     if not file.startswith("s3://"):
         path = PATH_THAT_EXISTS.convert(file, verify.params[0], click.get_current_context())
         if not (path.is_dir() and (path.suffix == ".archive" or any(path.glob("*.archive")))):
-            _examine(settings, path, lambda each: _verified(each, key))
+            _examine(settings, path, lambda each: with_any_key(partial(_verified, each), [key, *earlier]))
             return
         file = str(path)
     if key is None:
         raise click.UsageError("a log archive is encrypted: specify its key file with --encryption-key")
-    _verify_archives(settings, file, key, s3_endpoint, s3_region)
+    _verify_archives(settings, file, [key, *earlier], s3_endpoint, s3_region)
 
 
 def _verify_archives(
-    settings: Settings, location: str, key: bytes, s3_endpoint: str | None, s3_region: str | None
+    settings: Settings, location: str, keys: Sequence[bytes], s3_endpoint: str | None, s3_region: str | None
 ) -> None:
     from kvctl import restore_points
 
@@ -232,7 +245,12 @@ def _verify_archives(
     try:
         for name, store in restore_points.stores(location, s3_endpoint, s3_region).items():
             with bar("checking", lambda: 1.0) as tell:
-                periods, faults = restore_points.verify(name, store, key, lambda done: tell(done, ""))
+                periods, faults, earlier = restore_points.verify(name, store, keys, lambda at: tell(at, ""))
+            if earlier:
+                warn(
+                    f"{store}: files from before a key change: {earlier:,}. Only their checksums were "
+                    "verified. To verify and list their periods, add --old-key"
+                )
             found, problems = found + periods, problems + [f"{store}/{each}" for each in faults]
     except OSError as error:
         problems.append(f"cannot read {location}: {error}")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -10,7 +10,8 @@ from kvraft.backup.archive import catalog, files
 from kvraft.backup.archive.histories import History
 from kvraft.backup.archive.names import File, Kind, format_time
 from kvraft.backup.archive.reader import Downloads, concurrently
-from kvraft.backup.errors import BackupError
+from kvraft.backup.errors import BackupError, WrongKeyError
+from kvraft.backup.frames import FrameReader, with_any_key
 from kvraft.backup.parts import Backup, verify
 
 
@@ -20,6 +21,8 @@ class Verified:
 
     intact: list[File]
     problems: list[str]
+    undecrypted: list[File]
+    """Files with valid checksums that none of the keys opens."""
 
 
 def verify_base(file: File, downloads: Downloads, key: bytes) -> Backup:
@@ -32,17 +35,44 @@ def verify_base(file: File, downloads: Downloads, key: bytes) -> Backup:
 
 
 def verify_history(
-    history: History, downloads: Downloads, key: bytes, tell: Callable[[int], None]
+    history: History, downloads: Downloads, keys: Sequence[bytes], tell: Callable[[int], None]
 ) -> Verified:
     """`tell` receives the size of each file that has been read. Raises OSError."""
-    intact, problems = [], []
-    for file, problem in concurrently(partial(_problem, downloads, key), history.files):
+    intact, problems, undecrypted = [], [], []
+    for file, problem in concurrently(partial(_problem, downloads, keys), history.files):
         tell(file.size_bytes)
-        if problem:
-            problems.append(f"{file.name} is unusable: {problem}")
-        else:
+        if problem is None:
             intact.append(file)
-    return Verified(intact, [*problems, *_gaps(history)])
+        elif isinstance(problem, WrongKeyError):
+            undecrypted.append(file)
+        else:
+            problems.append(f"{file.name} is unusable: {problem}")
+    return Verified(intact, [*problems, *_gaps(history)], undecrypted)
+
+
+def missing_keys(results: Mapping[History, Verified]) -> Iterator[str]:
+    """Yields a problem for each undecrypted file, unless it precedes a key change. The nodes then write a new
+    base, so that the new key alone restores every later time."""
+    for history, verified in results.items():
+        own_id = history.origin.deployment_id
+        related = [each for each in results if own_id in (0, each.origin.deployment_id)]
+        current = [each.record.cell_ids for each in related if each.cell_id == 0][-1:]
+        is_removed = any(cell_ids and history.cell_id not in cell_ids for cell_ids in current)
+        bases = [
+            base
+            for each in related
+            if is_removed or each.cell_id == history.cell_id
+            for base in catalog.of_kind(results[each].intact, Kind.BASE)
+        ]
+        for file in verified.undecrypted:
+            if not any(_precedes(file, base) for base in bases):
+                yield f"{file.name} is unusable: the backup was encrypted with another key"
+
+
+def _precedes(file: File, base: File) -> bool:
+    if file.has_data and (file.cell_id, file.history_id) == (base.cell_id, base.history_id):
+        return (file.last, file.time_ms) <= (base.last, base.time_ms)
+    return file.calendar_ms <= base.calendar_ms
 
 
 def missing_cells(histories: Sequence[History]) -> Iterator[str]:
@@ -55,21 +85,31 @@ def missing_cells(histories: Sequence[History]) -> Iterator[str]:
                 yield f"cell{cell_id} has no history that is known to belong to {home.folder}"
 
 
-def _problem(downloads: Downloads, key: bytes, file: File) -> str:
+def _problem(downloads: Downloads, keys: Sequence[bytes], file: File) -> BackupError | None:
     try:
-        if file.kind is Kind.BASE:
-            verify_base(file, downloads, key)
-        elif file.kind is Kind.ERASURES:
-            files.read_erasures(file, downloads.store.read(file.name), key)
-        elif file.kind is Kind.LOG and not file.is_marker:
-            files.read_log(file, downloads.store.read(file.name), key)
+        try:
+            with_any_key(partial(_read, downloads, file), keys)
+        except WrongKeyError as error:
+            with downloads.path(file).open("rb") as opened:
+                for _ in FrameReader(opened, keys[0]).packed_frames():
+                    pass
+            return WrongKeyError(str(error))
     except BackupError as error:
-        return str(error)
+        return BackupError(str(error))
     except FileNotFoundError:
-        return ""  # it has just expired, or another file has replaced it
+        pass  # it has just expired, or another file has replaced it
     finally:
         downloads.discard(file)
-    return ""
+    return None
+
+
+def _read(downloads: Downloads, file: File, key: bytes) -> None:
+    if file.kind is Kind.BASE:
+        verify_base(file, downloads, key)
+    elif file.kind is Kind.ERASURES:
+        files.read_erasures(file, downloads.path(file).read_bytes(), key)
+    elif file.kind is Kind.LOG and not file.is_marker:
+        files.read_log(file, downloads.path(file).read_bytes(), key)
 
 
 def _gaps(history: History) -> Iterator[str]:

@@ -1,0 +1,48 @@
+"""`kvctl backup verify` of an archive whose key has changed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from click.testing import Result
+
+from kvraft.backup.archive import catalog
+from kvraft.backup.archive.names import Kind
+from tests.cli.served import run_at
+from tests.unit.rescue.sites import World, erase, register
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_a_sound_archive_passes_and_damage_under_any_key_fails(world: World, is_restored: bool) -> None:
+    def verify(key: str, *old: str) -> Result:
+        flags = f"--encryption-key={world.root / key}", *(f"--old-key={world.root / each}" for each in old)
+        return run_at("127.0.0.1:1", "backup", "verify", world.location, *flags)
+
+    site = world.found()
+    if is_restored:
+        site.stop()
+        site = world.restore()[0]
+        site.archive()
+    for name in ("first", "second"):
+        register(site, name)
+        erase(site, name)
+        site.archive()
+        (world.root / "key").rename(world.root / name)
+        (world.root / "key").write_text(name * 8)
+        site.archiver._survey_due_s = 0
+        world.tick(60_000)
+        site.archive()
+    newest, every = verify("key"), verify("key", "first", "second")
+    assert (newest.exit_code, "Only their checksums" in newest.stderr) == (0, True), newest.output
+    assert (every.exit_code, every.stderr) == (0, "")
+    assert newest.stdout != every.stdout
+    outdated = verify("second", "first")
+    assert (outdated.exit_code, "another key" in outdated.stderr) == (1, True)
+    oldest = Path(str(world.store), catalog.of_kind(catalog.parse(world.store.listing()), Kind.BASE)[0].name)
+    oldest.write_bytes(oldest.read_bytes()[:-8] + bytes(8))
+    damaged = verify("key")
+    assert (damaged.exit_code, f"{oldest.name} is unusable: the backup is damaged" in damaged.stderr) == (
+        1,
+        True,
+    )
