@@ -47,8 +47,9 @@ PUSH_PRINCIPAL = "push-worker"
 class Existing:
     """The directory of a deployment. After a ValueError or OSError from any method, it is unchanged."""
 
-    def __init__(self, directory: Path, metrics_port: int | None) -> None:
-        """`metrics_port` is the first one for new processes; None: as for the existing nodes."""
+    def __init__(self, directory: Path, metrics_port: int | None, planned: Sequence[Address] = ()) -> None:
+        """`metrics_port` is the first one for new processes; None: as for the existing nodes. For
+        `planned`, see `Ports`."""
         self._directory = directory
         found = _find(directory, r"(cell\d+/)?node\d+/kvraft\.toml")
         self.nodes = sorted(map(_read_node, found), key=lambda each: (each.cell, each.id))
@@ -62,7 +63,11 @@ class Existing:
         self._push_files = _find(directory, r"push\d*/push\.toml")
         reserved = [_port(_read_toml(each).get("metrics_address")) for each in self._push_files]
         self._ports = Ports(
-            uses_systemd=self._uses_systemd, nodes=self.nodes, gateways=self.gateways, reserved=reserved
+            uses_systemd=self._uses_systemd,
+            nodes=self.nodes,
+            gateways=self.gateways,
+            reserved=reserved,
+            planned=planned,
         )
         lowest = min(filter(None, (each.metrics_port for each in self.nodes)), default=0)
         self._metrics_port = lowest if metrics_port is None else metrics_port

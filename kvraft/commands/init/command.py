@@ -219,7 +219,13 @@ def init(*, directory: str, add: str | None, restore: str | None, **flags: Any) 
         refuse(f"{error}; nothing was written")
 
 
-def _create(shown: Path, hosts: list[Address], flags: dict[str, Any], backup_key: bytes | None = None) -> str:
+def _create(
+    shown: Path,
+    hosts: list[Address],
+    flags: dict[str, Any],
+    backup_key: bytes | None = None,
+    planned: Sequence[Address] = (),
+) -> str:
     from kvraft.commands.init import files, instructions, secrets  # they import the cryptography libraries
 
     path = shown.resolve()
@@ -227,7 +233,7 @@ def _create(shown: Path, hosts: list[Address], flags: dict[str, Any], backup_key
         raise ValueError("--cell needs --add cell or --add node")
     if path.exists() and (not path.is_dir() or any(path.iterdir())):
         raise ValueError(f"{shown} already exists and is not an empty directory (--add extends a deployment)")
-    deployment = _deployment(path, hosts, flags)
+    deployment = _deployment(path, hosts, flags, planned or hosts)
     generated = secrets.generate(timedelta(days=flags["token_days"]), _issuer(deployment.cluster_name, flags))
     files.write(deployment, generated if backup_key is None else replace(generated, backup_key=backup_key))
     return instructions.Instructions(shown).for_deployment(deployment, generated)
@@ -241,7 +247,7 @@ def _add(kind: str, shown: Path, hosts: list[Address], flags: dict[str, Any]) ->
     _check_unused(flags.keys() - allowed, f"--add {kind}, which copies the existing settings")
     if kind != "cell" and len(hosts) > 1:
         raise ValueError(f"--add {kind} takes one HOST")
-    existing, instructions = Existing(shown.resolve(), flags["metrics_port"]), Instructions(shown)
+    existing, instructions = Existing(shown.resolve(), flags["metrics_port"], hosts), Instructions(shown)
     if kind == "cell":
         return instructions.for_cell(existing.add_cell(hosts, flags["cell"]))
     if kind == "node":
@@ -315,13 +321,12 @@ def _restore_from(
         if hosts:
             (_, first), *others = original.divide(hosts).items()
             uses_systemd = not is_one_machine(hosts) if flags["systemd"] is None else flags["systemd"]
-            _create(
-                shown, first, flags | {"cluster_name": original.cluster_name, "systemd": uses_systemd}, key
-            )
+            site = flags | {"cluster_name": original.cluster_name, "systemd": uses_systemd}
+            _create(shown, first, site, key, hosts)
             undo.callback(shutil.rmtree, path)
             (path / _UNFINISHED).touch()
             for cell_id, members in others:
-                Existing(path, flags["metrics_port"]).add_cell(members, cell_id)
+                Existing(path, flags["metrics_port"], hosts).add_cell(members, cell_id)
         existing = Existing(path, None)
         if not (path / _UNFINISHED).exists():
             original.check_includes(existing.nodes)
@@ -376,11 +381,13 @@ def _location(key: str, given: str, *, uses_systemd: bool) -> str:
     return location
 
 
-def _deployment(directory: Path, hosts: list[Address], flags: dict[str, Any]) -> Deployment:
+def _deployment(
+    directory: Path, hosts: list[Address], flags: dict[str, Any], planned: Sequence[Address]
+) -> Deployment:
     """Raises ValueError."""
     gateway = Address(hosts[0].host, 0) if flags["gateway"] is None else Address.parse(flags["gateway"])
     uses_systemd = not is_one_machine(hosts) if flags["systemd"] is None else flags["systemd"]
-    ports, first = Ports(uses_systemd=uses_systemd), flags["metrics_port"]
+    ports, first = Ports(uses_systemd=uses_systemd, planned=planned), flags["metrics_port"]
     addresses, gateway = ports.for_nodes(hosts), ports.for_gateway(gateway)
     nodes = [
         Node(

@@ -176,8 +176,11 @@ class Ports:
         nodes: Sequence[Node] = (),
         gateways: Sequence[Gateway] = (),
         reserved: Sequence[int] = (),
+        planned: Sequence[Address] = (),
     ) -> None:
-        """`nodes` and `gateways` exist already. `reserved` are further metrics ports."""
+        """`nodes` and `gateways` exist already. `reserved` are further metrics ports. No omitted port takes
+        those of the `planned` nodes, which are assigned later."""
+        self._planned = [address for each in planned if each.port for address in (each, each.peer)]
         self._uses_systemd = uses_systemd
         self._nodes = [each.address for each in nodes]
         self._gateways = [each.address for each in gateways]
@@ -198,14 +201,15 @@ class Ports:
         for host in hosts:
             used = _ports(self._served, host)
             used |= _ports(self._gateways) if used and not self._uses_systemd else set()
-            self._nodes.append(self._take(host, 2, max(used, default=CLIENT_PORT - 1) + 1))
+            default = max(used, default=CLIENT_PORT - 1) + 1
+            self._nodes.append(self._take(host, 2, default, _ports(self._planned, host)))
             self._check_unprivileged(self._nodes[-1].port)
         return self._nodes[-len(hosts) :]
 
     def for_gateway(self, host: Address) -> Address:
         """Returns the address of a gateway."""
         default = HTTPS_PORT if self._uses_systemd else max(_ports(self._served)) + 1
-        self._gateways.append(self._take(host, 1, default))
+        self._gateways.append(self._take(host, 1, default, _ports(self._planned)))
         return self._gateways[-1]
 
     def for_metrics(self, first: int | None, node: Address | None = None) -> int:
@@ -216,7 +220,7 @@ class Ports:
         if not first:
             return 0
         self._check_unprivileged(first)
-        used = _ports([*self._served, *self._node_metrics], node)
+        used = _ports([*self._served, *self._node_metrics, *self._planned], node)
         used |= _ports([*self._gateways, *self._gateway_metrics])
         port = next((each for each in range(first, PORT_MAX + 1) if each not in used), None)
         if port is None:
@@ -231,10 +235,10 @@ class Ports:
     def _served(self) -> list[Address]:
         return [*self._nodes, *(each.peer for each in self._nodes), *self._gateways]
 
-    def _take(self, host: Address, count: int, default: int) -> Address:
+    def _take(self, host: Address, count: int, default: int, planned: set[int]) -> Address:
         used = _ports([*self._served, *self._node_metrics, *self._gateway_metrics], host)
-        first = host.port or default
-        while not host.port and not self._uses_systemd and not used.isdisjoint(range(first, first + count)):
+        first, taken = host.port or default, used | planned
+        while not host.port and not self._uses_systemd and not taken.isdisjoint(range(first, first + count)):
             first += 1
         for port in range(first, first + count):
             if port in used or port > PORT_MAX:

@@ -9,11 +9,12 @@ import stat
 import subprocess
 import tomllib
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner, Result
 
-from kvraft.commands.init import additions, files
+from kvraft.commands.init import additions, files, new_site, restoring
 from kvraft.commands.main import main
 from kvraft.config.settings import load_config
 from kvraft.local import issuer
@@ -463,3 +464,27 @@ def test_initial_auth_needs_require_auth(tmp_path: Path) -> None:
     assert (
         "needs require_auth" in CliRunner().invoke(main, words, env={"KVRAFT_REQUIRE_AUTH": "false"}).output
     )
+
+
+@pytest.mark.parametrize(
+    "ports",
+    [(8001, 8003), (8001, 8003, 8005), (8001, 10601), (8001, 8003, 10603), (8001, 0, 8004), (0, 7001)],
+)
+def test_no_default_port_of_a_new_site_takes_that_of_a_later_cell(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ports: tuple[int, ...]
+) -> None:
+    cells = SimpleNamespace(ends_ms=dict.fromkeys(range(len(ports)), 0), peer_addresses=())
+    monkeypatch.setattr(new_site.overview, "of", lambda *_: cells)
+    monkeypatch.setattr(restoring, "restore", lambda *_, **__: None)
+    (tmp_path / "chat.archive").mkdir()
+    (key := tmp_path / "key").write_bytes(bytes(32))
+    hosts = [f"localhost:{each}".removesuffix(":0") for each in ports]
+    result = init(
+        tmp_path / "new", *hosts, "--restore=latest", f"--from={tmp_path}", f"--encryption-key={key}"
+    )
+    assert result.exit_code == 0, result.output
+    site = additions.Existing(tmp_path / "new", None)
+    assert all(port in (0, node.address.port) for port, node in zip(ports, site.nodes, strict=True))
+    used = [port for each in (*site.nodes, *site.gateways) for port in (each.address.port, each.metrics_port)]
+    used += [each.address.peer.port for each in site.nodes]
+    assert len(set(used)) == len(used)
