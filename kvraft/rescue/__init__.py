@@ -13,6 +13,7 @@ Modules:
     common_point   the point of each cell's archive at which all cells agree
     point_in_time  creates a cluster from that state
     later_changes  finds the later logouts and changes of access
+    later_access   compares roles, principals and issuers
     overview       the cells that an archive would restore
     rehearsal      the process in which a node tests its archive
     cells          restores one cell of a sharded cluster

@@ -68,6 +68,23 @@ def parse_history_ids(
     return [int(each, 16) for each in ids]
 
 
+def _kinds(_context: click.Context, _parameter: click.Parameter, texts: Sequence[str]) -> list[str]:
+    kinds = [each for text in texts for each in text_files.split_list(text.lower()) or [text]]
+    if not set(kinds) <= {"grants", "devices", "all"}:
+        raise click.BadParameter("it must list `grants`, `devices` or `all`")
+    return kinds
+
+
+skip_later_option = click.option(
+    "--skip-later",
+    metavar="KIND,...",
+    multiple=True,
+    callback=_kinds,
+    help="In a restore from the log archive, do not repeat these later changes: `grants` that widen access, "
+    "removals and identity keys of `devices`, or `all` except erasures and logouts.",
+)
+
+
 def _pairs(_context: click.Context, _parameter: click.Parameter, texts: Sequence[str]) -> dict[str, str]:
     return {name: value for name, _, value in (each.rpartition("=") for each in texts)}
 
@@ -189,6 +206,7 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> Non
     help="Delete all push tokens, so that a device whose logout was lost gets no alerts. Other devices get "
     "none until they set their token again.",
 )
+@skip_later_option
 @click.option(
     "--history",
     "history_ids",
@@ -280,6 +298,13 @@ def _check(options: Options, backup: Path | None, until: str | None) -> None:
         refuse("--new-deployment cannot be used with --rejoin, which returns a cell to its running cluster")
     if backup is None and until is None:
         refuse("pass a backup FILE, or --until to restore from the log archive")
+    if options.skip_later and until is None:
+        refuse("--skip-later needs the log archive: the restore of a backup repeats only erasures")
+    if options.rejoin and set(options.skip_later) - {"devices"}:
+        refuse(
+            "the restore of one cell allows only --skip-later devices, because it takes its permissions and "
+            "suspensions from the other cells"
+        )
     if until is None and not options.erasures and not options.accept_resurrection:
         refuse(
             "the backup may contain users who were erased later: pass --erasures to erase them again, or "

@@ -1,4 +1,4 @@
-"""What took access away after a restored state: logouts, suspensions, removed devices, replaced identity
+"""The changes of access after a restored state: logouts, suspensions, removed devices, replaced identity
 keys, deleted push tokens, and changes of roles, principals and issuers.
 
 Each history contributes the difference between two of its states. That is not its log, so a gap in between
@@ -10,22 +10,25 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator
+from copy import copy
 from hashlib import sha256
 
 from kvraft.api.shards import shard_of
 from kvraft.backup.archive.files import Erasure
+from kvraft.backup.archive.names import format_time
 from kvraft.internal.v1.cell_pb2 import RowsCommand
 from kvraft.internal.v1.row_pb2 import PrekeysRow, RevocationRow, UserRow
 from kvraft.machine import shards
 from kvraft.machine.cells import copies
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.accounts import prekeys
-from kvraft.machine.users.auth import issuers, rbac, revocations
+from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import find_device, find_user, users_after
 from kvraft.machine.users.queues import push_feed
+from kvraft.rescue import later_access
+from kvraft.rescue.later_access import Access, Change
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import auth_pb2
 from kvraft.v1.session_pb2 import Device
 from kvraft.v1.user_data_pb2 import UserDataCommand
 
@@ -45,6 +48,9 @@ class LaterChanges:
         """All auth rows of each later state."""
         self._access: dict[bytes, bytes | None] = {}
         """The last rows of the roles, principals and issuers that have changed; None if deleted."""
+        self._skips_grants = False
+        self._user_ids: dict[bytes, str] = {}
+        """Of the restored users among `revocations`, by digest."""
         self._removed_devices = defaultdict[str, set[str]](set)
         self._successors: dict[str, Device] = {}
         """A device that each of those users had last."""
@@ -57,6 +63,8 @@ class LaterChanges:
         tables = before.get(shards.TABLE), later.get(shards.TABLE)
         for user_id in users_after(shards.served(self._state, shards.COMPLETE), ""):
             record = revocations.find(later, user_id)
+            if record.ByteSize():
+                self._user_ids[revocations.digest(user_id)] = user_id
             if record.erase_time_ms > max(
                 revocations.find(each, user_id).erase_time_ms for each in (before, self._state)
             ):
@@ -115,6 +123,23 @@ class LaterChanges:
             if old_keys and new_keys and old_keys.identity_key != new_keys.identity_key:
                 self._identity_keys[user_id, device.device_id] = new_keys
 
+    def without(self, skipped: Collection[str]) -> LaterChanges:
+        """Returns a copy without some kinds of change. Erasures and logouts always remain."""
+        rest, skips_all = copy(self), "all" in skipped
+        rest._skips_grants = "grants" in skipped
+        if skips_all:
+            rest._access = {}
+        if skips_all or "devices" in skipped:
+            rest._removed_devices, rest._identity_keys = defaultdict(set), {}
+        rest.revocations = [(user, copy(record)) for user, record in self.revocations]
+        for user, record in rest.revocations:
+            if skips_all or (rest._skips_grants and _shortens_suspension(self._record(user), record)):
+                record.suspension_end_ms = record.suspension_change_ms = 0
+        return rest
+
+    def _record(self, user: bytes) -> RevocationRow:
+        return RevocationRow.FromString(self._state.get(keys.REVOCATION + user) or b"")
+
     def device_commands(self, erased: Collection[str]) -> Iterator[UserDataCommand]:
         """Yields the commands for the users who are not `erased`."""
         for user_id, device_id, kind in self._push_tokens:
@@ -150,45 +175,70 @@ class LaterChanges:
             yield successor.create_time.ToMilliseconds(), commands
 
     def access_commands(self) -> Iterator[UserDataCommand]:
-        """A new role is copied too, because a changed principal may have it. It grants nothing on its own."""
-        roles = {each.name for each in rbac.rows(self._state, keys.ROLES, auth_pb2.AuthRole)}
-        for old, new in self._changed(keys.ROLES):
-            if new is None:
-                roles.discard(name := auth_pb2.AuthRole.FromString(old or b"").name)
-                yield UserDataCommand(delete_role={"role": name})
-            else:
-                roles.add((role := auth_pb2.AuthRole.FromString(new)).name)
-                yield UserDataCommand(update_role={"role": role})
-        for old, new in self._changed(keys.PRINCIPALS):
-            if old is not None and new is None:
-                yield UserDataCommand(delete_principal={"principal": auth_pb2.Principal.FromString(old).name})
-            elif old is not None and new is not None:
-                principal = auth_pb2.Principal.FromString(new)
-                principal.roles[:] = [
-                    each for each in principal.roles if each in rbac.BUILT_IN or each in roles
-                ]
-                yield UserDataCommand(update_principal={"principal": principal})
-        for old, new in self._changed(keys.ISSUERS):
-            issuer, changed = (auth_pb2.Issuer.FromString(each or b"") for each in (old, new))
-            if old is not None and (new is None or issuers.check_change(changed, issuer)):
-                yield UserDataCommand(delete_issuer={"issuer": issuer.name})
-            if old is not None and new is not None:
-                yield UserDataCommand(update_issuer={"issuer": changed, "clear_required_claims": True})
+        """Yields the commands for roles, principals and issuers."""
+        return later_access.commands(*self._accesses())
 
-    def _changed(self, rows: tuple[bytes, bytes]) -> list[tuple[bytes | None, bytes | None]]:
-        """Returns the restored and the last row of each change. Deletions come first, to make room."""
-        pairs = ((self._state.get(key), row) for key, row in self._access.items() if rows[0] <= key < rows[1])
-        return sorted((each for each in pairs if each[0] != each[1]), key=lambda each: each[1] is not None)
+    def deleted_issuers(self) -> set[str]:
+        """Includes those that are left without a key or an audience."""
+        old, new = self._accesses()
+        return old.issuers.keys() - new.issuers
+
+    def _accesses(self) -> tuple[Access, Access]:
+        old, new = Access.read(self._state, {}), Access.read(self._state, self._access)
+        return old, later_access.narrowed(old, new) if self._skips_grants else new
+
+    def describe(self, erased: Collection[str], *, with_access: bool) -> Iterator[Change]:
+        """Yields the changes, those that affect the most users first. It names no erased user."""
+        if with_access:
+            yield from later_access.changes(*self._accesses())
+        for user_id in sorted(self._removed_devices.keys() - erased):
+            for device_id in sorted(self._removed_devices[user_id]):
+                yield Change(f"{_device(user_id, device_id)} is removed, with its queue")
+            if self._loses_all(user_id):
+                yield Change(f"{_device(user_id, self._successors[user_id].device_id)} is added", widens=True)
+        for user_id, device_id in self._identity_keys:
+            if user_id not in erased and device_id not in self._removed_devices.get(user_id, ()):
+                yield Change(f"{_device(user_id, device_id)} gets another identity key", widens=True)
+        yield from self._describe_revocations(erased)
+        for user_id, device_id in dict.fromkeys(each[:2] for each in self._push_tokens):
+            if user_id not in erased:
+                yield Change(f"{_device(user_id, device_id)} loses a push token")
+
+    def _describe_revocations(self, erased: Collection[str]) -> Iterator[Change]:
+        """Every cell has all records, and describes those of its own users."""
+        records = defaultdict[str, list[RevocationRow]](list)
+        for user, record in self.revocations:
+            if (user_id := self._user_ids.get(user)) and user_id not in erased:
+                records[user_id].append(record)
+        for user_id, later in sorted(records.items()):
+            known = revocations.find(self._state, user_id)
+            last = max(known, *later, key=lambda each: each.suspension_change_ms)
+            if (end_ms := last.suspension_end_ms) != known.suspension_end_ms:
+                status = f"suspended until {format_time(end_ms)}" if end_ms else "no longer suspended"
+                yield Change(f"user {user_id!r} is {status}", _shortens_suspension(known, last))
+            if any(each.user_time_ms > known.user_time_ms for each in later):
+                yield Change(f"user {user_id!r} is logged out")
+            logged_out = {each.digest for row in later for each in row.devices if each not in known.devices}
+            for device in _user(self._state, user_id).devices:
+                if revocations.digest(user_id, device.device_id) in logged_out:
+                    yield Change(f"{_device(user_id, device.device_id)} is logged out")
 
     def effect(self, erased: Collection[str]) -> object:
         """Returns a value that is equal for two collections if they deny access to the same users and
         principals."""
         denials = set()
         for user, record in self.revocations:
-            known = RevocationRow.FromString(self._state.get(keys.REVOCATION + user) or b"")
-            denials |= {(user, *each) for each in _denials(record) - _denials(known)}
+            denials |= {(user, *each) for each in _denials(record) - _denials(self._record(user))}
         commands = [*self.device_commands(erased), *self.access_commands()]
         return set(erased), denials, commands, list(self.replacements(erased))
+
+
+def _shortens_suspension(old: RevocationRow, new: RevocationRow) -> bool:
+    return max(new.suspension_end_ms, new.suspension_change_ms) < old.suspension_end_ms
+
+
+def _device(user_id: str, device_id: str) -> str:
+    return f"device {device_id!r} of user {user_id!r}"
 
 
 def _denials(record: RevocationRow) -> set[tuple[bytes, int]]:

@@ -19,6 +19,7 @@ class Options:
     rejoin: bool = False
     taken: Collection[int] = ()
     delete_push_tokens: bool = False
+    skip_later: Collection[str] = ()
     history_ids: Collection[int] = ()
     new_deployment: str = ""
     is_dry_run: bool = False

@@ -31,6 +31,7 @@ from kvraft.machine import shards
 from kvraft.machine.cells import directory as shard_maps
 from kvraft.machine.users.core import placement
 from kvraft.rescue import common_point, moved_shards, restoring
+from kvraft.rescue.later_access import Change
 from kvraft.rescue.later_changes import LaterChanges
 from kvraft.rescue.options import Options
 from kvraft.rescue.repairs import Repairs, users_in
@@ -78,6 +79,8 @@ class _Restore:
             others_serve=options.rejoin,
         )
         self._warnings: list[str] = []
+        self._repeated: list[Change] = []
+        self._skipped: list[Change] = []
         self._ends: dict[History, tuple[Replayed, Path]] = {}
         """The last states that were needed before their turn."""
 
@@ -110,6 +113,7 @@ class _Restore:
                 *arguments, origin=origin, rejoins=cell_ids != {0}, options=self._options
             )
         warnings = [*(f"an earlier base was used: {each}" for each in replayed.skipped), *self._warnings]
+        restored = replace(restored, repeated=self._repeated, skipped=self._skipped)
         return replace(restored, archive_end=time_of(end_ms), warnings=[*warnings, *restored.warnings])
 
     # --- the data -------------------------------------------------------------------------------
@@ -196,9 +200,10 @@ class _Restore:
         """Returns the repairs, and the calendar time up to which this cell's changes are known."""
         choice, options = self._choice, self._options
         self._check_erasures(oldest, cell_ids)
-        certain, possible = LaterChanges(state), LaterChanges(state)
+        every, possible = LaterChanges(state), LaterChanges(state)
         is_disputed = any(choice.certain(each) != choice.possible(each) for each in choice.cell_ids)
-        end_ms = self._read_later_states(state, history, own, certain, possible if is_disputed else None)
+        end_ms = self._read_later_states(state, history, own, every, possible if is_disputed else None)
+        certain, possible = every.without(options.skip_later), possible.without(options.skip_later)
         served = shards.served(state, shards.COMPLETE)
         surely, perhaps, unarchived = self._erasures(oldest)
         erased = users_in(served, surely | certain.erasures)
@@ -215,6 +220,10 @@ class _Restore:
                     choice.ambiguity().choices,
                 )
         has_home = not options.rejoin and not self._cell_id
+        self._repeated = list(certain.describe(erased, with_access=has_home))
+        if options.skip_later:
+            texts = {each.text for each in self._repeated}
+            self._skipped = [c for c in every.describe(erased, with_access=has_home) if c.text not in texts]
         repairs = Repairs(
             erasures=erased,
             dated=list(certain.replacements(erased)),
@@ -224,6 +233,11 @@ class _Restore:
             else (),  # in case no running cell has newer rows
             commands=[*certain.device_commands(erased), *(certain.access_commands() if has_home else ())],
         )
+        self._warnings += [
+            f"the users of the issuer {name!r} cannot log in until you run `kvctl issuer set`. To keep it as "
+            "it was at the restored time, use --skip-later all"
+            for name in sorted(certain.deleted_issuers() if has_home and options.skip_later else ())
+        ]
         return repairs, end_ms
 
     def _check_erasures(self, oldest: Backup, cell_ids: set[int]) -> None:

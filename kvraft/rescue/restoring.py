@@ -46,6 +46,7 @@ from kvraft.node.initial_members import first_members, new_incarnation
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, SnapshotMetadata, Term
 from kvraft.rescue import cells, moved_shards
+from kvraft.rescue.later_access import Change
 from kvraft.rescue.new_cluster import begin_cluster
 from kvraft.rescue.options import Options
 from kvraft.rescue.repairs import Repairs, users_in
@@ -74,6 +75,9 @@ class Restored:
     warnings: Sequence[str] = ()
     archive_end: datetime | None = None
     """The calendar time up to which the log archive could be read."""
+    repeated: Sequence[Change] = ()
+    skipped: Sequence[Change] = ()
+    """The later changes that the operator has left out."""
 
 
 def restore(path: Path, config: ServerConfig, key: bytes | None, options: Options) -> Restored:

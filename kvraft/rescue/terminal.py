@@ -31,6 +31,8 @@ from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageEr
 
 WORDS = "acknowledged writes may be lost"
 """The confirmation that an operator must type to create a new cluster from a survivor."""
+_CHANGES_SHOWN = 50
+"""Except in a dry run, which lists all."""
 _SHARDED_WARNING = """
 In a sharded cluster below feature level 3, lost changes can also stop delivery between this cell and the
 others. Prefer to restore all cells from a backup (docs/operating/recovery.md).
@@ -212,15 +214,21 @@ def _report(run: Callable[[], Restored], source: str, config: ServerConfig, opti
         return _refused(f"{error}. Fix the problem and run this command again", exit_codes.STORAGE_FAILURE)
     for warning in restored.warnings:
         click.echo(f"kvraft: warning: {warning}", err=True)
+    if widening := [each.text for each in restored.repeated if each.widens]:
+        click.echo(
+            f"kvraft: warning: the restore repeats later changes that widen access ({len(widening):,}), such "
+            f"as: {widening[0]}. If an intruder may have made them, restore with --skip-later",
+            err=True,
+        )
     if options.is_dry_run:
-        click.echo(f"{_plan(restored)}\n\nThis was a dry run: nothing was changed.")
+        click.echo(f"{_plan(restored, None)}\n\nThis was a dry run: nothing was changed.")
     else:
         click.echo(_what_was_restored(restored, config))
     return exit_codes.OK
 
 
-def _plan(restored: Restored) -> str:
-    """Says whose data it is, up to which time, and what it lacks."""
+def _plan(restored: Restored, changes_max: int | None) -> str:
+    """Says whose data it is, up to which time, what it lacks, and what is repeated."""
     backup, origin, end = restored.backup, restored.origin, restored.archive_end
     time = backup.clock.isoformat(timespec="milliseconds")
     lines = [
@@ -228,6 +236,12 @@ def _plan(restored: Restored) -> str:
         f"Lost: the writes after that time, which was {_age(backup.clock)} ago. Users erased again: "
         f"{restored.erased_users}.",
     ]
+    for verb, changes in (("repeated", restored.repeated), ("left out", restored.skipped)):
+        shown = sorted(changes, key=lambda each: not each.widens)[:changes_max]
+        lines += [f"Later changes that are {verb}: {len(changes):,}"] if changes else []
+        lines += [f"  {each.text}{' (widens access)' if each.widens else ''}" for each in shown]
+        if more := len(changes) - len(shown):
+            lines.append(f"  and {more:,} more, which --dry-run lists")
     if end is not None:
         lines.append(f"""\
 The archive ends at {end.isoformat(timespec="seconds")}, {_age(end)} ago. If the cell ran longer, it was
@@ -247,7 +261,7 @@ Cluster {identity.cluster_name} ({identity.cluster_id:016x}) starts with node {i
 {restored.revision}, restored from cluster
 {backup.cluster_name} ({backup.cluster_id:016x}) at revision {backup.revision}, \
 {backup.clock.isoformat(timespec="seconds")}.
-{_plan(restored)}
+{_plan(restored, _CHANGES_SHOWN)}
 
 1. Start node {identity.node_id}.{"" if backup.cell or rejoin else " It serves requests immediately."}"""
     if others:

@@ -95,6 +95,8 @@ restore:
   acceptResurrection: false
   # The IDs of the histories to restore, as strings, if a Job asks for --history.
   histories: []
+  # With `until`: the later changes that are not repeated, such as [grants, devices] or [all].
+  skipLater: []
   # Restore each cell as far as it can, even if the cells then disagree.
   acceptInconsistency: false
   # Restore only this cell, while the others keep running.

@@ -29,11 +29,11 @@ from kvraft.commands.init.deployment import (
 from kvraft.config.settings import flag
 from kvraft.config.values import KEYS, read_directory
 from kvraft.process.usage import EXISTING_FILE, refuse
-from kvraft.rescue.commands import parse_history_ids, parse_until
+from kvraft.rescue.commands import parse_history_ids, parse_until, skip_later_option
 
 _USER_RATE = 100
 _SOURCE_FLAGS = {"source", "encryption_key", "s3_endpoint", "s3_region"}
-_RESTORE_FLAGS = {"ssh_user", "history", "dry_run", *_SOURCE_FLAGS}
+_RESTORE_FLAGS = {"ssh_user", "history", "skip_later", "dry_run", *_SOURCE_FLAGS}
 _SITE_FLAGS = {
     "cluster_name",
     "gateway",
@@ -84,6 +84,7 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
     callback=parse_history_ids,
     help="With --restore: the history to restore, if several clusters have written to the archive.",
 )
+@skip_later_option
 @click.option("--dry-run", is_flag=True, help="With --restore: print the plan, and stop or change nothing.")
 @click.option(
     "--ssh-user", default="root", show_default=True, help="With --restore: the user on the machines."
@@ -199,6 +200,7 @@ def init(*, directory: str, add: str | None, restore: str | None, **flags: Any) 
         hosts = flags.pop("hosts")
         count = next((n for n, each in enumerate(hosts) if each.startswith("-")), len(hosts))
         passed = [*(f"--history={each:016x}" for each in flags["history"]), *hosts[count:]]
+        passed += [f"--skip-later={each}" for each in flags["skip_later"]]
         try:
             if "--dry-run" in passed:
                 raise ValueError("put --dry-run before `--`; nothing was changed")

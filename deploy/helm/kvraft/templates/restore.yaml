@@ -64,6 +64,9 @@ spec:
             {{- range dig "histories" list .Values.restore }}
             - {{ printf "--history=%s" . | quote }}
             {{- end }}
+            {{- with (.Values.restore).skipLater }}
+            - {{ join "," . | printf "--skip-later=%s" | quote }}
+            {{- end }}
             {{- if (.Values.restore).acceptInconsistency }}
             - --accept-inconsistency
             {{- end }}
