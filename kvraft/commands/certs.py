@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import timedelta
@@ -39,6 +40,7 @@ def certs() -> None:
     kvraft certs init certs --cluster chat
     kvraft certs node certs --id 1 --host 10.0.0.1 --host node1.example.org
     kvraft certs client certs billing
+    kvraft certs renew certs
     kvraft certs show certs/node1/server.pem
     """
 
@@ -131,6 +133,31 @@ def client(directory: Path, name: str, hosts: tuple[str, ...], days: int) -> Non
 
 
 @certs.command()
+@_directory
+@_days
+def renew(directory: Path, days: int) -> None:
+    """Renew all certificates in DIR, even expired ones.
+
+    DIR may be a deployment from `kvraft init`. A CA is extended if it would expire first. Keys and names stay
+    the same, so the new files can be installed in any order. Certificates from other CAs are not changed.
+    """
+    from kvraft.commands.init.files import write_renewal_script
+    from kvraft.tls.authority import Authorities
+
+    with _refusing():
+        results = Authorities(directory).renew(timedelta(days=days))
+        folders = sorted({each.parent for each in results})
+        scripts = [write_renewal_script(each) for each in folders if (each / "install.sh").exists()]
+    for path, is_renewed in sorted(results.items()):
+        click.echo(f"renewed {path}" if is_renewed else f"skipped {path}, which is from another CA")
+    click.echo(f"\nProcesses that run from {directory} reload their files. Give the others the new ones.")
+    if scripts:
+        click.echo("With systemd, run this for each machine:")
+    for each in scripts:
+        click.echo(f"  {shlex.quote(str(each))} root@HOST")
+
+
+@certs.command()
 @click.argument("file", type=click.Path(dir_okay=False, exists=True, path_type=Path))
 def show(file: Path) -> None:
     """Show a certificate's subject, hosts, usage and expiry."""
@@ -154,5 +181,5 @@ def _refusing() -> Iterator[None]:
     """Ends the command where something cannot be made or read."""
     try:
         yield
-    except TlsError as error:
+    except (TlsError, OSError) as error:
         refuse(str(error))

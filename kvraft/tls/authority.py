@@ -11,7 +11,7 @@ import os
 import re
 import shutil
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -46,6 +46,7 @@ _AGO = timedelta(minutes=5)
 """Certificates begin a little before they are made: clocks differ."""
 _REPLACED = "replaced"
 _CALLERS, _PEERS = "client-ca", "peer-ca"
+_LEAF_FILES = ("server.pem", "peer.pem", "client.pem")
 _SERVER, _CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
 
 
@@ -140,6 +141,41 @@ class Authorities:
             key_file=directory / "client-key.pem",
         )
 
+    def renew(self, life: timedelta = LEAF_LIFE) -> dict[Path, bool]:
+        """Extends all certificates of these CAs, and a CA that would not outlast them. Keys and names stay,
+        so old and new files work together. Returns whether each certificate is from these CAs. Raises
+        TlsError, and writes nothing if a file cannot be read."""
+        files = {path: _read_bundle(path) for path in self._certificate_files()}
+        now = datetime.now(UTC)
+        authorities = [
+            _Certified(_extended(each.certificate, each.key, now + AUTHORITY_LIFE), each.key)
+            if each.certificate.not_valid_after_utc < now + life and _is_signed(each.certificate, each)
+            else each
+            for each in (self._callers, self._peers)
+        ]
+
+        def renewed(old: x509.Certificate) -> x509.Certificate:
+            for each in authorities:
+                if old.public_key() == each.certificate.public_key():
+                    return each.certificate
+                if _is_signed(old, each):
+                    return _extended(old, each.key, now + life)
+            return old
+
+        results = {}
+        for path, old in files.items():
+            if (new := list(map(renewed, old))) != old:
+                _replace(path, b"".join(each.public_bytes(serialization.Encoding.PEM) for each in new))
+            if new != old or path.name in _LEAF_FILES:
+                results[path] = new != old
+        self._callers, self._peers = authorities
+        return results
+
+    def _certificate_files(self) -> Iterator[Path]:
+        for name in (f"{_CALLERS}.pem", f"{_PEERS}.pem", "ca.pem", *_LEAF_FILES):
+            for folder in (".", "*", "cell*/node*"):
+                yield from self._directory.glob(f"{folder}/{name}")
+
     def caller_directory(self, name: str, *, is_server: bool) -> Path:
         """Returns the place of a caller's files. Raises TlsError."""
         if name.startswith(".") or "/" in name:
@@ -171,11 +207,45 @@ class Authorities:
 
     def _has_signed(self, file: Path) -> bool:
         try:
-            certificate = x509.load_pem_x509_certificate(text_files.read_pem(file))
-            certificate.verify_directly_issued_by(self._callers.certificate)
-        except (OSError, ValueError, TypeError, InvalidSignature):
+            return _is_signed(_read_bundle(file)[0], self._callers)
+        except TlsError:
             return False
-        return True
+
+
+def is_from_own_authority(certificate: x509.Certificate) -> bool:
+    """Returns whether the issuer of a client certificate is named like a CA of `Authorities.create`."""
+    return re.fullmatch("CN=kvraft .* callers", certificate.issuer.rfc4514_string()) is not None
+
+
+def _is_signed(certificate: x509.Certificate, authority: _Certified) -> bool:
+    try:
+        certificate.verify_directly_issued_by(authority.certificate)
+    except (ValueError, TypeError, InvalidSignature):
+        return False
+    return True
+
+
+def _read_bundle(file: Path) -> list[x509.Certificate]:
+    try:
+        return x509.load_pem_x509_certificates(text_files.read_pem(file))
+    except (OSError, ValueError) as error:
+        raise TlsError(f"{file} holds no certificate: {error}") from None
+
+
+def _extended(old: x509.Certificate, signer: ec.EllipticCurvePrivateKey, end: datetime) -> x509.Certificate:
+    return _like(old, datetime.now(UTC) - _AGO, end).sign(signer, hashes.SHA256())
+
+
+def _like(old: x509.Certificate, start: datetime, end: datetime) -> x509.CertificateBuilder:
+    return x509.CertificateBuilder(
+        issuer_name=old.issuer,
+        subject_name=old.subject,
+        public_key=old.public_key(),
+        serial_number=x509.random_serial_number(),
+        not_valid_before=start,
+        not_valid_after=end,
+        extensions=list(old.extensions),
+    )
 
 
 def node_directory(directory: Path, node_id: int, cell: int = 0) -> Path:
@@ -242,15 +312,7 @@ def _with_key_usage(authority: x509.Certificate, key: ec.EllipticCurvePrivateKey
     is_root = authority.issuer == authority.subject
     if not is_root or any(isinstance(each.value, x509.KeyUsage) for each in authority.extensions):
         return authority
-    builder = x509.CertificateBuilder(
-        issuer_name=authority.issuer,
-        subject_name=authority.subject,
-        public_key=authority.public_key(),
-        serial_number=x509.random_serial_number(),
-        not_valid_before=authority.not_valid_before_utc,
-        not_valid_after=authority.not_valid_after_utc,
-        extensions=list(authority.extensions),
-    )
+    builder = _like(authority, authority.not_valid_before_utc, authority.not_valid_after_utc)
     return builder.add_extension(_key_usage(is_authority=True), critical=True).sign(key, hashes.SHA256())
 
 
@@ -291,6 +353,8 @@ def _replace(path: Path, data: bytes) -> None:
     try:
         with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
             file.write(data)
+            if os.geteuid() == 0 and path.exists():  # its process must still be able to read it
+                os.fchown(file.fileno(), path.stat().st_uid, path.stat().st_gid)
         new.rename(path)
     except OSError as error:
         raise TlsError(f"{path} cannot be written: {error.strerror}") from None

@@ -31,6 +31,7 @@ WITHOUT_SCRIPT = {
     "auth enable": CHANCE,
     "token add": CHANCE,
     "token list": CHANCE,
+    "token renew": CHANCE,
     "token rm": CHANCE,
     "backup create": BACKUP,
     "backup list": "needs a log archive: tests/cluster/test_point_in_time.py",

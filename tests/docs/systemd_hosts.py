@@ -25,6 +25,7 @@ _PROGRAMS = {
     "useradd": "exit 1",
     "runuser": 'shift 3; exec "$@"',
     "systemctl": 'case $1 in enable) echo "$4" >> "$MACHINE/enabled" ;; is-active) [ -e "$MACHINE/pid" ] ;; '
+    'try-restart) echo "$2" >> "$MACHINE/restarted" ;; '
     'stop) [ ! -e "$MACHINE/pid" ] || { kill "$(cat "$MACHINE/pid")"; rm "$MACHINE/pid"; '
     'flock "$MACHINE/var/lib/kvraft/LOCK" true; } ;; *) false ;; esac',
     "install": 'for each; do shift; [ "$each" = -o ] || [ "${last:-}" = -o ] || set -- "$@" "$each"; '

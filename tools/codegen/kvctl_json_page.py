@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, get_args, get_type_hints
 
+from kvctl.commands.token import Renewed
 from kvctl.commands.top import _Doing
 from kvctl.objects import to_object
 from kvctl.restore_points import RestorePoint
@@ -51,6 +52,7 @@ _TYPES: dict[str, type] = {
     "settings show": client.SettingsResult,
     "token add": client.CreateTokenResult,
     "token list": client.Token,
+    "token renew": Renewed,
     "top": _Doing,
     "user erasure": client.Erasure,
 }

@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import hashlib
 import io
 import os
 import stat
 import sys
+from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
+from kvctl.connection import checked, connect
+from kvctl.failure import refuse
+from kvctl.files import open_output
 from kvctl.groups import CommandGroup
 from kvctl.output import Columns, print_note, show, show_each
+from kvctl.parameters import FILE_THAT_EXISTS
 from kvctl.settings import Command, Settings, pass_settings
+from kvraft.api import text_files
 
 if TYPE_CHECKING:
     from kvraft.client import Token
@@ -24,11 +31,27 @@ _COLUMNS: Columns[Token] = {
     "EXPIRES": lambda each: each.expire_time,
     "NOTE": lambda each: each.note,
 }
+_DAYS = click.option(
+    "--days",
+    type=click.FloatRange(0, 366, min_open=True),
+    default=90.0,
+    show_default=True,
+    help="Lifetime of the token in days.",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Renewed:
+    """The result of `kvctl token renew`."""
+
+    principal: str
+    token_id: str
+    old_token_id: str
 
 
 @click.group(cls=CommandGroup)
 def token() -> None:
-    """Create, list and revoke principals' tokens.
+    """Create, renew, list and revoke principals' tokens.
 
     \b
     kvctl token add chat-service > chat-service.token
@@ -50,20 +73,15 @@ def list_(settings: Settings) -> None:
 
 @token.command(cls=Command)
 @click.argument("principal")
-@click.option(
-    "--days",
-    type=click.FloatRange(0, 366, min_open=True),
-    default=90.0,
-    show_default=True,
-    help="Lifetime of the token in days.",
-)
+@_DAYS
 @click.option("--note", default="", metavar="TEXT", help="Description of the token's purpose.")
 @pass_settings
 def add(settings: Settings, *, principal: str, days: float, note: str) -> None:
     """Create a token and print its secret.
 
     The secret cannot be shown again. A principal can have 4 tokens, which allows rotation without downtime.
-    If stdout is a world-readable file, its mode is set to 0600 first.
+    If stdout is a world-readable file, its mode is set to 0600 first. To replace a token file, use
+    'kvctl token renew': a shell redirection empties the file even if this command fails.
 
     \b
     kvctl token add chat-service > chat-service.token
@@ -72,6 +90,48 @@ def add(settings: Settings, *, principal: str, days: float, note: str) -> None:
         added = client.auth.create_token(principal, days=days, note=note)
     _protect_stdout()
     show(settings, added, added.token)
+
+
+@token.command(cls=Command)
+@click.argument("file", type=FILE_THAT_EXISTS)
+@_DAYS
+@pass_settings
+def renew(settings: Settings, *, file: Path, days: float) -> None:
+    """Replace the token in FILE with a new one.
+
+    The new token has the same principal and note. FILE may hold an expired token, or the one that kvctl is
+    using. It keeps its owner and mode, and is unchanged after a failure. The old token stays valid until you
+    revoke it, so that you can deploy the file first.
+
+    \b
+    kvctl token renew chat-service.token
+    """
+    if not file.is_file():
+        raise click.UsageError(f"{file} is not a regular file")
+    with checked():
+        old_id, status = (
+            hashlib.sha256(text_files.read_text(file).strip().encode()).hexdigest()[:16],
+            file.stat(),
+        )
+    with connect(settings) as client, open_output(file, is_private=True, may_compress=False) as out:
+        if hasattr(os, "fchown"):
+            os.fchown(out.fileno(), status.st_uid, status.st_gid if status.st_mode & stat.S_IRWXG else -1)
+            os.fchmod(out.fileno(), stat.S_IMODE(status.st_mode))
+        if (
+            old := next((each for each in client.auth.get().tokens if each.token_id == old_id), None)
+        ) is None:
+            refuse(
+                f"{file} holds no token of this cluster; create one with 'kvctl token add'", "TOKEN_NOT_FOUND"
+            )
+        added = client.auth.create_token(old.principal, days=days, note=old.note)
+        # Some clients send the contents of the file as they are.
+        out.write(added.token.encode() + b"\n" * file.read_bytes().endswith(b"\n"))
+    show(
+        settings,
+        Renewed(old.principal, added.token_id, old_id),
+        f"{file} now holds token {added.token_id} of {old.principal}",
+        f"when all its copies are replaced, run: kvctl token rm {old_id}",
+    )
 
 
 def _protect_stdout() -> None:

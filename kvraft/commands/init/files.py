@@ -234,6 +234,14 @@ def _copy_installer(directory: Path, unit: str, settings: Mapping[str, object]) 
             text = text.replace(f"ReadWritePaths=-{usual}", f"ReadWritePaths={quoted}")
     _write(directory / unit, text)
     _write(directory / "install.sh", (packaged / "install.sh").read_text("utf-8"), 0o700)
+    write_renewal_script(directory)
+
+
+def write_renewal_script(directory: Path) -> Path:
+    """Returns the path of renew.sh, which directories of earlier releases lack. Raises OSError."""
+    with suppress(FileExistsError):
+        _write(directory / "renew.sh", (resources.files(__package__) / "renew.sh").read_bytes(), 0o700)
+    return directory / "renew.sh"
 
 
 def _toml(settings: Mapping[str, object]) -> str:

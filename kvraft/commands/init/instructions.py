@@ -135,6 +135,7 @@ class Instructions:
         yield from _metrics([*deployment.nodes, deployment.gateway])
         yield f"  Back end:  certificate and token in {shown / 'service'}"
         yield f"  Tokens:    expire on {secrets.expire_time:%Y-%m-%d}"
+        yield "  Renewal:   `kvctl token renew` before then, and `kvraft certs renew` within a year"
         if secrets.signing_key is not None:
             (issuer,) = secrets.initial_auth["issuers"]
             claims = f"iss {issuer['name']!r}, aud {issuer['audience']!r}, kid {KEY_ID!r}"

@@ -1,0 +1,91 @@
+"""`kvraft certs renew` and renew.sh, for a deployment from `kvraft init`."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+import pytest
+from click.testing import CliRunner, Result
+
+from kvraft.commands.init.additions import Existing
+from kvraft.commands.main import main
+from kvraft.tls import authority, validation
+from tests.certificates import issue
+from tests.docs.systemd_hosts import Hosts
+from tests.unit.commands.test_init import contents, init
+
+
+def deploy(directory: Path, monkeypatch: pytest.MonkeyPatch, age_days: int) -> None:
+    with monkeypatch.context() as patch:
+        then = datetime.now(UTC) - timedelta(days=age_days)
+        patch.setattr(authority, "datetime", SimpleNamespace(now=lambda _: then))
+        patch.setattr(Existing, "_push_token", AsyncMock(return_value="first"))
+        for words in (("a", "b"), ("--add=cell", "c"), ("--add=gateway", "d"), ("--add=push", "e")):
+            assert init(directory, *words).exit_code == 0
+
+
+def renew(directory: Path) -> Result:
+    return CliRunner().invoke(main, ["certs", "renew", str(directory)])
+
+
+@pytest.mark.parametrize("age_days", [360, 3_400, 4_000])
+def test_every_certificate_lasts_another_year(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, age_days: int
+) -> None:
+    deploy(directory := tmp_path / "chat", monkeypatch, age_days)
+    issue(issue(None, ca_name="public")).write(directory / "gateway2", "server")
+    before = contents(directory)
+    assert f"skipped {directory}/gateway2/server.pem" in renew(directory).stdout
+    authorities = before[directory / "client-ca.pem"] + before[directory / "peer-ca.pem"]
+    for path, data in contents(directory).items():
+        if not validation.certificates_in(data) or path == directory / "gateway2/server.pem":
+            assert data == before[path]
+            continue
+        (old,), (new,) = map(validation.certificates_in, (before[path], data))
+        assert new.not_valid_after_utc > datetime.now(UTC) + timedelta(days=364), path
+        assert (new.public_key(), list(new.extensions)) == (old.public_key(), list(old.extensions))
+        assert not list(validation.trust_defects(validation.chain_of(data, authorities), authorities, ""))
+
+
+def test_a_damaged_file_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    deploy(directory := tmp_path / "chat", monkeypatch, 360)
+    (directory / "service/client.pem").write_text("")
+    before, result = contents(directory), renew(directory)
+    assert (result.exit_code, "service/client.pem" in result.stderr, contents(directory)) == (2, True, before)
+
+
+@pytest.mark.needs("tar")
+def test_the_script_installs_only_on_the_right_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def run(script: str) -> int:
+        return subprocess.call([directory / script, "root@a"], env=os.environ | {"PATH": path})
+
+    path, etc = f"{Hosts(tmp_path).programs}:{os.environ['PATH']}", tmp_path / "a/etc/kvraft"
+    deploy(directory := tmp_path / "chat", monkeypatch, 360)
+    for each in ("node1", "gateway", "push"):
+        (directory / each / "renew.sh").unlink()  # as in an earlier release
+        assert run(f"{each}/install.sh") == 0
+    issue(issue(None, ca_name="public")).write(etc / "gateway-tls", "server")
+    assert renew(directory).exit_code == 0
+    (directory / "push/token").write_text("second")
+    os.utime(directory / "push/token", (1, 1))
+    before = contents(etc)
+    assert (run("node2/renew.sh"), run("push/renew.sh"), contents(etc)) == (1, 1, before)
+    os.utime(etc / "push/token", (0, 0))
+    assert [run(f"{each}/renew.sh") for each in ("node1", "gateway", "push")] == [0, 0, 0]
+    assert contents(etc) == before | {
+        etc / installed / name: (directory / source / name).read_bytes()
+        for source, installed, *names in (
+            ("node1", "tls", "server.pem", "peer.pem"),
+            ("gateway", "gateway-tls", "client.pem"),
+            ("push", "push", "client.pem", "token"),
+        )
+        for name in names
+    }
+    assert (tmp_path / "a/restarted").read_text() == "kvraft-gateway.service\n"
