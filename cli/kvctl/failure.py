@@ -12,7 +12,7 @@ from typing import Any, NoReturn
 import click
 
 from kvctl.exit_codes import ExitCode
-from kvctl.output import print_note, to_document
+from kvctl.output import print_note, to_document, warn
 from kvctl.settings import Settings, settings_in
 from kvctl.signals import signal_of
 from kvctl.streams import give_up_stdout
@@ -52,6 +52,14 @@ def say_no(settings: Settings, message: str, *, reason: str) -> NoReturn:
     refuse(message, reason)
 
 
+def _warn_of_expiry(settings: Settings) -> None:
+    """gRPC reports a refused client certificate only as a closed connection."""
+    from kvraft.tls.expiry import warnings_for
+
+    for each in () if settings.as_json else warnings_for(settings.tls):
+        warn(each)
+
+
 @contextmanager
 def ending(settings: Settings) -> Iterator[None]:
     """Turns whatever goes wrong into a message and an exit code, raised as click's Exit."""
@@ -59,6 +67,8 @@ def ending(settings: Settings) -> Iterator[None]:
         with _flushing():
             yield
     except (click.ClickException, Failure) as error:
+        if error.exit_code == ExitCode.UNAVAILABLE and settings.cert_file and settings.key_file:
+            _warn_of_expiry(settings)
         is_misread = isinstance(error, click.UsageError)
         report(error, as_json=settings.as_json or (is_misread and settings_in(settings.typed).as_json))
         raise click.exceptions.Exit(int(error.exit_code)) from None

@@ -77,7 +77,7 @@ groups:
 
       # A less urgent [alarm](#alarms) has lasted for 5 minutes. `kvctl alarm list` gives the remedy.
       - alert: KvraftWarning
-        expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|tls-misconfigured|erasure-overdue|media-store-unusable|issuers-overlap|archive-stalled|job-failed"}) == 1
+        expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|certificate-expiring|client-certificate-expiring|tls-misconfigured|erasure-overdue|media-store-unusable|issuers-overlap|archive-stalled|job-failed"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -230,8 +230,7 @@ groups:
           summary: "{{ $labels.job }}: the log archive lacks the writes of the last {{ $value | humanizeDuration }}."
           runbook: docs/operating/monitoring.md#kvraftarchivestalled
 
-      # A certificate is in the last 20% of its lifetime and expires within 14 days. Replace the file; the node
-      # [reloads it](tls.md#certificate-renewal) within seconds.
+      # A certificate is in the last 20% of its lifetime and expires within 14 days. [Renew it](tls.md#certificate-renewal).
       - alert: KvraftCertificateEnds
         expr: |
           kvraft_certificate_end_timestamp_seconds - time() < 14 * 86400
@@ -253,15 +252,13 @@ groups:
           summary: "{{ $labels.job }}: auth is disabled, but the cluster is configured to use it."
           runbook: docs/operating/monitoring.md#kvraftauthdisabled
 
-      # A principal's token is in the last 20% of its lifetime and expires within 14 days. `kvctl alarm list` names it.
+      # A principal's token expires soon, or has expired. `kvctl alarm list` names it.
       # [Rotate it](security.md#tokens); the alert ends when you revoke the old token.
       - alert: KvraftTokenExpiring
-        expr: |
-          min by (job) (kvraft_token_expiry_timestamp_seconds) - time()
-          and on (job) kvraft_alarm{kind="token-expiring"} == 1
+        expr: max by (job) (kvraft_alarm{kind="token-expiring"}) == 1
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: a principal's token expires in {{ $value | humanizeDuration }}."
+          summary: "{{ $labels.job }}: a principal's token expires soon, or has expired."
           runbook: docs/operating/monitoring.md#kvrafttokenexpiring
 
       # For 10 minutes, a node has failed to refresh an issuer's keys. Tokens signed with new keys are refused. While the

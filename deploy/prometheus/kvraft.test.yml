@@ -364,7 +364,6 @@ tests:
   - name: a 1-hour token
     interval: 1m
     input_series:
-      - {series: 'kvraft_token_expiry_timestamp_seconds{job="chat", instance="a"}', values: 3600x59}
       - {series: 'kvraft_alarm{job="chat", instance="a", kind="token-expiring", member="0"}', values: _x48 1x11}
     alert_rule_test:
       - {eval_time: 45m, alertname: KvraftTokenExpiring}
@@ -373,7 +372,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: chat}
             exp_annotations:
-              summary: "chat: a principal's token expires in 10m 0s."
+              summary: "chat: a principal's token expires soon, or has expired."
               runbook: docs/operating/monitoring.md#kvrafttokenexpiring
 
   - name: one provider fails briefly, another for good

@@ -143,7 +143,7 @@ class AlarmKind(StrEnum):
     AUTH_DISABLED = "auth-disabled"
     """Auth is disabled although a JWT issuer is registered or `require_auth` is set."""
     TOKEN_EXPIRING = "token-expiring"  # noqa: S105 - not a secret
-    """A principal's token expires soon."""
+    """A principal's token expires soon, or has expired."""
     JWKS_REFRESH_FAILED = "jwks-refresh-failed"
     """The member cannot refresh an issuer's keys."""
     MEDIA_STORE_UNUSABLE = "media-store-unusable"
@@ -154,6 +154,8 @@ class AlarmKind(StrEnum):
     """Several JWT issuers sign for the same user IDs, and nobody has chosen that."""
     JOB_FAILED = "job-failed"
     """A backup, restore test, rewrite or long read of the member has failed, or lacks disk space."""
+    CLIENT_CERTIFICATE_EXPIRING = "client-certificate-expiring"
+    """The certificate of a recent client expires soon, or has expired."""
 
 
 _ALARM_KINDS = members_by_number(AlarmKind, cluster_pb2.AlarmKind.DESCRIPTOR)

@@ -32,7 +32,7 @@ from kvraft.gateway.tickets import Tickets
 from kvraft.proxy.backend import Backend
 from kvraft.proxy.policy import Policy, read_policy
 from kvraft.proxy.problems import TYPE, Problem, stopping
-from kvraft.proxy.web import STOP_GRACE_S
+from kvraft.proxy.web import STOP_GRACE_S, links_of
 
 _log = structlog.get_logger(__name__)
 
@@ -141,7 +141,9 @@ class Gateway:
         await receive()
         async with asyncio.TaskGroup() as tasks:
             if self.metrics_socket is not None:
-                seen = metrics.GatewaySample(self._meters, self._streams, self._backend, self._shared.slots)
+                seen = metrics.GatewaySample(
+                    self._meters, self._streams, self._backend, self._shared.slots, links_of(self._settings)
+                )
                 tasks.create_task(metrics.serve(self.metrics_socket, seen, ended))
             checking = await self._check_auth(tasks)
             await send({"type": "lifespan.startup.complete"})

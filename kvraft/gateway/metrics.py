@@ -9,6 +9,7 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
+from operator import attrgetter
 
 import grpc
 from prometheus_client.metrics_core import Metric as Family
@@ -21,6 +22,7 @@ from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.metrics.http import HttpServer, Request, Response
 from kvraft.metrics.table import Kind, Metric
 from kvraft.proxy.backend import Backend
+from kvraft.tls import expiry
 
 GONE = "CANCELLED"
 """The caller did not wait for an answer."""
@@ -79,6 +81,7 @@ class GatewaySample:
     streams: OpenStreams
     backend: Backend
     slots: Slots
+    links: expiry.Links
 
 
 METRICS: tuple[Metric[GatewaySample], ...] = (
@@ -148,6 +151,7 @@ METRICS: tuple[Metric[GatewaySample], ...] = (
         "Approximate memory used by the read cache, in bytes.",
         lambda seen: seen.backend.cached.size_bytes,
     ),
+    *expiry.metrics(attrgetter("links")),
 )
 
 

@@ -23,6 +23,7 @@ ADVISORY = frozenset(
     {
         cluster_pb2.ALARM_KIND_AUTH_DISABLED,
         cluster_pb2.ALARM_KIND_TOKEN_EXPIRING,
+        cluster_pb2.ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING,
         cluster_pb2.ALARM_KIND_JWKS_REFRESH_FAILED,
         cluster_pb2.ALARM_KIND_MEDIA_STORE_UNUSABLE,
         cluster_pb2.ALARM_KIND_ARCHIVE_STALLED,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
@@ -15,6 +16,7 @@ from kvraft.api.origins import is_among
 from kvraft.api.units import parse_duration_ms
 from kvraft.process.logs import LogFormat, LogLevel, configure_logs
 from kvraft.process.usage import EXISTING_FILE, refuse
+from kvraft.tls import expiry
 from kvraft.tls.files import TlsError, TlsFiles
 
 if TYPE_CHECKING:
@@ -198,6 +200,13 @@ def begin(settings: WebSettings) -> None:
             "proxy"
         )
     configure_logs(level=settings.log_level, log_format=settings.log_format)
+    with suppress(TlsError):  # the command reports it
+        expiry.log_warnings(links_of(settings))
+
+
+def links_of(settings: WebSettings) -> expiry.Links:
+    """Returns the TLS files of both sides. Raises TlsError."""
+    return {"clients": settings.server_tls, "nodes": settings.tls}
 
 
 def is_foreign(request: Request, origins: Collection[str] = ()) -> bool:

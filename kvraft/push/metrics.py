@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from operator import attrgetter
 
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.metrics.table import Kind, Metric
+from kvraft.tls import expiry
 
 
 class Meters:
@@ -17,6 +19,7 @@ class Meters:
             lambda: Histogram(REQUEST_SECONDS)
         )
         self.is_ready = False
+        self.links: expiry.Links = {}
 
 
 METRICS: tuple[Metric[Meters], ...] = (
@@ -40,4 +43,5 @@ METRICS: tuple[Metric[Meters], ...] = (
         "1 if the worker can lease entries.",
         lambda meters: int(meters.is_ready),
     ),
+    *expiry.metrics(attrgetter("links")),
 )

@@ -21,6 +21,7 @@ from kvraft.push.metrics import METRICS, Meters
 from kvraft.push.provider import Notification, Outcome, Provider, Result
 from kvraft.push.webpush import WebPush
 from kvraft.push.worker import Worker
+from kvraft.tls import expiry
 
 _TEST_TTL_S = 300
 
@@ -50,6 +51,8 @@ async def serve(config: Config, client: Client, listening: socket.socket | None)
     signals.on_stop(lambda: loop.call_soon_threadsafe(stop.set))
     async with client, providers_of(config) as providers, asyncio.TaskGroup() as tasks:
         worker = Worker(client.push, providers, config.ttl_s)
+        worker.meters.links = {"nodes": config.tls}
+        expiry.log_warnings(worker.meters.links)
         if listening is not None:
             tasks.create_task(HttpServer(partial(_respond, worker.meters)).serve(listening, stopped))
         await worker.run(stop)

@@ -2,12 +2,13 @@
 
 Modules:
 
-    main               start-up and shutdown; start here
-    preflight          checks addresses and the limit on open files
-    identity           determines which member a data directory belongs to
-    initial_auth       enables auth in a new cluster
-    tls                certificates of the client port and the peer port
-    sharding           connects the node to other cells
-    ops                the HTTP endpoint for metrics, probes and debugging
-    tracing            OpenTelemetry spans
+    main                 start-up and shutdown; start here
+    preflight            checks addresses and the limit on open files
+    identity             determines which member a data directory belongs to
+    initial_auth         enables auth in a new cluster
+    tls                  certificates of the client port and the peer port
+    client_certificates  the alarm for the certificates of clients
+    sharding             connects the node to other cells
+    ops                  the HTTP endpoint for metrics, probes and debugging
+    tracing              OpenTelemetry spans
 """

@@ -57,6 +57,7 @@ from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageError
 from kvraft.storage.interfaces import StateStore
 from kvraft.storage.state import FIRST_GENERATION, open_state, receive_state
+from kvraft.transport.interfaces import BatchingServer
 from kvraft.v1 import cluster_pb2
 from kvraft.wire import servers, transports
 
@@ -252,9 +253,22 @@ class _Server:
         self._client_port = self._make_client_port()
         self._auth_alarms = AuthAlarms(self._node, self._client_port.authority)
         self._node.alarms.sources += [self._auth_alarms.find, self._client_port.media.health.alarms]
+        self._watch_client_certificates()
         self._archiver = self._make_archiver()
         self._apply(config)
         self._serve_late_members()
+
+    def _watch_client_certificates(self) -> None:
+        if self._config.tls_client_ca_file is None:
+            return
+        from kvraft.server.client_certificates import ClientCertificates
+
+        calls = self._client_port.gate.calls
+        certificates = ClientCertificates(self._identity.node_id, calls.streams)
+        calls.on_call = certificates.note_call
+        if isinstance(self._client_server, BatchingServer):
+            self._client_server.on_expired_certificate = certificates.note_refusal
+        self._node.alarms.sources.append(certificates.alarms)
 
     def _make_archiver(self) -> Archiver | None:
         if not self._config.backup_archive_interval_ms:

@@ -8,6 +8,7 @@ Modules:
     credentials  gRPC server and channel credentials
     validation   checks that predict whether handshakes with a certificate will succeed
     renewal      polls the files for changes
+    expiry       warnings and metrics of gateways and other processes without alarms
     peer_names   matches a peer's certificate to its member
     authority    a CA for development and small installations
     description  the output of `kvraft certs show`

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from kvraft.api.addresses import parse_address
 
 ALTERNATIVE_NAMES = "x509_subject_alternative_name"
+PEM_CERTIFICATE = "x509_pem_cert"
 
 
 def is_of(address: str, authentication: Mapping[str, Iterable[bytes]]) -> bool:

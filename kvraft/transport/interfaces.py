@@ -73,6 +73,9 @@ PemSource = Callable[[], Pem]
 class BatchingServer(ABC):
     """A server that can pass unary calls on without a task for each."""
 
+    on_expired_certificate: Callable[[str], None] | None = None
+    """Receives the address of each client whose handshake fails for that reason. grpcio cannot report it."""
+
     @abstractmethod
     def add_port(self, address: str, tls: PemSource | None) -> int:
         """Binds an address and returns its port; 0 for a Unix socket. Raises OSError."""

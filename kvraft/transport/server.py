@@ -25,6 +25,8 @@ from kvraft.transport.windows import Windows
 ENDED_CALLS_PER_TURN = 64
 """For all connections together, because those of a gateway break together. Ending thousands of calls in one
 turn of the event loop can take longer than the election timeout."""
+_CERTIFICATE_EXPIRED = "TLS failed: certificate has expired"
+"""OpenSSL reports it only for a certificate that a trusted CA has signed."""
 
 _log = structlog.get_logger(__name__)
 
@@ -128,6 +130,8 @@ class Server(BatchingServer):
         return True
 
     def forget(self, connection: ServerConnection) -> None:
+        if self.on_expired_certificate and connection.close_reason == _CERTIFICATE_EXPIRED:
+            self.on_expired_certificate(connection.peer)
         self._connections.discard(connection)
         self.held_bytes -= connection.held_bytes
         connection.held_bytes = 0

@@ -12,7 +12,7 @@ from time import monotonic
 from typing import Any
 
 from kvraft.tls.files import Pem
-from kvraft.tls.peer_names import ALTERNATIVE_NAMES
+from kvraft.tls.peer_names import ALTERNATIVE_NAMES, PEM_CERTIFICATE
 
 RECORD_BYTES = 16 << 10
 _TLS12_CIPHERS = "@SECLEVEL=2:ECDHE+AESGCM:ECDHE+CHACHA20"
@@ -90,11 +90,13 @@ class Tls:
         return self._outgoing.read()
 
     def auth_context(self) -> Mapping[str, list[bytes]]:
-        """Returns the names in the peer's verified certificate, under grpcio's keys."""
+        """Returns the peer's verified certificate and its names, under grpcio's keys."""
         certificate: Any = self._tls.getpeercert() or {}
         subject = (pair for names in certificate.get("subject", ()) for pair in names)
         names = certificate.get("subjectAltName", ())
+        der = self._tls.getpeercert(binary_form=True)
         return {
+            PEM_CERTIFICATE: [ssl.DER_cert_to_PEM_cert(der).encode()] if der else [],
             "x509_common_name": [value.encode() for key, value in subject if key == "commonName"][:1],
             ALTERNATIVE_NAMES: [
                 _canonical(value).encode() for kind, value in names if kind in ("DNS", "IP Address")

@@ -81,7 +81,6 @@ metadata:
     app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
-  annotations: {kvraft.dev/postpones-flushes: "true"}
 stringData:
   pod-1.toml: |
     backup_directory = "/backups"
@@ -90,7 +89,6 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
-    flush_replay_ms = "5s"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
     media_store = "s3://chat-media/files"
@@ -116,7 +114,6 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
-    flush_replay_ms = "5s"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
     media_store = "s3://chat-media/files"
@@ -142,7 +139,6 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
-    flush_replay_ms = "5s"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
     media_store = "s3://chat-media/files"
@@ -168,7 +164,6 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
-    flush_replay_ms = "5s"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
     media_store = "s3://chat-media/files"
@@ -596,7 +591,7 @@ spec:
         runbook: docs/operating/monitoring.md#kvraftalarm
         summary: '{{ $labels.job }}: alarm {{ $labels.kind }} on node {{ $labels.member
           }}.'
-      expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|tls-misconfigured|erasure-overdue|media-store-unusable|issuers-overlap|archive-stalled|job-failed"})
+      expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|certificate-expiring|client-certificate-expiring|tls-misconfigured|erasure-overdue|media-store-unusable|issuers-overlap|archive-stalled"})
         == 1
       for: 5m
       labels:
@@ -743,11 +738,8 @@ spec:
     - alert: KvraftTokenExpiring
       annotations:
         runbook: docs/operating/monitoring.md#kvrafttokenexpiring
-        summary: '{{ $labels.job }}: a principal''s token expires in {{ $value | humanizeDuration
-          }}.'
-      expr: |
-        min by (job) (kvraft_token_expiry_timestamp_seconds) - time()
-        and on (job) kvraft_alarm{kind="token-expiring"} == 1
+        summary: '{{ $labels.job }}: a principal''s token expires soon, or has expired.'
+      expr: max by (job) (kvraft_alarm{kind="token-expiring"}) == 1
       labels:
         severity: warning
     - alert: KvraftJwksRefreshFails

@@ -38,6 +38,7 @@ _GUIDES = {
     "TLS_MISCONFIGURED": "tls.md#certificate-checks",
     "ERASURE_OVERDUE": "../guides/user-data.md",
     "AUTH_DISABLED": "security.md#requiring-auth",
+    "CLIENT_CERTIFICATE_EXPIRING": "tls.md#expiry-warnings",
     "TOKEN_EXPIRING": "security.md#tokens",
     "JWKS_REFRESH_FAILED": "../guides/jwts.md",
     "ISSUERS_OVERLAP": "../guides/jwts.md",

@@ -53,6 +53,7 @@ class Calls:
         "level",
         "meters",
         "node_refusal",
+        "on_call",
         "state",
         "streams",
         "unread_bytes",
@@ -72,6 +73,8 @@ class Calls:
         self.state: Callable[[], StateReader | None] = lambda: None
         """Returns the node's applied state."""
         self.meters = Meters()
+        self.on_call: Callable[[Call], None] | None = None
+        """Receives each new call, or group of calls."""
         self.streams: set[Call] = set()
         """The long-lived calls: streams and waiting pulls."""
         self._end_connection = end_connection
@@ -98,6 +101,8 @@ class Calls:
         assert task is not None
         task.add_done_callback(call.end)
         call.task, call.context = task, context
+        if self.on_call is not None:
+            self.on_call(call)
         CONNECTION.set(connection)
         CALL.set(call)
         return call

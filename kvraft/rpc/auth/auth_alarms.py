@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from typing import NamedTuple
 
 import structlog
@@ -19,6 +20,8 @@ EXPIRY_WARNING_MS_MAX = 14 * DAY_MS
 EXPIRY_WARNING_FRACTION = 0.2
 """As for certificates: the last 20% of the lifetime, at most 14 days."""
 TOKENS_NAMED_MAX = 3
+EXPIRED_USE_MS = 600_000
+"""How long an expired token counts as in use after a call."""
 FIRST_ROWS_POLLS = 20
 """How long a node that is otherwise ready waits for its first auth rows without an alarm: about 10 s."""
 
@@ -28,7 +31,9 @@ _log = structlog.get_logger(__name__)
 class _Token(NamedTuple):
     expire_ms: int
     warn_ms: int
-    description: str
+    create_ms: int
+    principal: str
+    token_id: str
 
 
 class AuthAlarms:
@@ -41,6 +46,7 @@ class AuthAlarms:
         self._row: bytes | None = None
         self._tokens: list[_Token] = []
         """By expiry."""
+        self._replaced: set[_Token] = set()
         self._has_issuers = False
         self._overlapping: list[str] = []
         self._polls_left = FIRST_ROWS_POLLS if authority.expects_auth else 0
@@ -75,13 +81,12 @@ class AuthAlarms:
                 "people with the same subject share one account; register them with a `--user-id-prefix` "
                 "each, or confirm it with `kvctl issuer set --shared-users`",
             )
-        now_ms = self._authority.clock.now_ms()
-        if expiring := [each.description for each in self._tokens if each.warn_ms <= now_ms < each.expire_ms]:
+        if expiring := list(self._expiring()):
             more = len(expiring) - TOKENS_NAMED_MAX
-            named = ", ".join(expiring[:TOKENS_NAMED_MAX]) + (f", and {more:,} more soon" if more > 0 else "")
+            named = ", ".join(expiring[:TOKENS_NAMED_MAX]) + (f", and {more:,} more" if more > 0 else "")
             yield cluster_pb2.Alarm(
                 kind=cluster_pb2.ALARM_KIND_TOKEN_EXPIRING,
-                message=f"{named}; deploy a new token (`kvctl token add`), then revoke the old one "
+                message=f"{named}; deploy a new token (`kvctl token renew`), then revoke the old one "
                 "(`kvctl token rm`)",
             )
         if failing := self._authority.refresher.failing:
@@ -92,6 +97,20 @@ class AuthAlarms:
                 message=f"node {self._node.node_id} cannot refresh the keys of {causes}; tokens signed with "
                 "new keys are refused; check the JWKS URL and the node's access to it",
             )
+
+    def _expiring(self) -> Iterator[str]:
+        """An expired token needs no action if its principal has a later one and nobody presents it."""
+        now_ms, uses = self._authority.clock.now_ms(), self._authority.expired_uses_ms
+        for key in [key for key, at_ms in uses.items() if abs(now_ms - at_ms) >= EXPIRED_USE_MS]:
+            del uses[key]
+        for each in (each for each in self._tokens if each.warn_ms <= now_ms):
+            has_expired = each.expire_ms <= now_ms
+            if not has_expired or each not in self._replaced or (each.principal, each.expire_ms) in uses:
+                verb, time = (
+                    "expired" if has_expired else "expires",
+                    datetime.fromtimestamp(each.expire_ms // 1_000, UTC),
+                )
+                yield f"token {each.token_id} of {each.principal} {verb} at {time:%Y-%m-%d %H:%M} UTC"
 
     def _disabled(self) -> str | None:
         """Returns the alarm's message if auth is disabled although it is required or an issuer is
@@ -120,11 +139,14 @@ class AuthAlarms:
                 _log.warning("several JWT issuers sign for the same user IDs", issuers=overlapping)
             self._overlapping = overlapping
             self._tokens = sorted(map(_token_of, rbac.rows(state, keys.TOKENS, auth_pb2.Token)))
+            last = {each.principal: each for each in self._tokens}
+            self._replaced = {
+                each for each in self._tokens if last[each.principal].create_ms > each.create_ms
+            }
 
 
 def _token_of(token: auth_pb2.Token) -> _Token:
     expire_ms = token.expire_time.ToMilliseconds()
     lifetime_ms = expire_ms - token.create_time.ToMilliseconds()
     warn_ms = expire_ms - min(EXPIRY_WARNING_MS_MAX, int(lifetime_ms * EXPIRY_WARNING_FRACTION))
-    when = f"{token.expire_time.ToDatetime():%Y-%m-%d %H:%M} UTC"
-    return _Token(expire_ms, warn_ms, f"token {token.token_id} of {token.principal} expires at {when}")
+    return _Token(expire_ms, warn_ms, expire_ms - lifetime_ms, token.principal, token.token_id)

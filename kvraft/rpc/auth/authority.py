@@ -72,6 +72,8 @@ class Authority:
         self._known: dict[Credentials, Rights] = {}
         """Cached permissions. Only valid credentials of principals are cached, so an attacker cannot fill
         it."""
+        self.expired_uses_ms: dict[tuple[str, int], int] = {}
+        """When each expired token was last presented, by its principal and expiry."""
         self._paces: dict[str, Pace] = {}
         """By principal."""
         self._revision = 0
@@ -241,7 +243,10 @@ class Authority:
             if isinstance(found, Refused):
                 return found
             known = self._known[credentials] = found
-        return Refused(Reason.CREDENTIALS_INVALID, EXPIRED) if self._has_expired(known) else known
+        if self._has_expired(known):
+            self.expired_uses_ms[known.principal, known.expire_ms] = self.clock.now_ms()
+            return Refused(Reason.CREDENTIALS_INVALID, EXPIRED)
+        return known
 
     def _has_expired(self, permissions: Permissions) -> bool:
         return 0 < permissions.expire_ms <= self.clock.expiry_time_ms()

@@ -110,6 +110,8 @@ class UnaryBatches:
         calls, count = self._calls, len(requests)
         call = Call(calls, unary.peer())
         call.context = unary
+        if calls.on_call is not None:
+            calls.on_call(call)
         if self._is_authenticated(call) and calls.enter_many(call.connection, count):
             group = CallGroup(self._node, calls, route.operation, unary, call, count=count)
             group.variables.run(route.accept, group, requests)

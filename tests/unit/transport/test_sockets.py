@@ -81,8 +81,10 @@ async def who(address: str, tls: Pem | None):
 
 async def test_mtls_reports_the_verified_names():
     server = pem()
+    client = pem(host="10.1.2.3", usages=[CLIENT])
     async with listening(lambda: server) as (_, address):
-        peer, names = await who(address, pem(host="10.1.2.3", usages=[CLIENT]))
+        peer, names = await who(address, client)
+    assert client.certificate.decode().startswith(*names.pop("x509_pem_cert"))
     assert peer.startswith("ipv4:127.0.0.1:")
     assert names == {"x509_common_name": ["leaf"], ALTERNATIVE_NAMES: ["10.1.2.3"]}
 
@@ -90,7 +92,11 @@ async def test_mtls_reports_the_verified_names():
 async def test_without_a_client_ca_no_names_are_reported():
     server = pem(trusts=None)
     async with listening(lambda: server) as (_, address):
-        assert (await who(address, pem()))[1] == {"x509_common_name": [], ALTERNATIVE_NAMES: []}
+        assert (await who(address, pem()))[1] == {
+            "x509_common_name": [],
+            ALTERNATIVE_NAMES: [],
+            "x509_pem_cert": [],
+        }
 
 
 REFUSED = {

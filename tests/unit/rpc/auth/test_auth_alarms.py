@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from hashlib import sha256
 
 import pytest
 
+from kvraft.machine.users.auth import rbac
+from kvraft.machine.users.core import keys
+from kvraft.rpc.admission.callers import Credentials
 from kvraft.rpc.auth.auth_alarms import FIRST_ROWS_POLLS, AuthAlarms
 from kvraft.rpc.auth.authority import Authority
-from kvraft.v1 import cluster_pb2
+from kvraft.v1 import auth_pb2, cluster_pb2
 from tests.unit.rpc.auth.test_end_users import ISSUER, NOW_S
 from tests.unit.rpc.secured_port import LaggingNode, secured_port
 
@@ -48,20 +52,50 @@ def test_a_new_cell_names_the_command_that_gives_it_auth() -> None:
     assert "auth enable" not in alarm.message
 
 
+def revoke_all(node: LaggingNode) -> None:
+    for each in list(rbac.rows(node.state, keys.TOKENS, auth_pb2.Token)):
+        node.do(delete_token={"token_id": each.token_id})
+
+
+def test_a_replaced_token_warns_after_its_expiry_only_while_it_is_used() -> None:
+    async def story() -> None:
+        def warns_after(seconds: int) -> bool:
+            port.node.wall_ms += seconds * 1_000
+            port.node.do(register_device={"user_id": "a", "device_id": "b"})
+            return any(alarms.find())
+
+        async with secured_port() as port:
+            revoke_all(port.node)
+            alarms = AuthAlarms(port.node, port.port.authority)
+            for token, days, warns in ((b"old", 1, True), (b"new", 90, False)):
+                fields = {"sha256": sha256(token).digest(), "expire_time": {"seconds": NOW_S + days * DAY_S}}
+                port.node.do(create_token={"principal": "service", **fields})
+                assert warns_after(2 * DAY_S) == warns
+            port.port.authority.permissions_of(Credentials("old"))
+            assert [warns_after(each) for each in (500, 500, 400 * DAY_S)] == [True, False, True]
+
+    asyncio.run(story())
+
+
 @pytest.mark.parametrize(
     ("lifetime_days", "age_days", "warns"),
-    [(90, 75, False), (90, 77, True), (90, 91, False), (10, 7, False), (10, 9, True)],
+    [(90, 75, False), (90, 77, True), (90, 91, True), (10, 7, False), (10, 9, True)],
 )
-def test_a_token_is_announced_before_it_expires(lifetime_days: int, age_days: int, warns: bool) -> None:
+def test_a_token_is_announced_before_and_after_it_expires(
+    lifetime_days: int, age_days: int, warns: bool
+) -> None:
     async def story() -> None:
         async with secured_port() as port:
+            revoke_all(port.node)
             expiry = {"seconds": NOW_S + lifetime_days * DAY_S}
             port.node.do(create_token={"principal": "service", "sha256": b"\1" * 32, "expire_time": expiry})
             port.node.wall_ms += age_days * DAY_S * 1_000
             port.node.do(register_device={"user_id": "a", "device_id": "b"})
             alarms = AuthAlarms(port.node, port.port.authority)
             found = [each.message for each in alarms.find()]
-            assert [f"token {'01' * 8} of service expires at 202" in each for each in found] == [True] * warns
+            verb = "expires" if age_days < lifetime_days else "expired"
+            assert any(f"token {'01' * 8} of service {verb} at 202" in each for each in found) == warns
+            assert len(found) == warns
             port.node.do(delete_token={"token_id": "01" * 8})
             assert not list(alarms.find())
             assert alarms.next_expiry_ms() is None

@@ -1,0 +1,81 @@
+"""Warnings and metrics about the certificates of a process that has no alarms, such as a gateway."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from typing import TYPE_CHECKING
+
+from kvraft.api import text_files
+from kvraft.metrics.table import Kind, Labelled, Metric, SeenT
+from kvraft.tls.files import TlsFiles
+
+if TYPE_CHECKING:
+    from kvraft.tls.validation import Chain
+
+Links = Mapping[str, TlsFiles | None]
+"""By their names in logs and metrics."""
+_REMINDER_INTERVAL_S = 3_600
+
+
+def warnings_for(files: TlsFiles | None) -> Iterator[str]:
+    """Describes the certificate and its issuers if they expire soon, or have expired."""
+    if files is not None and (chain := _chain(files)):
+        from kvraft.tls.validation import expiry_warnings
+
+        yield from (f"{files.cert_file}: {each}" for each in expiry_warnings(chain))
+
+
+def log_warnings(links: Links) -> None:
+    """Logs them now, and every hour until the process exits."""
+    import structlog
+
+    def run() -> None:
+        while True:
+            for link, files in links.items():
+                for each in warnings_for(files):
+                    structlog.get_logger(__name__).warning(
+                        "certificate needs renewal", link=link, detail=each
+                    )
+            time.sleep(_REMINDER_INTERVAL_S)
+
+    if any(each and _chain(each) for each in links.values()):
+        threading.Thread(target=run, name="certificates", daemon=True).start()
+
+
+def metrics(links_of: Callable[[SeenT], Links]) -> list[Metric[SeenT]]:
+    """They have the names of a node's metrics, so that one alert covers all processes."""
+
+    def read(attribute: str, seen: SeenT) -> Labelled:
+        return {
+            (link,): getattr(min(chain, key=lambda each: each.not_valid_after_utc), attribute).timestamp()
+            for link, files in links_of(seen).items()
+            if files is not None and (chain := _chain(files))
+        }
+
+    return [
+        Metric(
+            Kind.GAUGE,
+            f"kvraft_certificate_{name}_timestamp_seconds",
+            meaning,
+            partial(read, field),
+            ("link",),
+        )
+        for name, field, meaning in (
+            ("end", "not_valid_after_utc", "Earliest expiry in the link's certificate chain, in Unix time."),
+            ("start", "not_valid_before_utc", "Start of that certificate's validity period, in Unix time."),
+        )
+    ]
+
+
+def _chain(files: TlsFiles) -> Chain:
+    if files.cert_file is not None:
+        from kvraft.tls.validation import chain_of
+
+        with contextlib.suppress(OSError, ValueError):  # loading the files reports it
+            authorities = None if files.ca_file is None else text_files.read_pem(files.ca_file)
+            return chain_of(text_files.read_pem(files.cert_file), authorities)
+    return ()
