@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from kvraft.tls.validation import Chain
 
 Links = Mapping[str, TlsFiles | None]
-"""By their names in logs and metrics."""
+"""By their names in metrics."""
 _REMINDER_INTERVAL_S = 3_600
 
 
@@ -35,11 +35,9 @@ def log_warnings(links: Links) -> None:
 
     def run() -> None:
         while True:
-            for link, files in links.items():
-                for each in warnings_for(files):
-                    structlog.get_logger(__name__).warning(
-                        "certificate needs renewal", link=link, detail=each
-                    )
+            # One line, because the log drops repetitions of an event.
+            if detail := "; ".join(each for files in links.values() for each in warnings_for(files)):
+                structlog.get_logger(__name__).warning("certificate needs renewal", detail=detail)
             time.sleep(_REMINDER_INTERVAL_S)
 
     if any(each and _chain(each) for each in links.values()):
