@@ -474,3 +474,19 @@ tests:
             exp_annotations:
               summary: "push: most notifications to apns fail."
               runbook: docs/operating/monitoring.md#kvraftpushfailing
+
+  - name: the certificate of a gateway has expired
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_gateway_certificate_end_timestamp_seconds{instance="g", link="clients"}', values: 0x10}
+      - {series: 'kvraft_gateway_certificate_expiring{instance="g", link="clients"}', values: 1x10}
+      - {series: 'kvraft_push_certificate_end_timestamp_seconds{instance="p", link="nodes"}', values: 9000x10}
+      - {series: 'kvraft_push_certificate_expiring{instance="p", link="nodes"}', values: 0x10}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: KvraftCertificateEnds
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: g, link: clients}
+            exp_annotations:
+              summary: "g: the certificate for clients expires in -10m 0s."
+              runbook: docs/operating/monitoring.md#kvraftcertificateends

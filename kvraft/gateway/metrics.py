@@ -151,7 +151,7 @@ METRICS: tuple[Metric[GatewaySample], ...] = (
         "Approximate memory used by the read cache, in bytes.",
         lambda seen: seen.backend.cached.size_bytes,
     ),
-    *expiry.metrics(attrgetter("links")),
+    *expiry.metrics("kvraft_gateway", attrgetter("links")),
 )
 
 

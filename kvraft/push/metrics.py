@@ -43,5 +43,5 @@ METRICS: tuple[Metric[Meters], ...] = (
         "1 if the worker can lease entries.",
         lambda meters: int(meters.is_ready),
     ),
-    *expiry.metrics(attrgetter("links")),
+    *expiry.metrics("kvraft_push", attrgetter("links")),
 )

@@ -6,7 +6,6 @@ import contextlib
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from functools import partial
 from typing import TYPE_CHECKING
 
 from kvraft.api import text_files
@@ -44,28 +43,27 @@ def log_warnings(links: Links) -> None:
         threading.Thread(target=run, name="certificates", daemon=True).start()
 
 
-def metrics(links_of: Callable[[SeenT], Links]) -> list[Metric[SeenT]]:
-    """They have the names of a node's metrics, so that one alert covers all processes."""
+def metrics(prefix: str, links_of: Callable[[SeenT], Links]) -> list[Metric[SeenT]]:
+    """Returns the rows for a table of metrics."""
 
-    def read(attribute: str, seen: SeenT) -> Labelled:
-        return {
-            (link,): getattr(min(chain, key=lambda each: each.not_valid_after_utc), attribute).timestamp()
-            for link, files in links_of(seen).items()
-            if files is not None and (chain := _chain(files))
-        }
+    def gauge(name: str, meaning: str, value: Callable[[TlsFiles, Chain], float]) -> Metric[SeenT]:
+        def read(seen: SeenT) -> Labelled:
+            links = links_of(seen).items()
+            return {(link,): value(each, chain) for link, each in links if each and (chain := _chain(each))}
+
+        return Metric(Kind.GAUGE, f"{prefix}_certificate_{name}", meaning, read, ("link",))
 
     return [
-        Metric(
-            Kind.GAUGE,
-            f"kvraft_certificate_{name}_timestamp_seconds",
-            meaning,
-            partial(read, field),
-            ("link",),
-        )
-        for name, field, meaning in (
-            ("end", "not_valid_after_utc", "Earliest expiry in the link's certificate chain, in Unix time."),
-            ("start", "not_valid_before_utc", "Start of that certificate's validity period, in Unix time."),
-        )
+        gauge(
+            "end_timestamp_seconds",
+            "Earliest expiry in the link's certificate chain, in Unix time.",
+            lambda _, chain: min(each.not_valid_after_utc for each in chain).timestamp(),
+        ),
+        gauge(
+            "expiring",
+            "1 if a certificate of that chain expires soon, or has expired.",
+            lambda files, _: int(any(warnings_for(files))),
+        ),
     ]
 
 

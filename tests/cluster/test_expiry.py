@@ -44,7 +44,7 @@ def test_a_gateways_certificate_is_reported_and_renewed(
         source(directory / "admin/env", monkeypatch)
         admin = cluster.enter_context(SyncClient(timeout_s=PATIENCE_S))
         until(lambda: has_auth(admin), "auth is enabled")
-        metric = 'kvraft_certificate_end_timestamp_seconds{link="nodes"}'
+        metric = 'kvraft_gateway_certificate_expiring{link="nodes"} 1'
         until(lambda: metric in get(f"127.0.0.1:{ports[1]}", "/metrics"), "the gateway has the metric")
         assert "certificate needs renewal" in "".join(capfd.readouterr())
         if hours_left > 0 or admin.cluster.status().transport != "grpcio":

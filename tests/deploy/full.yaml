@@ -724,6 +724,8 @@ spec:
         kvraft_certificate_end_timestamp_seconds - time() < 14 * 86400
         unless kvraft_certificate_end_timestamp_seconds - time()
         >= 0.2 * (kvraft_certificate_end_timestamp_seconds - kvraft_certificate_start_timestamp_seconds)
+        or kvraft_gateway_certificate_end_timestamp_seconds - time() and kvraft_gateway_certificate_expiring == 1
+        or kvraft_push_certificate_end_timestamp_seconds - time() and kvraft_push_certificate_expiring == 1
       labels:
         severity: warning
     - alert: KvraftAuthDisabled
