@@ -17,7 +17,8 @@ from kvraft.storage.chunks import Rows
 from kvraft.storage.state import FIRST_GENERATION, open_state
 
 START_MS = 1_800_000_000_000
-ABSENT_AFTER_S = 0
+ABSENT_AFTER_S = 7 * 86_400
+"""As `kvraft init` sets it."""
 
 
 def age(

@@ -40,6 +40,7 @@ class AlarmKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALARM_KIND_MEDIA_STORE_UNUSABLE: _ClassVar[AlarmKind]
     ALARM_KIND_ARCHIVE_STALLED: _ClassVar[AlarmKind]
     ALARM_KIND_ISSUERS_OVERLAP: _ClassVar[AlarmKind]
+    ALARM_KIND_JOB_FAILED: _ClassVar[AlarmKind]
     ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING: _ClassVar[AlarmKind]
 ROLE_UNSPECIFIED: Role
 ROLE_FOLLOWER: Role
@@ -63,6 +64,7 @@ ALARM_KIND_JWKS_REFRESH_FAILED: AlarmKind
 ALARM_KIND_MEDIA_STORE_UNUSABLE: AlarmKind
 ALARM_KIND_ARCHIVE_STALLED: AlarmKind
 ALARM_KIND_ISSUERS_OVERLAP: AlarmKind
+ALARM_KIND_JOB_FAILED: AlarmKind
 ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING: AlarmKind
 
 class HashLogRequest(_message.Message):

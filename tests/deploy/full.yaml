@@ -81,6 +81,7 @@ metadata:
     app.kubernetes.io/instance: "chat"
     app.kubernetes.io/version: "0.7.0"
     app.kubernetes.io/managed-by: Helm
+  annotations: {kvraft.dev/postpones-flushes: "true"}
 stringData:
   pod-1.toml: |
     backup_directory = "/backups"
@@ -89,6 +90,7 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
+    flush_replay_ms = "5s"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
     media_store = "s3://chat-media/files"
@@ -114,6 +116,7 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
+    flush_replay_ms = "5s"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
     media_store = "s3://chat-media/files"
@@ -139,6 +142,7 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
+    flush_replay_ms = "5s"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
     media_store = "s3://chat-media/files"
@@ -164,6 +168,7 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
+    flush_replay_ms = "5s"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
     media_store = "s3://chat-media/files"
@@ -591,7 +596,7 @@ spec:
         runbook: docs/operating/monitoring.md#kvraftalarm
         summary: '{{ $labels.job }}: alarm {{ $labels.kind }} on node {{ $labels.member
           }}.'
-      expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|certificate-expiring|client-certificate-expiring|tls-misconfigured|erasure-overdue|media-store-unusable|issuers-overlap|archive-stalled"})
+      expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|certificate-expiring|client-certificate-expiring|tls-misconfigured|erasure-overdue|media-store-unusable|issuers-overlap|archive-stalled|job-failed"})
         == 1
       for: 5m
       labels:

@@ -15,6 +15,7 @@ from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.interfaces import Identity
 from kvraft.storage.log import SegmentedLog
 from tests.cluster.support.absence import AbsenceLoad
+from tests.cluster.support.paused_backup import paused_backup
 from tests.powerloss import strace
 from tests.powerloss.checker import Recording, interrupted, lay_out
 from tests.powerloss.disk import Chosen, Disk, Image
@@ -146,6 +147,25 @@ def absent_device(directory: Path) -> Recording:
 
         asyncio.run(story())
     return _recordings(nodes, load, "absent device", [1], model=chat.problem)[0]
+
+
+def long_read(directory: Path) -> Recording:
+    """Flushes pass under a backup. Its undo file is never synced, and neither is its unlinking."""
+    load = Load(SEED)
+    with TracedNodes(directory, 1) as nodes, tempfile.TemporaryDirectory() as short_path:
+        nodes.start(1, f"--local-socket={short_path}/socket")
+
+        async def story() -> None:
+            for _ in range(4):  # more than the flow-control window
+                await load.put(nodes.client(), 1, large_bytes=300_000)
+            async with paused_backup(f"unix:{short_path}/socket"):
+                for _ in range(3):
+                    await load.put(nodes.client(), 6, large_bytes=SEGMENT_BYTES)
+                    await tidied(nodes, 1)
+            nodes.stop(1)
+
+        asyncio.run(story())
+    return _recordings(nodes, load, "long read", [1])[0]
 
 
 def one_node_again(directory: Path, first: Recording, scratch: Path, puts: int) -> Recording:

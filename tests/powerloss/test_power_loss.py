@@ -54,7 +54,15 @@ def test_a_power_cut_loses_nothing(recordings: dict[str, Recording], scratch: Pa
         assert any(kind in each for each in report.images if each.startswith("missing")), report.images
 
 
-@pytest.mark.sampled
+@pytest.mark.release(covered_by="test_a_power_cut_loses_nothing")
+def test_a_power_cut_during_a_backup_loses_nothing(tmp_path: Path, scratch: Path) -> None:
+    recording = recorded(scenarios.long_read, tmp_path)
+    assert any(getattr(event, "name", "").startswith("undo") for event in recording.events)
+    report = check(recording, scratch, seed=SEED, effort=QUICK)
+    assert report.verdicts.keys() == {RECOVERED}, report.findings
+
+
+@pytest.mark.release(covered_by="test_a_power_cut_loses_nothing")
 def test_an_absent_device_loses_nothing(
     tmp_path: Path, scratch: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -80,7 +80,9 @@ async def chat(cluster: Cluster, number: int, done: asyncio.Event) -> None:
             await client.messages.send(sender, **to, text="x" * 60, message_id=f"m{count}", keep_history=True)
             in_group += [f"m{count}"] * ("group" in to)
             await asyncio.sleep(VILLAGES / MESSAGES_PER_S)
-        newest = (await client.history.list(sender, group=group, page_size=min(1_000, len(in_group)))).entries
+        newest = (
+            await client.history.messages(sender, group=group, page_size=min(1_000, len(in_group)))
+        ).entries
         assert [each.message.message_id for each in newest] == in_group[::-1][:1_000]
 
 

@@ -96,6 +96,13 @@ def test_the_undo_file_has_no_name_that_could_outlast_a_kill(state: LayeredState
     view.close()
 
 
+def test_a_start_deletes_an_undo_file_that_a_power_loss_has_brought_back(tmp_path: Path) -> None:
+    open_state(tmp_path, FIRST_GENERATION).close()
+    (leftover := tmp_path / "00000001" / "undo-1.mdb").write_bytes(b"rows of an erased user")
+    open_state(tmp_path, FIRST_GENERATION).close()
+    assert not leftover.exists()
+
+
 def test_a_snapshot_stays_correct_if_its_undo_file_finds_no_space(state: LayeredState, monkeypatch) -> None:
     expected, view, add = list(state.scan(b"", None)), state.view(), LmdbUndo.add
     is_full = iter([False, False, True])

@@ -132,9 +132,12 @@ const (
 	AlarmKind_ALARM_KIND_ARCHIVE_STALLED AlarmKind = 15
 	// Several JWT issuers sign for the same user IDs, and `shared_users` does not confirm it. Advisory.
 	AlarmKind_ALARM_KIND_ISSUERS_OVERLAP AlarmKind = 16
+	// A backup, restore test, rewrite or long read of this member has failed, or has given up for lack
+	// of disk space. Advisory.
+	AlarmKind_ALARM_KIND_JOB_FAILED AlarmKind = 17
 	// A recent client of this member, such as a gateway, has a certificate that expires soon or has
 	// expired. Advisory.
-	AlarmKind_ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING AlarmKind = 19
+	AlarmKind_ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING AlarmKind = 18
 )
 
 // Enum value maps for AlarmKind.
@@ -157,7 +160,8 @@ var (
 		14: "ALARM_KIND_MEDIA_STORE_UNUSABLE",
 		15: "ALARM_KIND_ARCHIVE_STALLED",
 		16: "ALARM_KIND_ISSUERS_OVERLAP",
-		19: "ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING",
+		17: "ALARM_KIND_JOB_FAILED",
+		18: "ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":                 0,
@@ -177,7 +181,8 @@ var (
 		"ALARM_KIND_MEDIA_STORE_UNUSABLE":        14,
 		"ALARM_KIND_ARCHIVE_STALLED":             15,
 		"ALARM_KIND_ISSUERS_OVERLAP":             16,
-		"ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING": 19,
+		"ALARM_KIND_JOB_FAILED":                  17,
+		"ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING": 18,
 	}
 )
 
@@ -2202,7 +2207,7 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\rROLE_FOLLOWER\x10\x01\x12\x16\n" +
 	"\x12ROLE_PRE_CANDIDATE\x10\x02\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x03\x12\x0f\n" +
-	"\vROLE_LEADER\x10\x04*\xba\x04\n" +
+	"\vROLE_LEADER\x10\x04*\xd5\x04\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13ALARM_KIND_NO_SPACE\x10\x01\x12\x17\n" +
@@ -2221,8 +2226,9 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x1eALARM_KIND_JWKS_REFRESH_FAILED\x10\r\x12#\n" +
 	"\x1fALARM_KIND_MEDIA_STORE_UNUSABLE\x10\x0e\x12\x1e\n" +
 	"\x1aALARM_KIND_ARCHIVE_STALLED\x10\x0f\x12\x1e\n" +
-	"\x1aALARM_KIND_ISSUERS_OVERLAP\x10\x10\x12*\n" +
-	"&ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING\x10\x132\xfd\b\n" +
+	"\x1aALARM_KIND_ISSUERS_OVERLAP\x10\x10\x12\x19\n" +
+	"\x15ALARM_KIND_JOB_FAILED\x10\x11\x12*\n" +
+	"&ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING\x10\x122\xfd\b\n" +
 	"\x0eClusterService\x12J\n" +
 	"\x06Status\x12\x18.kvraft.v1.StatusRequest\x1a\x19.kvraft.v1.StatusResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12M\n" +
 	"\aHashLog\x12\x19.kvraft.v1.HashLogRequest\x1a\x1a.kvraft.v1.HashLogResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12L\n" +
