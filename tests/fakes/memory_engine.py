@@ -111,6 +111,7 @@ class MemoryReader:
     def __init__(self, rows: SortedDict[bytes, bytes], blocks: SortedDict[bytes, Block]) -> None:
         self._rows = rows
         self._blocks = blocks
+        self._is_closed = False
 
     def get(self, key: bytes) -> bytes | None:
         value: bytes | None = self._rows.get(key)
@@ -121,6 +122,7 @@ class MemoryReader:
     ) -> Iterator[tuple[bytes, bytes]]:
         for key in self._rows.irange(start, end, (True, False), reverse):
             yield key, self._rows[key]
+            assert not self._is_closed, "as in LMDB, a scan ends with its transaction"
 
     stream = scan
 
@@ -129,4 +131,4 @@ class MemoryReader:
             yield self._blocks[each].contents
 
     def close(self) -> None:
-        """Nothing to let go."""
+        self._is_closed = True

@@ -115,17 +115,33 @@ def replay(entries: Iterable[Entry], state: DigestedState) -> Iterator[Outcome]:
         yield Outcome(state.digest & 0xFFFF_FFFF, *checksums, allowance - machine.allowance)
 
 
-def replay_as_follower(entries: Iterable[Entry], state: DigestedState) -> Iterator[int]:
-    """Yields `Outcome.rows` on a node that discards the results, pauses often, and restarts at times."""
+class FlushedState(DigestedState):
+    """As with LMDB, a scan fails if a flush has ended since it began. That can happen at every pause."""
+
+    flushes = 0
+
+    def scan(self, *bounds, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
+        flushes = self.flushes
+        for row in super().scan(*bounds, reverse=reverse):
+            yield row
+            assert self.flushes == flushes, "a scan continues after a pause"
+
+
+def replay_as_follower(entries: Iterable[Entry], state: FlushedState) -> Iterator[int]:
+    """Yields `Outcome.rows` on a node that discards the results, pauses often, and restarts at times. In
+    every other life its disk is slow, so that it pauses at every step."""
     for position, entry in enumerate(entries):
         if position % _RESTART_ENTRIES == 0:
             machine = Machine(state)
-            machine.node_id = _FOLLOWER_ID
+            machine.node_id, machine.reads_slowly = _FOLLOWER_ID, position // _RESTART_ENTRIES % 2 == 0
+            if machine.reads_slowly:
+                machine.local_work = lambda: _FOLLOWER_ALLOWANCE
         if entry.is_initialization:
             machine.initialize(entry.level, int.from_bytes(entry.data))
         else:
             machine.allowance = _FOLLOWER_ALLOWANCE
             for _ in machine.apply(*entry):
+                state.flushes += 1
                 machine.allowance = _FOLLOWER_ALLOWANCE
         yield state.digest & 0xFFFF_FFFF
 

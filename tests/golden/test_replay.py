@@ -49,7 +49,7 @@ def test_each_entry_does_what_it_did_in_the_release(archive: Path) -> None:
 
 def assert_a_follower_has_the_same_rows(archive: Path) -> None:
     for name, log in logs.in_archive(archive).items():
-        digests = logs.replay_as_follower(log.entries, logs.DigestedState(log.rows))
+        digests = logs.replay_as_follower(log.entries, logs.FlushedState(log.rows))
         for position, (released, found) in enumerate(zip(log.outcomes, digests, strict=True)):
             assert found == released.rows, f"entry {position} of {name} in {name_of(archive)} differs"
 

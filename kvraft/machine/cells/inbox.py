@@ -92,7 +92,7 @@ def _accept(
         work_ahead = work.ENDLESS
     else:
         work_ahead = work.ahead_for_queues(len(effect.owner_ids) * _DEVICES_OF_USER)
-    if work_ahead:
+    if work_ahead or len(effect.owner_ids) > fanout.BATCH_SIZE:
         return _in_steps(space, entry, at, is_applied, work_ahead)
     for arrival_revision, each in _due(space, entry, at, is_applied):
         for _ in retried_sends.receive(space, entry, each, arrival_revision):

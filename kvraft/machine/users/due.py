@@ -70,7 +70,7 @@ def process(space: UserSpace) -> Iterator[int]:
     """Processes what is due, up to a bounded amount of work, in steps of one queue."""
     budget = MESSAGES_AT_ONCE_MAX
     devices = []
-    for device in islice(due_index.until(space.state, space.clock_ms), budget):
+    for device in islice(due_index.until(space.state, space.clock_ms, queues.rows_in_steps), budget):
         devices.append(device)
         yield 0
     for user_id, device_id in devices:

@@ -68,6 +68,7 @@ class Replica:
             timer.begin(machine, self.state.take_scan_work)
             done = next(steps)
             longest_s = max(longest_s, timer.elapsed_s)
+            self.state._renew_reader()  # a flush may end between any two turns
         assert list(steps) == []
         assert [each.result for each in done.answers if isinstance(each.result, Failed)] == []
         self.state.mark_applied(self.state.applied.index + 1, 1)

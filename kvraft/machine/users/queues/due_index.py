@@ -6,22 +6,27 @@ deadline, and may have rows for its later ones. From feature level 4 on, adding 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from kvraft.machine import features
 from kvraft.machine.users.core import keys, placement
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
+_Scan = Callable[[StateReader, bytes, bytes], Iterator[tuple[bytes, bytes]]]
 
-def until(state: StateReader, clock_ms: int) -> Iterator[tuple[str, str]]:
-    """Yields the user and device ID of each queue that is due at `clock_ms`, the most overdue slot first."""
+
+def until(
+    state: StateReader, clock_ms: int, scan: _Scan = lambda state, *bounds: state.scan(*bounds)
+) -> Iterator[tuple[str, str]]:
+    """Yields the user and device ID of each queue that is due at `clock_ms`, the most overdue slot first. A
+    caller that pauses passes `queues.rows_in_steps`, because a flush ends open scans."""
     seen = set()
-    for slot_row, _ in placement.served(state).scan(*keys.due_slot_range(clock_ms)):
+    for slot_row, _ in scan(placement.served(state), *keys.due_slot_range(clock_ms)):
         _, slot = keys.slot_of_due_row(slot_row)
         if slot not in seen:
             seen.add(slot)
-            for row_key, _ in state.scan(*keys.due_range(slot, clock_ms)):
+            for row_key, _ in scan(state, *keys.due_range(slot, clock_ms)):
                 _, user_id, device_id = keys.queue_of_due_row(row_key)
                 yield user_id, device_id
 
