@@ -7,6 +7,7 @@ from copy import copy
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
+from kvraft.backup.errors import BackupError
 from kvraft.client import auth as client_auth
 from kvraft.machine.users.auth import issuers, rbac
 from kvraft.machine.users.core import keys
@@ -85,7 +86,7 @@ def _updated(old: Mapping[str, RowT], new: Mapping[str, RowT]) -> list[RowT]:
 
 
 def narrowed(old: Access, new: Access) -> Access:
-    """Returns rows that allow only what both states allow."""
+    """Returns rows that allow only what both states allow. Raises BackupError if nobody could manage them."""
     result = Access(dict(new.roles), {}, {})
     for name in old.roles.keys() & new.roles:
         result.roles[name] = _narrowed_role(old.roles[name], new.roles[name])
@@ -105,7 +106,17 @@ def narrowed(old: Access, new: Access) -> Access:
     for name, later in new.issuers.items():
         if (issuer := _narrowed_issuer(old.issuers[name], later)) is not None:
             result.issuers[name] = issuer
+    if _has_administrator(new) and not _has_administrator(result):
+        raise BackupError(
+            "without the later grants, no principal could administer auth, because the earlier "
+            "administrators were demoted. Use --skip-later all"
+        )
     return result
+
+
+def _has_administrator(access: Access) -> bool:
+    needed = [Grant(access=operation_pb2.ACCESS_ADMIN, resource=operation_pb2.RESOURCE_AUTH)]
+    return any(not _beyond(needed, access.grants(each.roles)) for each in access.principals.values())
 
 
 def _beyond(grants: Iterable[Grant], limit: Iterable[Grant]) -> bool:

@@ -104,6 +104,7 @@ def test_the_policy_for_absent_devices_is_a_choice(served: Served, run: Run) -> 
     assert "absent" not in run("quota set --defaults --yes")
     assert "absent after 7d" in run("quota set --absent-after 7d")
     assert "absent after 7d" in run("quota set --defaults")
+    assert "away for only 7s?" in run("quota set --absent-after 7", 130)
     assert "1s to 30d" in run("quota set --absent-after 31d", 2)
     assert json.loads(run("quota show -o json"))["absent_after_s"] == 7 * 86_400
     assert "absent" not in run("quota set --absent-after off")

@@ -107,7 +107,9 @@ def _size(_context: click.Context, _option: click.Parameter, size: int | None) -
     "as 7d, or off. `kvraft init` sets 7d; --defaults does not change it.",
 )
 @click.option("--defaults", is_flag=True, help="Set the omitted quotas to their defaults.")
-@click.option("--yes", is_flag=True, help="Lower a history quota without asking for confirmation.")
+@click.option(
+    "--yes", is_flag=True, help="Lower a history quota, or set --absent-after below 1d, without confirmation."
+)
 @pass_settings
 def set_(settings: Settings, /, *, defaults: bool, yes: bool, **options: float | None) -> None:
     """Change the cluster's quotas.
@@ -133,7 +135,7 @@ def set_(settings: Settings, /, *, defaults: bool, yes: bool, **options: float |
 
 
 def _confirm(current: Quotas, changes: dict[str, int]) -> None:
-    """Asks before a change that can delete history. Raises Failure."""
+    """Asks before a change that can delete data. Raises Failure."""
     lowered = [
         f"{size_text(size)} per {name.partition('_')[0]}"
         for name, size in changes.items()
@@ -141,6 +143,10 @@ def _confirm(current: Quotas, changes: dict[str, int]) -> None:
     ]
     if lowered and not click.confirm(f"Delete the history that exceeds {' or '.join(lowered)}?", err=True):
         raise Failure("nothing was changed", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")
+    if 0 < (after_s := changes.get("absent_after_s", 0)) < 86_400:  # a number without a unit means seconds
+        question = f"Prune the queues of devices that are away for only {duration_text(after_s)}?"
+        if not click.confirm(question, err=True):
+            raise Failure("nothing was changed", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")
 
 
 def _policies(result: QuotasResult | UpdateQuotasResult) -> Iterator[str]:

@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from kvraft.backup.archive.names import format_time
+from kvraft.backup.errors import BackupError
 from kvraft.commands.main import main
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core.rows import find_user
@@ -41,6 +42,7 @@ def before_ms(world: World) -> int:
     site = world.found()
     give(site, "app", "service")
     give(site, "former", "admin")
+    give(site, "root", "admin")
     do(site, update_issuer={"issuer": issuer("own", "leaked")})
     for user_id in ("ann", "bob", "eve", "spammer"):
         register(site, user_id, key=b"own")
@@ -112,7 +114,7 @@ def test_skipped_changes_stay_out(world: World, before_ms: int, *, kinds, roles,
         site = world.restore(time_ms, skip_later=skipped)[0]
         site.archive()
     access = Access.read(site.state, {})
-    assert {name: each.roles for name, each in access.principals.items()} == roles
+    assert {name: each.roles for name, each in access.principals.items()} == roles | {"root": ["admin"]}
     assert [each["kid"] for each in json.loads(access.issuers["login"].jwks)["keys"]] == kids
     assert [n for n in ("bob", "spammer") if revocations.find(site.state, n).suspension_end_ms] == suspended
     assert [keys_of(site, "ann"), keys_of(site, "bob")] == (
@@ -150,6 +152,14 @@ def test_every_setting_of_an_issuer_can_widen_access() -> None:
     for field, value in wider.items():
         old, new = (Access({}, {}, {"login": Issuer(**each)}) for each in (strict, strict | {field: value}))
         assert ([each.widens for each in changes(old, new)], narrowed(old, new)) == ([True], old), field
+
+
+def test_skipping_grants_is_refused_if_no_administrator_would_remain() -> None:
+    def access(**roles: str) -> Access:
+        return Access({}, {name: Principal(name=name, roles=[role]) for name, role in roles.items()}, {})
+
+    with pytest.raises(BackupError, match="Use --skip-later all"):
+        narrowed(access(root="admin", app="service"), access(root="service", app="admin"))
 
 
 def test_any_gain_is_reported_and_none_remains_without_grants() -> None:
