@@ -228,7 +228,7 @@ class ArchiveUpkeep:
         node = self._node
         if node.jobs.room is None:
             return False
-        if self._failure:
+        if self._retry_s:
             return time.monotonic() >= self._retry_s
         rehearsed = [each.time_ms + REHEARSAL_MS for each in catalog.of_kind(history, Kind.REHEARSAL)]
         due_ms = max(rehearsed, default=min(each.time_ms for each in history))
@@ -246,14 +246,15 @@ class ArchiveUpkeep:
         except RequestError as error:
             if error.reason is not Reason.NO_SPACE:
                 raise
-            jobs.report(_TEST, error)
+            jobs.report(_TEST, error, is_lasting=True)
+            self._retry_s = time.monotonic() + _RETRY_SURVEYS * self.survey_s
         except BackupError as error:
             self._failure = str(error)
             self._retry_s = time.monotonic() + _RETRY_SURVEYS * self.survey_s
             logger.error("the rehearsal of the log archive failed; writing a new base", error=self._failure)
             await self._add_base()
         else:
-            self._failure = ""
+            self._failure, self._retry_s = "", 0.0
             jobs.resolve(_TEST)
             logger.info("the log archive was replayed and checked", archive=str(self._store))
 
