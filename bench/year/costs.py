@@ -33,7 +33,8 @@ RATE = 100_000 * MESSAGES_PER_DAY / 86_400
 """The messages per second of 100,000 users."""
 REPLAY_S = 5
 """The `flush_replay_ms` of `kvraft init`."""
-_INTERVAL_S = NodeSettings().flush_interval_ms / 1_000
+_SETTINGS = NodeSettings(flush_replay_ms=1_000 * REPLAY_S)
+_INTERVAL_S = _SETTINGS.flush_interval_ms / 1_000
 _GIB = 1 << 30
 
 Figures = Iterator[tuple[str, float]]
@@ -130,7 +131,7 @@ class Site:
     def _chat_until_due(replica: Replica, chat: Chat, replay_s: float) -> None:
         """Follows the rule of `kvraft.node.upkeep`."""
         state, replica.apply_s = replica.state, 0
-        size_bytes = min(NodeSettings().flush_bytes, state.usage.rows_bytes // upkeep.POSTPONED_SHARE)
+        size_bytes = min(_SETTINGS.table_bytes_max, state.usage.rows_bytes // upkeep.POSTPONED_SHARE)
         for _ in range(int(upkeep.POSTPONED_MS_MAX / 1_000 / _INTERVAL_S)):
             chat.run(_INTERVAL_S)
             if replica.apply_s >= replay_s or state.memory_bytes >= size_bytes:
@@ -145,11 +146,13 @@ class Site:
                     if number == flushes:  # the first half splits full pages, and scatters the free ones
                         sent, spent = chat.sent, Counter()
                     self._chat_until_due(replica, chat, replay_s)
+                    spent["cpu_ns"] += int(1e9 * replica.apply_s)
                     with _counting(spent):
                         replica.state.flush_now()
                 sent = chat.sent - sent
                 yield f"flush {label}: kB per message", spent["wchar"] / sent / 1e3
                 yield f"flush {label}: write calls per message", spent["syscw"] / sent
+                yield f"flush {label}: CPU ms to apply and flush a message", spent["cpu_ns"] / sent / 1e6
                 if replay_s:
                     yield f"flush {label}: interval, s", sent / flushes / RATE
                     yield f"flush {label}: MB each", spent["wchar"] / flushes / 1e6
@@ -166,13 +169,14 @@ class Site:
             yield f"reads per message, from an empty cache: {kind}", reads / chat.sent
 
     def slow_backup(self) -> Figures:
-        """It takes 100 s, or 4 postponed flushes. The space includes any growth of the state's file."""
+        """It takes 100 s, or 4 postponed flushes. The space includes any growth of the state's free pages."""
         for label, replay_s, flushes in (("postponed", REPLAY_S, 4), ("every 2 s", 0, 50)):
             with self._chatting(LmdbEngine.open(self._path)) as (replica, chat):
                 state, digest = replica.state, 0
-                chat.run(120)
-                state.flush_now()
-                step, sent, file_bytes = state.verify() // flushes + 1, chat.sent, state.usage.file_bytes
+                for _ in range(flushes // 2):
+                    self._chat_until_due(replica, chat, replay_s)
+                    state.flush_now()
+                step, sent, free_bytes = state.verify() // flushes + 1, chat.sent, state.usage.reusable_bytes
                 with contextlib.closing(state.view()) as view:
                     rows = view.consume()
                     for _ in range(flushes):
@@ -181,7 +185,9 @@ class Site:
                         digest += sum(row_hash(*row) for row in islice(rows, step))
                     if digest & MASK != view.applied.digest:
                         raise RuntimeError("the scan does not match its digest")
-                    extra_bytes = state.read_snapshots.extra_bytes + state.usage.file_bytes - file_bytes
+                    extra_bytes = state.read_snapshots.extra_bytes + max(
+                        0, state.usage.reusable_bytes - free_bytes
+                    )
                 yield (
                     f"slow backup, flush {label}: extra kB per message",
                     extra_bytes / (chat.sent - sent) / 1e3,

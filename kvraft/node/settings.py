@@ -61,6 +61,11 @@ class NodeSettings:
     """This node's version and feature levels. Only tests override it."""
 
     @property
+    def table_bytes_max(self) -> int:
+        """The size at which the memory table is flushed. The rest of the memory serves during the flush."""
+        return self.memory_bytes_max // 4 if self.flush_replay_ms else self.flush_bytes
+
+    @property
     def history_limits(self) -> HistoryLimits:
         return HistoryLimits(
             revisions_max=self.history_revisions_max,

@@ -129,7 +129,7 @@ class Upkeep:
         else:
             age_ms = now_ms - self._flushed_ms
             is_old = age_ms >= settings.flush_interval_ms and not self._may_postpone(age_ms)
-            due = is_old or state.memory_bytes >= min(settings.flush_bytes, settings.memory_bytes_max)
+            due = is_old or state.memory_bytes >= settings.table_bytes_max
         if due and not self._replica.is_amid_entry:
             self._flushed_ms, self.replay_s = now_ms, 0.0
             if state.freeze(trims_history=self._must_trim_history):
