@@ -23,6 +23,7 @@ from bench.year.__main__ import age
 from kvraft.api.limits import DAY_MS
 from kvraft.backup import parts
 from kvraft.client import Client, KvraftError
+from kvraft.machine.users.core import keys
 from kvraft.storage.interfaces import InstalledSnapshot, LogWrite
 from kvraft.storage.log import SegmentedLog
 from kvraft.storage.state import FIRST_GENERATION, open_state
@@ -44,6 +45,7 @@ async def install_aged_state(cluster: Cluster, villages: int) -> int:
     await cluster.kill(*cluster.node_ids)
     with contextlib.closing(open_state(cluster.data_directory(1) / "state", FIRST_GENERATION)) as state:
         applied, merged = state.applied, dict(state.scan(b"", None)) | dict(copies.multiplied(rows, villages))
+        merged[keys.AUTH] = state.get(keys.AUTH)
     metadata = copies.metadata_of(applied)
     aged = copies.store(sorted(merged.items()), cluster.directory / "aged", metadata)
     for directory in map(cluster.data_directory, cluster.node_ids):
