@@ -538,7 +538,7 @@ class Machine:
                 charged = users.work
                 if self.allowance <= 0:
                     yield None
-            elif not users.changed and (work > self.allowance or (is_first and self._is_disk_slow())):
+            elif not users.changed and (work > self.allowance or self._waits_for_disk(users, work, is_first)):
                 # The announced work does not fit. Pausing before the first change lets the node take the read
                 # snapshot that serves reads until the command completes.
                 self.is_amid_command = True
@@ -546,9 +546,12 @@ class Machine:
                 users.touched = self.touched  # `_pause` has replaced it
             is_first = False
 
-    def _is_disk_slow(self) -> bool:
-        """The command's own first reads may show it. Their work is dropped, because a shorter allowance could
-        start a pause at a later step."""
+    def _waits_for_disk(self, users: UserSpace, work: int, is_first: bool) -> bool:
+        """Returns whether to pause although the announced work fits. The command's own reads may show that
+        the disk is slow. Their work is dropped, because a shorter allowance could start a pause after a
+        change."""
+        if not (is_first or work) or users.space.changes:
+            return False
         self.local_work()
         return self.reads_slowly
 

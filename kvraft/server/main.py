@@ -156,6 +156,7 @@ async def _serve(
             if identity is None:
                 return exit_codes.OK
             create_log(directory, identity, config)
+        directory.remove_scratch()
         server = _Server(
             config,
             tls=tls,
@@ -214,7 +215,6 @@ class _Server:
         self._peer_port = peer_port
         self._directory = directory
         self._log = open_log(directory, config)
-        directory.remove_scratch()
         identity = self._identity = self._log.identity
         self._address_book = AddressBook(identity.founders, config.initial_members)
         installed = self._log.recovered.installed_snapshot

@@ -7,7 +7,7 @@ same and has its own revision.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 
 from kvraft.api import media_uris
@@ -374,14 +374,11 @@ def _send_to_group(
     """Queues a message for a group in steps: a large one has thousands of queues."""
     if (refused := permissions.refusal(space.state, message, space.clock_ms)) is not None:
         return refused
+    yield 0  # the list of members may take 60 uncached pages
     route = Route(space, message.group_id, group_rows.member_ids(space.state, message.group_id))
-    to = recipients(space.state, message, ())
+    to = yield from _local_members(space, message, route.local)
     if isinstance(to, Failed):
         return to
-    ahead = work.ahead_for_queues(len(route.local))
-    for first in range(0, len(route.local), fanout.BATCH_SIZE):
-        yield 0 if first else ahead
-        to += fanout.recipients(space.state, message, route.local[first : first + fanout.BATCH_SIZE])
     devices = [(each.user_id, device_id) for each in to for device_id in each.device_ids]
     yield work.ahead_for_queues(len(devices))
     space.looked_at += 2 * len(to) + len(devices)
@@ -430,6 +427,18 @@ def _send_to_group(
     for queue in full[:FULL_RESULTS_MAX]:
         result.add_device(queue.device_id, None, queue.user_id)
     return result
+
+
+def _local_members(
+    space: UserSpace, message: Outgoing, member_ids: Sequence[str]
+) -> Generator[int, None, list[Recipient] | Failed]:
+    """Like `recipients`, in steps, because each member's row may be uncached."""
+    found = recipients(space.state, message, ())
+    if not isinstance(found, Failed):
+        for first in range(0, len(member_ids), fanout.BATCH_SIZE):
+            yield fanout.BATCH_SIZE if first else work.ahead_for_queues(len(member_ids))
+            found += fanout.recipients(space.state, message, member_ids[first : first + fanout.BATCH_SIZE])
+    return found
 
 
 def _record_blocks(space: UserSpace, sent: Effect, local: list[str], omitted: list[str]) -> Iterator[int]:

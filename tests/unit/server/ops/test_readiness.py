@@ -29,7 +29,7 @@ class Follower:
         self.leader_id: int | None = 2
         self.configuration = Configuration.of((1, 2, 3))
         self.fence = SimpleNamespace(refusal=None)
-        self.applying = SimpleNamespace()
+        self.applying, self.upkeep = SimpleNamespace(), SimpleNamespace(jobs=None)
         self.machine, self.time_ms = SimpleNamespace(shards=None), lambda now_ms: now_ms
         self.settings = NodeSettings()
         self.reads = Reads(self.settings, 0)
