@@ -159,7 +159,7 @@ class Authorities:
                 if old.public_key() == each.certificate.public_key():
                     return each.certificate
                 if _is_signed(old, each):
-                    return _extended(old, each.key, now + life)
+                    return _extended(old, each.key, max(now + life, old.not_valid_after_utc))
             return old
 
         results = {}

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 
 from kvraft.tls.authority import Authorities
 from kvraft.tls.files import TlsError, TlsFiles, WatchedFiles, check_private
@@ -23,6 +25,13 @@ def test_a_renewed_certificate_is_taken_once(authorities: Authorities) -> None:
     assert watched.renew()
     assert watched.pem.certificate != before.certificate
     assert not watched.renew()
+
+
+def test_a_renewal_never_shortens_a_certificate(authorities: Authorities) -> None:
+    file = authorities.certify_caller("billing").cert_file
+    end = x509.load_pem_x509_certificate(file.read_bytes()).not_valid_after_utc
+    assert authorities.renew(timedelta(days=1))[file]
+    assert x509.load_pem_x509_certificate(file.read_bytes()).not_valid_after_utc == end
 
 
 def test_half_a_renewal_is_refused_once_and_leaves_what_was_there(authorities: Authorities) -> None:
