@@ -61,13 +61,13 @@ def main(days: int, day: int, villages: int) -> None:
     collect_rarely()
     shown = sorted({min(each, days) for each in (7, day, days)})
     print(f"{'kB per user':60}", *(f"{f'day {each}':>10}" for each in shown))
-    for label, has_absent_devices, after_s in (
-        ("as `kvraft init` sets it up", True, ABSENT_AFTER_S),
-        ("without the policy for absent devices", True, 0),
-        ("without absent devices", False, ABSENT_AFTER_S),
+    for label, last_day, has_absent_devices, after_s in (
+        ("as `kvraft init` sets it up", days, True, ABSENT_AFTER_S),
+        ("without the policy for absent devices", day, True, 0),
+        ("without absent devices", day, False, ABSENT_AFTER_S),
     ):
-        _, sizes = age(days, has_absent_devices=has_absent_devices, absent_after_s=after_s)
-        print(f"{label:60}", *(f"{sizes[each]:10,.0f}" for each in shown), flush=True)
+        _, sizes = age(last_day, has_absent_devices=has_absent_devices, absent_after_s=after_s)
+        print(f"{label:60}", *(f"{sizes[each]:10,.0f}" for each in shown if each <= last_day), flush=True)
     rows, counts = age(day)[0], (villages, 10 * villages)
     table = defaultdict[str, dict[int, float]](dict)
     for count in counts:

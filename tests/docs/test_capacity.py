@@ -6,6 +6,9 @@ import re
 from pathlib import Path
 from typing import Any
 
+import pytest
+
+from bench.year.__main__ import age
 from kvraft.api.shards import SHARDS
 from kvraft.node.deliveries.delivery import NODE_ATTACHMENTS_MAX
 from kvraft.storage.state.sizes import KINDS
@@ -38,6 +41,18 @@ def test_the_formula_uses_the_unit_costs_and_the_real_limits() -> None:
             assert re.search(rf"\b{number.replace(',', '_')}(\b|e)", FORMULA), cost
     assert f"SHARDS = {SHARDS:_}" in FORMULA
     assert f"UTILIZATION * {NODE_ATTACHMENTS_MAX:_}" in FORMULA
+
+
+def test_the_formula_is_within_a_quarter_of_the_published_sizes() -> None:
+    names: dict[str, Any] = {}
+    exec(FORMULA, names)
+    for days, size_kb in zip((37, 366), table("Size of a user")[0][2:], strict=True):
+        assert names["user_bytes"](20, days) == pytest.approx(1_000 * int(size_kb.replace(",", "")), rel=0.25)
+
+
+@pytest.mark.release(covered_by="test_the_formula_is_within_a_quarter_of_the_published_sizes")
+def test_the_published_size_of_day_37_is_current() -> None:
+    assert age(37)[1][37] == pytest.approx(int(table("Size of a user")[0][2]), rel=0.1)
 
 
 def test_every_kind_of_data_is_described() -> None:
