@@ -77,7 +77,7 @@ tools: $(VENV)/.installed-tools
 
 .PHONY: lock
 lock: | $(BIN)/python ## Update the locked Python dependencies after a change of pyproject.toml (OPTIONS=--upgrade for newer versions)
-	@$(PIP) uv
+	@touch $(LOCK) && $(PIP) uv
 	@$(BIN)/uv pip compile --quiet --universal --python-version=3.11 --all-extras --group=build --no-annotate \
 		--custom-compile-command='make lock' --output-file=$(LOCK) $(OPTIONS) pyproject.toml
 

@@ -242,7 +242,9 @@ def test_enabling_auth_applies_to_open_streams_at_once(site: FollowerGateway) ->
             assert next_event(stream)["status"] == 401
 
 
-@pytest.mark.release(covered_by="test_failures_do_not_affect_other_users")
+@pytest.mark.release(
+    covered_by="unit/proxy/test_backend.py::test_calls_of_distinct_tokens_fill_connections_and_free_them"
+)
 def test_more_tokens_than_one_connection_has_streams(site: FollowerGateway) -> None:
     descriptors.raise_limit()
     with ExitStack() as stack:

@@ -321,7 +321,6 @@ def test_paused_downloads_hold_little_of_the_gateways_memory() -> None:
         assert paused.read() == large
 
 
-@pytest.mark.release(covered_by="test_a_stalled_upload_is_aborted")
 def test_the_library_transfers_at_256_kbit_with_its_default_timeout() -> None:
     data = content(700_000)
 
@@ -336,7 +335,9 @@ def test_the_library_transfers_at_256_kbit_with_its_default_timeout() -> None:
         asyncio.run(story(int(cluster.endpoints.rpartition(":")[2])))
 
 
-@pytest.mark.release(covered_by="test_paused_downloads_hold_little_of_the_gateways_memory")
+@pytest.mark.release(
+    covered_by="unit/proxy/test_pool.py::test_only_the_first_http_downloads_get_a_window_for_a_distant_node"
+)
 def test_a_grpc_download_through_the_gateway_survives_a_reader_at_256_kbit() -> None:
     """The node must see the progress, because the gateway cannot resume a call that it only relays."""
     large = content(20 * MIB)

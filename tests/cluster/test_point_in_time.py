@@ -551,7 +551,9 @@ def test_leaders_with_the_old_and_the_new_key_leave_a_restorable_archive(tmp_pat
     asyncio.run(story())
 
 
-@pytest.mark.parametrize("level", [pytest.param(4, marks=pytest.mark.release), features.LATEST])
+@pytest.mark.parametrize(
+    "level", [*(pytest.param(each, marks=pytest.mark.release) for each in (4, 5)), features.LATEST]
+)
 def test_a_cluster_that_is_founded_again_leaves_the_archive_alone(tmp_path: Path, level: int) -> None:
     """Below level 5 it has the same ID, and archives nothing."""
     folder = tmp_path / "backups"

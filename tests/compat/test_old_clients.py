@@ -44,8 +44,9 @@ def test_an_old_program_runs_on_every_library(tmp_path: Path, releases: dict[str
     asyncio.run(story())
 
 
-@pytest.mark.parametrize("entry", [0, 3], ids=["through cell 0", "through cell 3"])
-@pytest.mark.release(covered_by="test_an_old_program_runs_on_every_library")
+@pytest.mark.parametrize(
+    "entry", [pytest.param(0, marks=pytest.mark.release), 3], ids=["through cell 0", "through cell 3"]
+)
 def test_an_old_program_runs_on_four_cells(tmp_path: Path, releases: dict[str, Tree], entry: int) -> None:
     async def story() -> None:
         async with Cells(tmp_path, cells=4, auth=True) as cells:

@@ -126,7 +126,6 @@ def texts(client: SyncClient, user_id: str) -> list[str]:
     return [each.message.text for each in deliveries if each.message.event is None]
 
 
-@pytest.mark.release(covered_by="test_a_mistake_is_undone_on_one_machine")
 def test_two_cells_return_after_the_loss_of_their_machines(shell: Workstation) -> None:
     first, joined, other = (f"127.0.0.1{each}:{shell.port}" for each in (1, 2, 3))
     stores = "--backup-directory /srv/BACKUPS --media-store /srv/MEDIA"
@@ -221,7 +220,7 @@ def test_a_mistake_is_undone_on_one_machine(shell: Workstation) -> None:
     assert shell.client("service").kv.get(b"key").kv.value == b"value"
 
 
-@pytest.mark.release(covered_by="test_a_mistake_is_undone_on_one_machine")
+@pytest.mark.release(covered_by="test_two_cells_return_after_the_loss_of_their_machines")
 def test_a_rehearsal_beside_the_original_changes_nothing_there(shell: Workstation) -> None:
     ports = free_ports(6)
     shell.follow(

@@ -54,7 +54,11 @@ def assert_a_follower_has_the_same_rows(archive: Path) -> None:
             assert found == released.rows, f"entry {position} of {name} in {name_of(archive)} differs"
 
 
-@pytest.mark.release(covered_by="test_each_entry_does_what_it_did_in_the_release")
+def test_a_follower_that_pauses_has_the_rows_of_the_last_release() -> None:
+    assert_a_follower_has_the_same_rows(SHARDED[-1])
+
+
+@pytest.mark.release(covered_by="test_a_follower_that_pauses_has_the_rows_of_the_last_release")
 def test_the_modules_that_nodes_run_replay_alike_as_leader_and_as_follower() -> None:
     """A child process uses the compiled modules if they were built, unlike this one."""
     command = [sys.executable, "-m", "tests.golden.test_replay"]

@@ -112,7 +112,7 @@ def test_the_usual_spellings_of_digests_times_and_key_sets_are_understood() -> N
     assert initial_auth.commands_of(document) == expected
 
 
-@pytest.mark.parametrize("level", [2, 3, features.LATEST])
+@pytest.mark.parametrize("level", [2, 3, 5, features.LATEST])
 def test_a_large_file_is_applied_whole_without_finalizing_an_upgrade(level: int) -> None:
     async def story() -> None:
         node = new_leader(level=level)

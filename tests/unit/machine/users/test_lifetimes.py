@@ -51,7 +51,7 @@ def reuse(store, user_id: str) -> None:
 # --- versions ---
 
 
-@pytest.mark.parametrize("edit_level", [2, 4, features.LATEST])
+@pytest.mark.parametrize("edit_level", [2, 4, 5, features.LATEST])
 @pytest.mark.parametrize("fate", ["queued", "acknowledged", "dead", "redriven"])
 @pytest.mark.parametrize("to", [{}, GROUP])
 def test_a_deletion_removes_every_version(store, to, fate, edit_level) -> None:

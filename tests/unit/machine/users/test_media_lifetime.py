@@ -153,7 +153,7 @@ def test_a_new_group_with_the_same_id_keeps_its_files(store: Store) -> None:
     assert [each.references for each in media_rows.files_of(store.state, "ada")] == [1]
 
 
-@pytest.mark.parametrize("level", [2, 4, features.LATEST])
+@pytest.mark.parametrize("level", [2, 4, 5, features.LATEST])
 @pytest.mark.parametrize("first", ["ada", "bob"])
 def test_a_file_lasts_while_either_side_has_the_message(store: Store, first: str, level: int) -> None:
     store.level = level

@@ -51,7 +51,7 @@ def test_it_survives_deletion(revoked_at_level: int, revoked: Any, deletion: Any
     assert not any(name in repr(store.records()) for name in PHONE.values())
 
 
-@pytest.mark.parametrize("level", [2, 4, features.LATEST])
+@pytest.mark.parametrize("level", [2, 4, 5, features.LATEST])
 def test_removing_a_device_revokes_its_tokens_only(level: int) -> None:
     store = Store(level)
     assert store.run(remove_device=PHONE)
