@@ -534,7 +534,8 @@ class Machine:
                 return result
             if self.is_amid_command:
                 self._spend(users.work - charged)
-                self.allowance -= work
+                # After an early pause, this may still be an announcement, and not work that was done.
+                self.allowance -= min(work, max(0, self.allowance)) if self.reads_slowly else work
                 charged = users.work
                 if self.allowance <= 0:
                     yield None
