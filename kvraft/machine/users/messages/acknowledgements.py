@@ -61,7 +61,7 @@ def apply(
         return Failed(Reason.SEQ_NOT_GIVEN, name=str(highest_seq))
     acknowledging = _Acknowledging(space, queue, not acknowledgement.epoch)
     count_max = min(row.live, max(through_seq - row.ack_floor, len(seqs)))
-    if count_max > _UNPAUSED_MAX:
+    if count_max > min(_UNPAUSED_MAX, STEP_MESSAGES_MAX):
         work_ahead = queues.work_of(row) if count_max > STEP_MESSAGES_MAX else 0
         return _in_steps(acknowledging, work_ahead, through_seq, seqs, nacks)
     acknowledging.through(through_seq)
