@@ -75,7 +75,7 @@ def test_the_drill_with_a_backup(tmp_path: Path, scenario: str) -> None:
     assert "has rejoined" in backup_drill(tmp_path, scenario)
 
 
-@pytest.mark.parametrize("lost", [0, 1])
+@pytest.mark.parametrize("lost", [0, pytest.param(1, marks=pytest.mark.release)])
 def test_an_empty_cell_is_noticed_serves_nobody_and_can_be_restored_in_place(
     tmp_path: Path, lost: int
 ) -> None:

@@ -67,7 +67,7 @@ def without(auth: dict[str, Any], tag: str) -> dict[str, Any]:
             archive,
             name,
             id=f"{name_of(archive)}-{name}",
-            marks=[] if name == "latest" else unless_last(archive.parent.name),
+            marks=[] if (kind, name) == ("sharded", "latest") else unless_last(archive.parent.name),
         )
         for archive in LOG_ARCHIVES
         for kind, name in PERIODS

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch
-from tests.compat.releases import ROOT
+from tests.compat.releases import ROOT, unless_last
 from tests.golden import logs
 from tests.golden.messenger import ARCHIVES, HOLD_S, facts_of, name_of
 
@@ -23,6 +23,8 @@ TO_CELL_0 = {
     },
 }
 TO_CELL_0["0.6.0"] = TO_CELL_0["0.5.0"]
+NEVER_WAITING = {"0.6.0": {"log_floor"}}
+"""From 0.6.0, a held cell does not send the request to which this effect responds."""
 BOTH_WAYS = {
     *("enqueue", "keep_for_sender", "marker", "change", "joined", "left", "erased"),
     *("media_share", "media_withdrawal", "media_unlink", "media_reader", "log_floor_request"),
@@ -35,7 +37,11 @@ def commands_of(entry: logs.Entry) -> list[Command]:
     return [each for command in outer for each in command.list.commands or [command]]
 
 
-@pytest.mark.parametrize("archive", ARCHIVES, ids=name_of)
+@pytest.mark.parametrize(
+    "archive",
+    [pytest.param(each, marks=[] if each in SHARDED else unless_last(each.parent.name)) for each in ARCHIVES],
+    ids=name_of,
+)
 def test_each_entry_does_what_it_did_in_the_release(archive: Path) -> None:
     digests = {}
     for name, log in logs.in_archive(archive).items():
@@ -82,6 +88,7 @@ def test_every_kind_of_effect_was_delivered_and_is_waiting(archive: Path) -> Non
                     waiting.add(effect.WhichOneof("effect"))
                 elif time_ms < released_ms - 3_600_000:
                     delivered.add(effect.WhichOneof("effect"))
+        waiting |= NEVER_WAITING.get(archive.parent.name, set())
         assert (kinds - delivered, kinds - waiting) == (set(), set())
 
 
