@@ -137,7 +137,7 @@ async def _leave_entries_waiting(m: Messenger, casts: list[Cast], checked_s: flo
 
 
 async def _tell(m: Messenger) -> Story:
-    await m.start(m.time_s())
+    await _pass_time(m, m.time_s())  # a new cluster needs a moment to reach its feature level
     await m.cells[0].provision()
     casts, large = [m.cast("a", 0, 1)], m.cast("q", 0, 1)
     await _run(m, casts[0], chapters.auth, chapters.subscribe, chapters.introduce, *chapters.CHAPTERS)

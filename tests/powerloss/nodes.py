@@ -15,7 +15,9 @@ from types import TracebackType
 
 from kvraft.api.addresses import MemberAddresses
 from kvraft.local.child_nodes import loopback_members, serve_command
+from kvraft.machine import keys
 from kvraft.machine.records import KvRecord
+from kvraft.storage.interfaces import StateReader
 from tests import launcher
 from tests.cluster.support.unary import UnaryClient
 from tests.powerloss import strace
@@ -155,6 +157,13 @@ class Load:
     def acknowledged(self) -> list[int]:
         """The revisions of this load, ascending."""
         return sorted(self._acknowledged)
+
+    def problem(self, state: StateReader, revision: int) -> str:
+        """A `Model` of the keys' values, for a run in which other writes take revisions too."""
+        expected = dict(put for number, put in sorted(self._puts.items()) if number <= revision)
+        rows = state.scan(keys.KV, keys.prefix_end(keys.KV))
+        found = {keys.kv_user_key(key): KvRecord.decode(row).value for key, row in rows}
+        return "" if found == expected else f"the keys differ at revision {revision}"
 
     def history(self) -> list[tuple[bytes, bytes]]:
         """(key, value) by revision, from 1 on. Nobody else wrote, and every write was acknowledged."""

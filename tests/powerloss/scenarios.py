@@ -11,10 +11,12 @@ from typing import TypeVar
 
 from kvraft.api.addresses import MemberAddresses
 from kvraft.client import Client, OutcomeUnknown
+from kvraft.machine import features
 from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.interfaces import Identity
 from kvraft.storage.log import SegmentedLog
 from tests.cluster.support.absence import AbsenceLoad
+from tests.cluster.support.harness import eventually
 from tests.cluster.support.paused_backup import paused_backup
 from tests.powerloss import strace
 from tests.powerloss.checker import Recording, interrupted, lay_out
@@ -137,6 +139,11 @@ def absent_device(directory: Path) -> Recording:
         async def story() -> None:
             await load.put(nodes.client(), 1)
             async with Client(address, timeout_s=PATIENCE_S) as client:
+
+                async def has_level() -> bool:
+                    return (await client.cluster.status()).feature_level >= features.ABSENT_DEVICES
+
+                await eventually(has_level, "the new cluster has its feature level")
                 for _ in range(2):
                     await chat.visit(client, address)
                     await load.put(nodes.client(), 1)
@@ -165,7 +172,7 @@ def long_read(directory: Path) -> Recording:
             nodes.stop(1)
 
         asyncio.run(story())
-    return _recordings(nodes, load, "long read", [1])[0]
+    return _recordings(nodes, load, "long read", [1], model=load.problem)[0]  # a backup is audited
 
 
 def one_node_again(directory: Path, first: Recording, scratch: Path, puts: int) -> Recording:
