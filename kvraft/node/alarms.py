@@ -116,7 +116,8 @@ class Alarms:
                 member_id=own,
                 message=f"the files of node {own} still hold erased data {overdue_ms / 1000:,.0f} s after "
                 "`erasure_deadline_ms`; their rewrite needs a leader, no frozen shard, and disk space for a "
-                "copy of the state, and earlier backups and restore tests must end",
+                "copy of the state; earlier backups and restore tests must end, and `replaced*` must be "
+                "deleted from its data directory",
             )
         if failures := replica.upkeep.jobs.failures:
             message = f"on node {own}, {'; '.join(failures)}"

@@ -383,6 +383,7 @@ class _Server:
     async def run(self) -> int:
         """Serves until a signal, until the node is removed, or until the owner task ends with what stops the
         node. Returns the exit code."""
+        replaced = asyncio.create_task(self._account_for_replaced_data())
         owner = asyncio.create_task(self._node.run())
         watcher = asyncio.create_task(self._watch())
         renewer = asyncio.create_task(self._tls.watch(self._connect_anew, self._advertised))
@@ -411,8 +412,19 @@ class _Server:
             if stop_requested.done():
                 await self._drain(owner)
         finally:
-            await self._close(owner, watcher, renewer, cells, backups, archive, media, auth, stop_requested)
+            await self._close(
+                owner, watcher, renewer, cells, backups, archive, media, auth, replaced, stop_requested
+            )
         return exit_codes.REMOVED if self._node.replica.members.is_removed else exit_codes.OK
+
+    async def _account_for_replaced_data(self) -> None:
+        """Reports no erasure as clean while the data directory has an earlier copy of the node."""
+        with contextlib.closing(self._node.jobs.begin()) as job:
+            job.clean_revision = 0
+            for path in self._directory.replaced_copies():
+                logger.warning("erasures are not complete until you delete the replaced data", path=str(path))
+            while self._directory.replaced_copies():  # noqa: ASYNC110
+                await asyncio.sleep(WATCH_INTERVAL_S)
 
     async def _back_up(self) -> None:
         """Runs scheduled backups, if they are configured."""

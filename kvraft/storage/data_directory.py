@@ -205,6 +205,10 @@ class DataDirectory:
         _finish_exchange(self.path)
         return self.path / REPLACED
 
+    def replaced_copies(self) -> list[Path]:
+        """Returns the earlier data that a restore or recovery has kept for the operator to delete."""
+        return sorted(self.path.glob(f"{REPLACED}*"))
+
     def remove_scratch(self) -> None:
         """Deletes the files of interrupted restore tests, which would keep erased users. Raises
         DataDirectoryError."""

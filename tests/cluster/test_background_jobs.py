@@ -72,6 +72,29 @@ def test_a_node_is_not_clean_until_its_restore_test_is_gone(tmp_path: Path, how:
     asyncio.run(story())
 
 
+def test_a_node_is_not_clean_beside_the_data_that_a_restore_has_replaced(tmp_path: Path) -> None:
+    async def story() -> None:
+        cluster = Cluster(tmp_path, nodes=1, flags=["--erasure-delay-ms=0", "--flush-interval-ms=100"])
+        async with cluster, cluster.client() as client:
+
+            async def is_clean() -> bool:
+                return (await client.admin.erasure(erased.erasure_id))[cluster.endpoints].is_clean
+
+            await client.sessions.register_device("eve", "phone")
+            erased = await client.admin.erase_user("eve")
+            await eventually(is_clean, "the node is clean")
+            await cluster.kill(1)
+            (replaced := cluster.data_directory(1) / "replaced-20270101T000000Z").mkdir()
+            cluster.start(1)
+            await client.kv.get(b"waits for the node")
+            assert not await is_clean()
+            assert str(replaced) in cluster.log(1)
+            replaced.rmdir()
+            await eventually(is_clean, "the node is clean again")
+
+    asyncio.run(story())
+
+
 @pytest.mark.cold_start
 def test_a_restore_test_exits_when_its_node_dies(tmp_path: Path) -> None:
     os.mkfifo(endless := tmp_path / "backup")
