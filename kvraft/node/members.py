@@ -205,6 +205,17 @@ class Members:
         if isinstance(request, cluster_pb2.TransferLeadershipRequest):
             self._replica.enqueue(TransferLeadership(target=NodeId(request.member_id) or None))
         applied = self._replica.store.applied.configuration
+        if isinstance(request, cluster_pb2.ReseedMemberRequest):
+            member = applied.member(NodeId(request.member_id))
+            # It only looks reseeded: its old data directory is about to be recorded.
+            if (
+                member
+                and member.is_voter
+                and not member.incarnation
+                and self._recognise(member, applied.level)
+            ):
+                on_changed(RequestError.of(Reason.MEMBERS_CHANGING))
+                return
         if _change(request, applied) is None:
             on_changed(applied)
             return

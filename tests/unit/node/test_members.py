@@ -300,6 +300,16 @@ def test_a_reseeded_member_does_not_get_its_old_data_directory_back() -> None:
     assert replica.changes == [Recognise(node_id=NodeId(2), incarnation=22, build=BUILD)]
 
 
+def test_a_reseed_waits_until_a_new_voter_is_recorded() -> None:
+    replica, outcomes = Replica(), []
+    members = members_of(replica)
+    unrecorded = Member(node_id=NodeId(2), is_voter=True)
+    replica.configuration = Configuration((FOUNDERS.records[0], unrecorded, FOUNDERS.records[2]), NodeId(4))
+    members.note_identity(NodeId(2), 2, BUILD)
+    members._begin(cluster_pb2.ReseedMemberRequest(member_id=2), outcomes.append)
+    assert [each.reason for each in outcomes] == [Reason.MEMBERS_CHANGING]
+
+
 def test_only_those_are_noted_who_may_belong_to_the_cluster() -> None:
     """Whoever knows the cluster's id can name any number of nodes."""
     replica = Replica()
