@@ -8,7 +8,7 @@ import signal
 import ssl
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, aclosing, closing, contextmanager
+from contextlib import ExitStack, aclosing, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -140,7 +140,14 @@ def test_a_gateway_at_its_connection_limit_refuses_and_stays_alive(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:
     with secured_front(cluster, "--connections-max=1", log=tmp_path / "log") as gateway:
-        with device(cluster, gateway):
+        with ExitStack() as held:
+
+            def is_admitted() -> bool:
+                with suppress(InvalidStatus):
+                    return bool(held.enter_context(device(cluster, gateway)))
+                return False
+
+            until(is_admitted, "the connection of the start-up probe is released")
             for _ in range(40):
                 with pytest.raises(InvalidStatus, match="429"), device(cluster, gateway):
                     pass
