@@ -48,6 +48,15 @@ groups:
           summary: "{{ $labels.job }}: the leader cannot reach node {{ $labels.member }}."
           runbook: docs/operating/monitoring.md#kvraftmemberdown
 
+      # The node runs but is [not healthy](observability.md#readiness). `kvctl alarm list` gives the remedy.
+      - alert: KvraftNodeUnhealthy
+        expr: max by (job, kind, member) (kvraft_alarm{kind=~"disk-stalled|no-leader|leader-unreachable|member-behind"}) == 1
+        for: 15s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: node {{ $labels.member }} is unhealthy: {{ $labels.kind }}."
+          runbook: docs/operating/monitoring.md#kvraftnodeunhealthy
+
       # The leader changes frequently, usually because of disk stalls, CPU stalls or packet loss. If round trips exceed 60 ms,
       # raise `election_timeout_ms` on all nodes.
       - alert: KvraftElections

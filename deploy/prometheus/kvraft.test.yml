@@ -43,6 +43,20 @@ tests:
       - {eval_time: 1500m, alertname: KvraftVersionsMixed}
       - {eval_time: 30m, alertname: KvraftNotScraped}
 
+  - name: a disk stalls
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_alarm{job="chat", instance="a", kind="disk-stalled", member="2"}', values: 1x5}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: KvraftNodeUnhealthy}
+      - eval_time: 1m
+        alertname: KvraftNodeUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat, kind: disk-stalled, member: "2"}
+            exp_annotations:
+              summary: "chat: node 2 is unhealthy: disk-stalled."
+              runbook: docs/operating/monitoring.md#kvraftnodeunhealthy
+
   - name: no node is scraped
     interval: 1m
     input_series: []

@@ -156,6 +156,12 @@ class AlarmKind(StrEnum):
     """A backup, restore test, rewrite or long read of the member has failed, or lacks disk space."""
     CLIENT_CERTIFICATE_EXPIRING = "client-certificate-expiring"
     """The certificate of a recent client expires soon, or has expired."""
+    DISK_STALLED = "disk-stalled"
+    """A write to the member's disk does not finish."""
+    LEADER_UNREACHABLE = "leader-unreachable"
+    """The voter receives the leader's heartbeats, but no response to its own requests."""
+    MEMBER_BEHIND = "member-behind"
+    """The voter does not keep up with the leader's commits."""
 
 
 _ALARM_KINDS = members_by_number(AlarmKind, cluster_pb2.AlarmKind.DESCRIPTOR)

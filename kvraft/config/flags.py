@@ -58,6 +58,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "without a leader. Must be at least twice the heartbeat interval, and should be several round-trip "
         "times.",
         "heartbeat_interval_ms": "Interval between leader heartbeats, in milliseconds.",
+        "avoid_slow_nodes": "Transfer leadership from a slow leader to a faster voter, and reject requests "
+        "at a lagging follower so that clients fail over. Set it on all nodes. `kvraft init` enables it.",
         "thrift_ms": "Maximum time in milliseconds that a busy leader batches entries for followers "
         "outside the fastest majority. If a fast follower stalls, requests see this delay once. 0 disables "
         "the delay and uses more CPU.",

@@ -132,6 +132,8 @@ class ServerConfig:
     """Whether clients are refused while auth is disabled."""
     pace_writes: bool = False
     """Off by default, because a paced write can outlast the deadline of an existing program."""
+    avoid_slow_nodes: bool = False
+    """Off by default, because it overrides leader priorities and takes lagging nodes out of service."""
     initial_auth_file: Path | None = None
     """The principals, tokens and issuers of a new cluster (`kvraft.server.initial_auth`)."""
 

@@ -294,6 +294,7 @@ KEYS: Mapping[str, ValueKind] = {
     "insecure": _BOOLEAN,
     "require_auth": _BOOLEAN,
     "pace_writes": _BOOLEAN,
+    "avoid_slow_nodes": _BOOLEAN,
     "initial_auth_file": _string("the path of a JSON file", "FILE", read_directory),
 }
 """Every key, and how its value is read."""

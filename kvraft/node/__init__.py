@@ -6,7 +6,7 @@ the batch to the leader (`forwarding`, on a follower). Raft determines the write
 same path but bypass the log (`reads`).
 
 `replica` and its components are synchronous and use no clock, threads or network, so the simulator can drive
-them as the node does. Only `node`, `worker` and `disk` use asyncio and threads.
+them as the node does. `node` supplies the clocks and the event loop, and `worker` the threads.
 
 Modules:
 
@@ -42,7 +42,8 @@ Modules:
     expiry           expiry driven by the leader
     leader_clock     the source of replicated time
     growth           admission of writes by the voters' free space
-    succession       leader preferences set by operators
+    health           whether the node makes progress
+    succession       leadership transfers to a preferred or a faster voter
     status           node status reports
     alarms           active alarms and their start times
     fence            stops a diverged node from leading or serving

@@ -11,12 +11,18 @@ from types import MappingProxyType
 
 from kvraft.machine import features, leases
 from kvraft.machine.users.core import calendar_time
+from kvraft.node.health import CAUSES
 from kvraft.node.leader_clock import SKEW_MS_MAX
 from kvraft.node.replica import Replica
-from kvraft.raft.types import Fullness, NodeId
+from kvraft.raft.types import Fault, Fullness, NodeId
 from kvraft.v1 import cluster_pb2
 
-_PATIENCE_MS = {cluster_pb2.ALARM_KIND_MEMBER_DOWN: 5_000, cluster_pb2.ALARM_KIND_NO_LEADER: 5_000}
+_PATIENCE_MS = {
+    cluster_pb2.ALARM_KIND_MEMBER_DOWN: 5_000,
+    cluster_pb2.ALARM_KIND_NO_LEADER: 5_000,
+    cluster_pb2.ALARM_KIND_LEADER_UNREACHABLE: 5_000,
+    cluster_pb2.ALARM_KIND_MEMBER_BEHIND: 10_000,
+}
 """How long a condition must last: a restart or an election needs no operator."""
 
 ADVISORY = frozenset(
@@ -33,6 +39,21 @@ ADVISORY = frozenset(
 )
 """Kinds that do not make maintenance unsafe. They have a field of their own in the status, because released
 versions of kvctl stop a rolling restart at any entry of `alarms`."""
+
+_FAULTS = {
+    Fault.DISK_STALLED: (
+        cluster_pb2.ALARM_KIND_DISK_STALLED,
+        "it does not count toward the quorum; check `dmesg` and `iostat -x 1` on that node",
+    ),
+    Fault.LEADER_UNREACHABLE: (
+        cluster_pb2.ALARM_KIND_LEADER_UNREACHABLE,
+        "check the leader's alarms, and that its peer port accepts connections from that node",
+    ),
+    Fault.BEHIND: (
+        cluster_pb2.ALARM_KIND_MEMBER_BEHIND,
+        "unless it is catching up after a restart, check its disk, its CPU and its link to the leader",
+    ),
+}
 
 _FULLNESS = {
     Fullness.LOW: (
@@ -129,6 +150,7 @@ class Alarms:
                 f"stop it, move its data directory aside, run `kvctl member reseed {own}`, and start it "
                 "again",
             )
+        yield from _faults(replica)
         if replica.leader_id is None:
             yield cluster_pb2.Alarm(
                 kind=cluster_pb2.ALARM_KIND_NO_LEADER,
@@ -162,10 +184,19 @@ class Alarms:
                 yield cluster_pb2.Alarm(
                     kind=cluster_pb2.ALARM_KIND_MEMBER_DOWN,
                     member_id=node_id,
-                    message=f"node {node_id} is not responding to the leader; start it or check the "
-                    f"network; if it is permanently lost, run `kvctl member remove {node_id}` and "
-                    "add a replacement",
+                    message=f"node {node_id} is not responding to the leader; start it, or check its own "
+                    "alarms, its disk and the network; if it is permanently lost, run "
+                    f"`kvctl member remove {node_id}` and add a replacement",
                 )
+
+
+def _faults(replica: Replica) -> Iterator[cluster_pb2.Alarm]:
+    """Yields the alarms about nodes that run but make no progress. A learner is expected to be behind."""
+    for node_id, fault in replica.health.faults().items():
+        if fault in _FAULTS and (fault is Fault.DISK_STALLED or node_id in replica.raft.configuration.voters):
+            kind, remedy = _FAULTS[fault]
+            message = f"node {node_id} {CAUSES[fault]}; {remedy}"
+            yield cluster_pb2.Alarm(kind=kind, member_id=node_id, message=message)
 
 
 def _clocks(replica: Replica, now_ms: int) -> Iterator[cluster_pb2.Alarm]:

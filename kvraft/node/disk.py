@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -31,6 +33,9 @@ from kvraft.storage.state import (
 )
 
 _log = structlog.get_logger(__name__)
+
+IDLE_S = 3.0
+"""After this long without a log write, the disk is tested with a write of metadata."""
 
 
 class ThreadedDisk:
@@ -55,6 +60,9 @@ class ThreadedDisk:
         """The number of unfinished deletions."""
         self.log_seconds = Histogram(STEP_SECONDS)
         """The latency of log writes, including the fsync."""
+        self.last_write_s = 0.0
+        """The latency of the last log write, or of a later test."""
+        self._written_s = time.perf_counter()
         self.flush_seconds = Histogram(STEP_SECONDS)
         self._log_writer = Worker("kvraft-log", loop, on_failure)
         self._state_writer = Worker("kvraft-state", loop, on_failure)
@@ -67,9 +75,43 @@ class ThreadedDisk:
     def write_log(self, write: LogWrite) -> None:
         # A write of only entries usually needs no turn (`Replica.log_written`).
         self._log_writer.run(
-            lambda: self.log_seconds.time(lambda: self._log.append(write)),
-            self._callback(Replica.log_written, always_wakes=False),
+            lambda: self._append(write), self._callback(Replica.log_written, always_wakes=False)
         )
+
+    def _append(self, write: LogWrite) -> None:
+        began_s = time.perf_counter()
+        self._log.append(write)
+        self.log_seconds.note(self._note_write(began_s))
+
+    def _note_write(self, began_s: float) -> float:
+        self._written_s = time.perf_counter()
+        self.last_write_s = self._written_s - began_s
+        return self.last_write_s
+
+    def test_if_idle(self, replica: Replica) -> None:
+        """Writes to an idle disk, so that a stall is known before the quorum depends on this node."""
+        health = replica.health
+        is_busy = health.test_write is not None or replica.awaited_write is not None
+        if is_busy or time.perf_counter() - self._written_s < IDLE_S:
+            return
+
+        def done(_: None) -> None:
+            health.test_write = None
+
+        health.test_write = object()
+        self._log_writer.run(self._test, done)
+
+    def _test(self) -> None:
+        began_s = time.perf_counter()
+        # Only the duration matters. The log's own writes report errors.
+        with contextlib.suppress(OSError):
+            directory = os.open(self._state_directory, os.O_RDONLY)
+            try:
+                os.utime(directory)
+                os.fsync(directory)
+            finally:
+                os.close(directory)
+        self._note_write(began_s)
 
     def flush_state(self, state: StateStore) -> None:
         self._state_writer.run(

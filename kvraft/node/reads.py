@@ -71,6 +71,11 @@ class Reads:
         """Whether a read waits for what this node has not applied."""
         return bool(self._by_index or self._by_revision)
 
+    @property
+    def waits_for_index(self) -> bool:
+        """Whether a read has received its read index, which is not applied yet."""
+        return bool(self._by_index)
+
     def accept(self, reader: Reader) -> None:
         """Queues a linearizable read. It cannot join an outstanding request, whose index may predate a write
         that has been acknowledged since."""

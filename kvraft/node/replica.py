@@ -26,6 +26,7 @@ from kvraft.node.expiry import Expiry
 from kvraft.node.fence import Fence
 from kvraft.node.forwarding import ForwardAnswer, ForwardRequest
 from kvraft.node.growth import Growth
+from kvraft.node.health import Health
 from kvraft.node.leader_clock import LeaderClock
 from kvraft.node.leading import Leading
 from kvraft.node.members import Members
@@ -114,7 +115,8 @@ class Replica:
         self._leading = Leading(self, peers)
         self.membership = MembershipRequests()
         self.members = Members(self, peers, self._leading.new_ticket, now_ms)
-        self._succession = Succession(self)
+        self.health = Health(self)
+        self.succession = Succession(self)
         self._peers = peers
         self._disk = disk
         self._inbox: deque[Event] = deque()
@@ -146,7 +148,7 @@ class Replica:
             on_answer(errors.shutting_down())
         elif self.fence.refusal is not None:
             on_answer(self.fence.refusal)
-        elif (refusal := size_refusal(command) or self.growth.refusal()) is not None:
+        elif (refusal := size_refusal(command) or self.growth.refusal() or self.health.refusal) is not None:
             on_answer(refusal)
         else:
             if not self.proposals.in_flight:  # otherwise timeouts are checked often already
@@ -158,8 +160,8 @@ class Replica:
         """Accepts a linearizable read. `on_fresh(None)` is called when the state may be read."""
         if self.stopping:
             on_fresh(errors.shutting_down())
-        elif self.fence.refusal is not None:
-            on_fresh(self.fence.refusal)
+        elif (refusal := self.fence.refusal or self.health.refusal) is not None:
+            on_fresh(refusal)
         else:
             self._expect_requests(now_ms)
             self.reads.accept(Reader(now_ms, on_fresh))
@@ -172,6 +174,8 @@ class Replica:
             on_fresh(self.fence.refusal)
         elif revision <= self.machine.revision:
             on_fresh(None)
+        elif self.health.refusal is not None:
+            on_fresh(self.health.refusal)
         else:
             self._expect_requests(now_ms)
             self.reads.wait_for_revision(revision, Reader(now_ms, on_fresh))
@@ -294,6 +298,7 @@ class Replica:
         return min(
             self.raft.deadline_ms,
             self._checks_due_ms,
+            self.health.due_ms,
             self._expiry.due_ms,
             self.deliveries.deadline_ms,
         )
@@ -315,6 +320,13 @@ class Replica:
         """Whether more entries may be applied before the next flush ends. This bounds the unflushed rows when
         the disk is slow or full."""
         return self.store.memory_bytes < self.settings.memory_bytes_max
+
+    @property
+    def awaited_write(self) -> object:
+        """Identifies the disk write that holds up this node, if any: a flush once the memory is used up, or
+        else the log write in flight."""
+        is_blocked = not self.has_memory and not self.applying and self.raft.has_unapplied
+        return self.store.applied.index if is_blocked else self._current_write
 
     @property
     def is_amid_entry(self) -> bool:
@@ -365,6 +377,8 @@ class Replica:
                 answers_before=self.upkeep.erasures.sweep_revision(self.state, self.time_ms(now_ms)),
                 level=self.store.applied.configuration.level,
             )
+        if now_ms >= self.health.due_ms:
+            self.health.check(now_ms)
         self.deliveries.tick(now_ms, has_proposals=take_requests and self.proposals.has_waiting)
         if take_requests and self._leading.has_requests(now_ms):
             self._dispatch_requests(now_ms, wall_ms)
@@ -415,6 +429,7 @@ class Replica:
             if answer.wall_ms is not None and answer.term == self.raft.term:
                 self._clock.note_clock(answer.sender, answer.wall_ms, now_ms)
                 self.growth.note_fullness(answer.sender, answer.fullness)
+                self.health.note_report(answer)
         self._heartbeat_responses.clear()
 
     def time_ms(self, now_ms: int) -> int:
@@ -441,6 +456,7 @@ class Replica:
             self._leaderless_since_ms = now_ms if ready.role_change.leader is None else None
             self._clock.forget_others()
             self.growth.forget_others()
+            self.health.note_role_change()
             self._on_role_change(ready.role_change)
             if not self.leads:
                 self.deliveries.lose_leadership(ready.role_change.leader or 0)
@@ -480,6 +496,7 @@ class Replica:
             if isinstance(message, HeartbeatResponse):
                 message.wall_ms, message.fullness = self._wall_ms, self.growth.own
                 message.follows_commits = self._follows_commits
+                message.fault, message.delay_ms = self.health.fault, self.succession.delay_ms
             self._peers.send(message)
 
     def _collect_write(self, ready: Ready) -> None:
@@ -533,7 +550,7 @@ class Replica:
         self.proposals.expire(now_ms, leaderless_ms)
         self.reads.expire(now_ms, leaderless_ms, self.machine.revision)
         self.growth.tick()
-        self._succession.tick(now_ms)
+        self.succession.tick(now_ms)
         # `_dispatch_requests` leaves forwarded requests queued while the leader cannot write. With NO_LEADER
         # the follower retries, because another voter can take over. NO_SPACE fails the writes.
         if self.leads and not self.growth.takes_writes:

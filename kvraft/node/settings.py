@@ -33,6 +33,8 @@ class NodeSettings:
     larger command is still proposed, alone."""
     pace_writes: bool = False
     """Whether an end user's expensive writes wait their turn (`fairness`)."""
+    avoid_slow_nodes: bool = False
+    """Whether a slow leader hands over (`succession`), and a lagging follower rejects callers (`health`)."""
     turn_work_max: int = 3_000
     """The work that one turn may apply (`kvraft.machine.work`), about 10 ms. The last command may exceed
     it."""

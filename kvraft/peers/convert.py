@@ -35,7 +35,7 @@ from kvraft.raft.messages import (
     RequestVoteResponse,
     TimeoutNow,
 )
-from kvraft.raft.types import Entry, EntryKind, Fullness, Index, NodeId, Standing, Term
+from kvraft.raft.types import Entry, EntryKind, Fault, Fullness, Index, NodeId, Standing, Term
 from kvraft.v1 import cluster_pb2
 
 StreamedRequest = AppendEntries | Heartbeat | TimeoutNow
@@ -65,6 +65,7 @@ _FULLNESS_TO_PROTO = {
     Fullness.STALLED: raft_pb2.FULLNESS_STALLED,
 }
 _FULLNESS_FROM_PROTO = {value: fullness for fullness, value in _FULLNESS_TO_PROTO.items()}
+_FAULTS = {fault.value: fault for fault in Fault}
 
 
 VERSION_BYTES_MAX = 64
@@ -216,6 +217,8 @@ def response_to_proto(message: StreamedResponse) -> raft_pb2.AppendEntriesRespon
                     follows_commits=message.follows_commits,
                     diverged=message.standing is Standing.DIVERGED,
                     fullness=_FULLNESS_TO_PROTO[message.fullness],
+                    fault=message.fault or 0,
+                    delay_ms=message.delay_ms,
                 ),
             )
 
@@ -284,6 +287,8 @@ def response_from_proto(
                 wall_ms=ack.wall_ms or None,
                 follows_commits=ack.follows_commits,
                 fullness=_FULLNESS_FROM_PROTO.get(ack.fullness, Fullness.ROOMY),
+                fault=_FAULTS.get(ack.fault),
+                delay_ms=ack.delay_ms,
             )
         case _:
             raise PeerProtocolError("unknown kind of AppendEntries response")

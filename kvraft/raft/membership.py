@@ -204,6 +204,7 @@ def _keeps_up(state: State, leader: Leader, member: NodeId) -> bool:
     progress = leader.progress[member]
     return (
         not progress.is_set_aside
+        and not progress.is_stalled
         and _is_heard(state, leader, member)
         and progress.match_index >= leader.settled_index
     )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from kvraft.raft.types import Entry, Fullness, Index, NodeId, SnapshotMetadata, Standing, Term
+from kvraft.raft.types import Entry, Fault, Fullness, Index, NodeId, SnapshotMetadata, Standing, Term
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -107,6 +107,9 @@ class HeartbeatResponse:
     """Whether the sender wants each new commit index at once; put in likewise."""
     fullness: Fullness = Fullness.ROOMY
     """Put in likewise."""
+    fault: Fault | None = None
+    delay_ms: int = 0
+    """How much the sender's disk and CPU delay a write; 0 if it does not measure that."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

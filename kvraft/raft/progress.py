@@ -40,6 +40,7 @@ class Progress:
         "commit_wanted",
         "follows_commits",
         "is_set_aside",
+        "is_stalled",
         "last_heard_ms",
         "match_index",
         "mode",
@@ -60,6 +61,8 @@ class Progress:
         self.is_set_aside = False
         """It has claimed what cannot be: it does not count until a probe shows where its log meets the
         leader's."""
+        self.is_stalled = False
+        """Whether it has reported a stalled disk. In an idle cluster, `match_index` cannot show that."""
         self.standing = Standing.MEMBER
         """As last reported by the follower."""
         self.probe_sent = False

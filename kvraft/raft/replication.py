@@ -12,7 +12,7 @@ from kvraft.raft.messages import (
 from kvraft.raft.progress import Progress, ProgressMode
 from kvraft.raft.roles import Leader
 from kvraft.raft.state import State
-from kvraft.raft.types import Entry, Index, NodeId, Term
+from kvraft.raft.types import Entry, Fault, Index, NodeId, Term
 
 
 def replicate(state: State, leader: Leader) -> None:
@@ -95,6 +95,7 @@ def on_heartbeat_response(state: State, leader: Leader, message: HeartbeatRespon
     progress.last_heard_ms = state.now_ms
     progress.follows_commits = message.follows_commits
     progress.standing = message.standing
+    progress.is_stalled = message.fault is Fault.DISK_STALLED
     progress.acknowledged_round = max(progress.acknowledged_round, min(message.round, leader.round))
     progress.probe_sent = False
     idle_ms = state.now_ms - progress.moved_ms

@@ -18,6 +18,7 @@ def begin(state: State, leader: Leader, target: NodeId | None) -> None:
         for peer in state.configuration.voters
         if peer != state.node_id
         and not leader.progress[peer].is_set_aside
+        and not leader.progress[peer].is_stalled
         and leader.progress[peer].standing is Standing.MEMBER
         and state.now_ms - leader.progress[peer].last_heard_ms <= state.settings.election_timeout_ms
     ]

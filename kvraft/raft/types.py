@@ -77,6 +77,16 @@ class Fullness(IntEnum):
     """Its log takes no entry: until there is room it counts for no majority."""
 
 
+class Fault(IntEnum):
+    """Why a node that runs makes no progress. Followers report it to the leader with these numbers."""
+
+    DISK_STALLED = 1
+    NO_LEADER = 2
+    LEADER_UNREACHABLE = 3
+    """It receives heartbeats, but no responses to its own requests."""
+    BEHIND = 4
+
+
 class Standing(Enum):
     """What a node may do in the cluster, beside what its role allows."""
 

@@ -8,6 +8,7 @@ Modules:
     initial_auth         enables auth in a new cluster
     tls                  certificates of the client port and the peer port
     client_certificates  the alarm for the certificates of clients
+    delays               measures how slow the disk and the CPU are
     sharding             connects the node to other cells
     ops                  the HTTP endpoint for metrics, probes and debugging
     tracing              OpenTelemetry spans

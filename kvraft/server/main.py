@@ -48,9 +48,9 @@ from kvraft.rpc.client_port import ClientPort
 from kvraft.rpc.cluster.cluster_service import ClusterServicer
 from kvraft.rpc.commands.forwarded_commands import check_commands
 from kvraft.rpc.core.header import ResponseHeaders
-from kvraft.server import initial_auth, sharding
+from kvraft.server import delays, initial_auth, sharding
 from kvraft.server.identity import create_log, new_identity, open_log
-from kvraft.server.ops.readiness import ServingStatus
+from kvraft.server.ops.readiness import is_serving
 from kvraft.server.preflight import check_addresses, client_limits, is_new, log_build, within_limits
 from kvraft.server.tls import NodeTls
 from kvraft.storage.data_directory import DataDirectory
@@ -303,6 +303,7 @@ class _Server:
                 flush_replay_ms=config.flush_replay_ms,
                 memory_bytes_max=config.memory_bytes_max,
                 pace_writes=config.pace_writes,
+                avoid_slow_nodes=config.avoid_slow_nodes,
                 erasure_delay_ms=config.erasure_delay_ms,
                 erasure_deadline_ms=config.erasure_deadline_ms,
                 log_retained_bytes=config.log_retained_bytes,
@@ -383,6 +384,7 @@ class _Server:
     async def run(self) -> int:
         """Serves until a signal, until the node is removed, or until the owner task ends with what stops the
         node. Returns the exit code."""
+        sampler = asyncio.create_task(self._measure_delays())
         replaced = asyncio.create_task(self._account_for_replaced_data())
         owner = asyncio.create_task(self._node.run())
         watcher = asyncio.create_task(self._watch())
@@ -413,7 +415,17 @@ class _Server:
                 await self._drain(owner)
         finally:
             await self._close(
-                owner, watcher, renewer, cells, backups, archive, media, auth, replaced, stop_requested
+                owner,
+                watcher,
+                renewer,
+                cells,
+                backups,
+                archive,
+                media,
+                auth,
+                replaced,
+                sampler,
+                stop_requested,
             )
         return exit_codes.REMOVED if self._node.replica.members.is_removed else exit_codes.OK
 
@@ -434,6 +446,10 @@ class _Server:
 
             self._backups = ScheduledBackups(self._node, self._identity, BackupSettings.of(self._config))
             await self._backups.run()
+
+    async def _measure_delays(self) -> None:
+        if self._config.avoid_slow_nodes:
+            await delays.measure(self._disk, self._node.replica.succession)
 
     async def _archive(self) -> None:
         if self._archiver is not None:
@@ -481,13 +497,13 @@ class _Server:
         heap = Heap()
         serving: bool | None = None
         was_auth_enabled: bool | None = None
-        health = ServingStatus(self._node, self._role_changed.set)
+        self._node.replica.health.start(self._role_changed.set)
         while True:
             self._role_changed.clear()
             replica = self._node.replica
             authority = self._client_port.authority
             authority.poll(self._client_port.gate.calls.streams)
-            can_serve = health.poll()
+            can_serve = is_serving(self._node)
             if can_serve and self._auth_alarms.poll() and authority.is_enabled is not was_auth_enabled:
                 was_auth_enabled = authority.is_enabled
                 self._log_auth(is_enabled=was_auth_enabled)
@@ -496,6 +512,7 @@ class _Server:
                 serving = can_serve
                 await self._client_port.set_health(serving=serving)
             self._measure_space()
+            self._disk.test_if_idle(replica)
             self._supervisor.notify("WATCHDOG=1")
             self._log_alarms()
             if replica.members.is_removed and not self._stop_requested.is_set():

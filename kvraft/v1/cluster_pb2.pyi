@@ -42,6 +42,9 @@ class AlarmKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALARM_KIND_ISSUERS_OVERLAP: _ClassVar[AlarmKind]
     ALARM_KIND_JOB_FAILED: _ClassVar[AlarmKind]
     ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING: _ClassVar[AlarmKind]
+    ALARM_KIND_DISK_STALLED: _ClassVar[AlarmKind]
+    ALARM_KIND_LEADER_UNREACHABLE: _ClassVar[AlarmKind]
+    ALARM_KIND_MEMBER_BEHIND: _ClassVar[AlarmKind]
 ROLE_UNSPECIFIED: Role
 ROLE_FOLLOWER: Role
 ROLE_PRE_CANDIDATE: Role
@@ -66,6 +69,9 @@ ALARM_KIND_ARCHIVE_STALLED: AlarmKind
 ALARM_KIND_ISSUERS_OVERLAP: AlarmKind
 ALARM_KIND_JOB_FAILED: AlarmKind
 ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING: AlarmKind
+ALARM_KIND_DISK_STALLED: AlarmKind
+ALARM_KIND_LEADER_UNREACHABLE: AlarmKind
+ALARM_KIND_MEMBER_BEHIND: AlarmKind
 
 class HashLogRequest(_message.Message):
     __slots__ = ("first_index", "last_index")

@@ -566,6 +566,16 @@ spec:
       for: 5m
       labels:
         severity: warning
+    - alert: KvraftNodeUnhealthy
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftnodeunhealthy
+        summary: '{{ $labels.job }}: node {{ $labels.member }} is unhealthy: {{ $labels.kind
+          }}.'
+      expr: max by (job, kind, member) (kvraft_alarm{kind=~"disk-stalled|no-leader|leader-unreachable|member-behind"})
+        == 1
+      for: 15s
+      labels:
+        severity: warning
     - alert: KvraftElections
       annotations:
         runbook: docs/operating/monitoring.md#kvraftelections

@@ -155,6 +155,9 @@ class Watcher:
                 assert story is not None
                 story.next = delivery.resume_revision
                 events["watch canceled"] += 1
+            case Canceled(reason=Reason.SHUTTING_DOWN):
+                if story is not None:
+                    story.next = max(story.next, delivery.resume_revision)
             case Canceled():
                 raise Violation(f"watcher {self.number} was refused: {delivery}")
 

@@ -72,6 +72,7 @@ def write(deployment: Deployment, secrets: Secrets) -> None:
         "cluster_name": deployment.cluster_name,
         **shared,
         "pace_writes": True,
+        "avoid_slow_nodes": True,
         "flush_replay_ms": "5s",
         "media_store": deployment.media_store or None,
         "backup_directory": deployment.backup_directory,

@@ -413,7 +413,9 @@ class WatchStream:
                 field="create.watch_id",
             )
         if self.has_ended:
-            self.refuse(order.watch_id, Reason.SHUTTING_DOWN, "this node is stopping; use another node")
+            self.refuse(
+                order.watch_id, Reason.SHUTTING_DOWN, "this node is stopping or unhealthy; use another node"
+            )
         else:
             self._hub.add(self, order)
 

@@ -115,7 +115,11 @@ class OpsEndpoint:
         subject = self._subject
         if subject is None:
             return _checked({"started": False})
-        checks = await self._in_node_loop(readiness.checks(subject.node))
+
+        async def check() -> dict[str, bool]:
+            return readiness.checks(subject.node)
+
+        checks = await self._in_node_loop(check())
         authority = subject.authority
         return _checked({**checks, "auth": authority.is_enabled} if authority.is_required else checks)
 

@@ -85,6 +85,15 @@ def _of_leader(value_of: Callable[[Iterable[cluster_pb2.Member]], float]) -> Cal
     return lambda seen: {(): value_of(seen.status.members)} if seen.node.leads else {}
 
 
+def _active_voters(seen: NodeSample) -> Labelled:
+    status = seen.status
+    stalled = {
+        alarm.member_id for alarm in status.alarms if alarm.kind == cluster_pb2.ALARM_KIND_DISK_STALLED
+    }
+    voters = {member.id for member in status.members if member.active and not member.learner}
+    return {(): len(voters - stalled)} if seen.node.leads else {}
+
+
 def _members(value_of: Callable[[cluster_pb2.Member], float]) -> Callable[[NodeSample], Labelled]:
     """Reads something of every member; only a leader knows it."""
     return lambda seen: {
@@ -224,8 +233,8 @@ METRICS: tuple[Metric[NodeSample], ...] = (
     Metric(
         GAUGE,
         "kvraft_raft_active_voters",
-        "Voting members in contact with the leader. Quorum requires a majority.",
-        _of_leader(lambda members: sum(member.active and not member.learner for member in members)),
+        "Voting members in contact with the leader whose disks are not stalled. Quorum requires a majority.",
+        _active_voters,
     ),
     Metric(
         GAUGE,

@@ -47,6 +47,7 @@ def test_nodes_on_one_machine_have_a_valid_secured_configuration(tmp_path: Path)
     config, _ = load_config(file=file, environment={}, flags={})
     assert (config.node_id, config.client_address, config.require_auth) == (2, "localhost:7003", True)
     assert config.pace_writes
+    assert config.avoid_slow_nodes
     assert config.tls_client_ca_file is not None
     gateway = tomllib.loads((directory / "gateway" / "gateway.toml").read_text("utf-8"))
     assert (gateway["listen"], gateway["require_auth"]) == ("localhost:7007", True)

@@ -33,6 +33,7 @@ class Asked:
             settings=NodeSettings(),
             raft=SimpleNamespace(followers={}, configuration=Configuration.of((OWN, OTHER, THIRD))),
             fence=SimpleNamespace(refusal=None, digests=DigestComparison(16)),
+            health=SimpleNamespace(faults=dict),
             refusals=PeerRefusals(),
             growth=SimpleNamespace(own=Fullness.ROOMY, voters=dict),
             upkeep=SimpleNamespace(

@@ -138,6 +138,12 @@ const (
 	// A recent client of this member, such as a gateway, has a certificate that expires soon or has
 	// expired. Advisory.
 	AlarmKind_ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING AlarmKind = 18
+	// A write to the member's disk has not finished in 2 s, so it does not count toward the quorum.
+	AlarmKind_ALARM_KIND_DISK_STALLED AlarmKind = 19
+	// The voter receives the leader's heartbeats, but no response to its own requests.
+	AlarmKind_ALARM_KIND_LEADER_UNREACHABLE AlarmKind = 20
+	// The voter applies the leader's commits more than 2 s late.
+	AlarmKind_ALARM_KIND_MEMBER_BEHIND AlarmKind = 21
 )
 
 // Enum value maps for AlarmKind.
@@ -162,6 +168,9 @@ var (
 		16: "ALARM_KIND_ISSUERS_OVERLAP",
 		17: "ALARM_KIND_JOB_FAILED",
 		18: "ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING",
+		19: "ALARM_KIND_DISK_STALLED",
+		20: "ALARM_KIND_LEADER_UNREACHABLE",
+		21: "ALARM_KIND_MEMBER_BEHIND",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":                 0,
@@ -183,6 +192,9 @@ var (
 		"ALARM_KIND_ISSUERS_OVERLAP":             16,
 		"ALARM_KIND_JOB_FAILED":                  17,
 		"ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING": 18,
+		"ALARM_KIND_DISK_STALLED":                19,
+		"ALARM_KIND_LEADER_UNREACHABLE":          20,
+		"ALARM_KIND_MEMBER_BEHIND":               21,
 	}
 )
 
@@ -2207,7 +2219,7 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\rROLE_FOLLOWER\x10\x01\x12\x16\n" +
 	"\x12ROLE_PRE_CANDIDATE\x10\x02\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x03\x12\x0f\n" +
-	"\vROLE_LEADER\x10\x04*\xd5\x04\n" +
+	"\vROLE_LEADER\x10\x04*\xb3\x05\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13ALARM_KIND_NO_SPACE\x10\x01\x12\x17\n" +
@@ -2228,7 +2240,10 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x1aALARM_KIND_ARCHIVE_STALLED\x10\x0f\x12\x1e\n" +
 	"\x1aALARM_KIND_ISSUERS_OVERLAP\x10\x10\x12\x19\n" +
 	"\x15ALARM_KIND_JOB_FAILED\x10\x11\x12*\n" +
-	"&ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING\x10\x122\xfd\b\n" +
+	"&ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING\x10\x12\x12\x1b\n" +
+	"\x17ALARM_KIND_DISK_STALLED\x10\x13\x12!\n" +
+	"\x1dALARM_KIND_LEADER_UNREACHABLE\x10\x14\x12\x1c\n" +
+	"\x18ALARM_KIND_MEMBER_BEHIND\x10\x152\xfd\b\n" +
 	"\x0eClusterService\x12J\n" +
 	"\x06Status\x12\x18.kvraft.v1.StatusRequest\x1a\x19.kvraft.v1.StatusResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12M\n" +
 	"\aHashLog\x12\x19.kvraft.v1.HashLogRequest\x1a\x1a.kvraft.v1.HashLogResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12L\n" +

@@ -1,0 +1,226 @@
+"""Nodes and links that half work: callers are served, the cause is named, and a slow leader hands over."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from kvraft.api.reasons import Reason
+from kvraft.node import succession
+from kvraft.node.alarms import Alarms, name_of
+from kvraft.node.health import Health
+from kvraft.server.delays import delays_ms
+from kvraft.server.ops import readiness
+from kvraft.v1 import cluster_pb2
+from tests.sim.history import Violation
+from tests.sim.progress import ProgressRun
+
+THREE, FIVE = 1, 6
+"""Seeds of clusters with this many voters."""
+FSYNC_200_MS = 250
+
+
+def as_node(host):
+    cells = SimpleNamespace(identity=SimpleNamespace(refusal=None))
+    return SimpleNamespace(
+        replica=host.replica,
+        node_id=host.node_id,
+        leader_id=host.replica.leader_id,
+        refusal=None,
+        cells=cells,
+        is_stopping=False,
+    )
+
+
+def failed_checks(host) -> set[str]:
+    return {name for name, passes in readiness.checks(as_node(host)).items() if not passes}
+
+
+def lasting_alarms(run: ProgressRun, host) -> set[tuple[str, int]]:
+    alarms = Alarms(host.replica)
+    for _ in range(24):
+        run.wait(0.5)
+        found = alarms.evaluate(host.now_ms(), host.wall_ms())
+    return {(name_of(alarm.kind), alarm.member_id) for alarm in found if "clock" not in alarm.message}
+
+
+def change(run: ProgressRun, request):
+    outcomes = []
+    run.leader.replica.members.request_change(request, outcomes.append)
+    run.wait(2)
+    return outcomes[0]
+
+
+@pytest.mark.parametrize("seed", [THREE, pytest.param(FIVE, marks=pytest.mark.release)])
+@pytest.mark.parametrize(
+    ("fault", "role", "check", "alarm"),
+    [
+        ("isolate", "leader", "leader", "no-leader"),
+        ("isolate", "follower", "leader", "no-leader"),
+        ("deafen", "leader", "leader", "no-leader"),
+        ("mute", "leader", "leader", "leader-unreachable"),
+        ("mute", "follower", "leader", "leader-unreachable"),
+        ("cut_from_leader", "follower", "leader", "no-leader"),
+        ("stall_disk", "leader", "disk", "disk-stalled"),
+        ("stall_disk", "follower", "disk", "disk-stalled"),
+        ("thin_link", "follower", "caught-up", "member-behind"),
+    ],
+)
+def test_callers_are_served_and_a_lasting_fault_is_named(seed, fault, role, check, alarm) -> None:
+    run = ProgressRun(seed)
+    victim = run.leader if role == "leader" else run.followers[0]
+    heal = getattr(run, fault)(victim)
+    run.check_progress()
+    run.check_progress()
+    assert check in failed_checks(victim)
+    assert not readiness.is_serving(as_node(victim))
+    assert lasting_alarms(run, victim) == {(alarm, victim.node_id)}
+    assert run.ever_unhealthy == {victim}, "an election must not empty the load balancer"
+    heal()
+    run.check_safety()
+    assert failed_checks(victim) == set()
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_callers_leave_a_stalled_disk_with_default_settings(role) -> None:
+    run = ProgressRun(THREE, avoid_slow_nodes=False)
+    run.stall_disk(run.leader if role == "leader" else run.followers[0])
+    run.check_progress()
+
+
+def test_a_leader_whose_flush_stalls_hands_over_when_its_memory_is_used_up() -> None:
+    run = ProgressRun(THREE, avoid_slow_nodes=False, memory_bytes_max=8_000, flush_bytes=500)
+    victim = run.leader
+    victim.disk.flush_slowness = 1e6
+    while victim.replica.has_memory:
+        run.wait(0.1)
+    run.check_progress()
+    assert "disk" in failed_checks(victim)
+
+
+def test_writes_keep_waiting_while_all_disks_stall() -> None:
+    run = ProgressRun(THREE)
+    for host in run.hosts:
+        run.stall_disk(host)
+    run.wait(4)
+    assert [host.replica.health.refusal for host in run.hosts] == [None] * 3
+
+
+def test_a_lagging_follower_stays_in_service_by_default() -> None:
+    run = ProgressRun(THREE, avoid_slow_nodes=False)
+    run.thin_link(victim := run.followers[0])
+    run.wait(10)
+    assert failed_checks(victim) == {"caught-up"}
+    assert readiness.is_serving(as_node(victim))
+    assert victim.replica.health.refusal is None
+
+
+def test_a_restarted_follower_is_not_serving_until_it_has_caught_up() -> None:
+    run = ProgressRun(THREE, avoid_slow_nodes=False)
+    (victim := run.followers[0]).crash("for a restart")
+    run.wait(3)
+    victim.boot()
+    victim.replica.health.start(lambda: None)
+    heal = run.stall_disk(victim)
+    run.wait(1.5)
+    assert (failed_checks(victim), readiness.is_serving(as_node(victim))) == ({"caught-up"}, False)
+    heal()
+    run.wait(1)
+    assert (failed_checks(victim), readiness.is_serving(as_node(victim))) == (set(), True)
+
+
+def test_a_stalled_voter_of_an_idle_cluster_does_not_count_toward_the_quorum() -> None:
+    run = ProgressRun(THREE, is_idle=True, avoid_slow_nodes=False)
+    leader, (stalled, healthy) = run.leader, run.followers
+    stalled.replica.health.test_write = object()
+    assert lasting_alarms(run, leader) == {("disk-stalled", stalled.node_id)}
+    refusal = change(run, cluster_pb2.RemoveMemberRequest(member_id=healthy.node_id))
+    assert refusal.reason is Reason.MAJORITY_AT_RISK
+    change(run, cluster_pb2.TransferLeadershipRequest(member_id=stalled.node_id))
+    assert (run.leader, run.report.events["leader elected"]) == (leader, 1)
+
+
+@pytest.mark.parametrize("avoids", [False, True])
+def test_a_leader_with_a_closed_peer_port_is_reported_or_replaced(avoids) -> None:
+    run = ProgressRun(THREE, is_idle=True, avoid_slow_nodes=avoids)
+    leader, followers = run.leader, run.followers
+    run.close_peer_port(leader)
+    assert lasting_alarms(run, leader) == {("leader-unreachable", host.node_id) for host in followers}
+    run.wait(5)
+    assert (run.leader in followers) is avoids
+
+
+def transfers(run: ProgressRun, seconds: int) -> int:
+    before = run.report.events["leader elected"]
+    run.wait(seconds)
+    return run.report.events["leader elected"] - before
+
+
+def test_a_leader_with_a_slow_disk_hands_over_once_despite_its_priority() -> None:
+    run = ProgressRun(THREE, is_idle=True)
+    slow = run.leader
+    change(
+        run,
+        cluster_pb2.UpdateMemberRequest(member_id=slow.node_id, labels={"priority": "2"}, set_labels=True),
+    )
+    slow.disk.slowness = FSYNC_200_MS
+    assert [transfers(run, seconds) for seconds in (9, 11, 70)] == [0, 1, 0]
+    slow.disk.heal()
+    assert (transfers(run, 40), run.leader) == (1, slow)
+
+
+def test_a_slow_leader_stays_by_default() -> None:
+    run = ProgressRun(THREE, is_idle=True, avoid_slow_nodes=False)
+    run.leader.disk.slowness = FSYNC_200_MS
+    assert transfers(run, 30) == 0
+
+
+def test_leadership_stays_when_all_disks_are_slow() -> None:
+    run = ProgressRun(THREE, is_idle=True)
+    for host in run.hosts:
+        host.disk.slowness = FSYNC_200_MS
+    assert transfers(run, 60) == 0
+
+
+def test_nodes_that_starve_only_as_leaders_do_not_take_turns() -> None:
+    run = ProgressRun(THREE, is_idle=True)
+    run.cpu_delay_s = lambda host: 0.1 if host.leads else 0.0
+    assert [transfers(run, seconds) for seconds in (40, 60)] == [2, 0]
+
+
+def test_the_own_work_of_a_saturated_leader_is_no_delay() -> None:
+    assert delays_ms(write_s=0.08, late_s=0.2, cpu_s=0.2) == (0, 0)
+    assert delays_ms(write_s=0.2, late_s=0.0, cpu_s=0.01) == (200, 0)
+    assert delays_ms(write_s=0.001, late_s=0.15, cpu_s=0.02) == (0, 150)
+
+
+def stalled_follower() -> None:
+    test_callers_leave_a_stalled_disk_with_default_settings("follower")
+
+
+MUTANTS = {
+    "only finished writes count": (Health, "_is_disk_stalled", lambda *_: False, stalled_follower),
+    "a stalled node keeps its callers": (Health, "_update_refusal", lambda *_: None, stalled_follower),
+    "a slow leader stays": (
+        succession,
+        "_is_slower",
+        lambda *_: False,
+        test_a_leader_with_a_slow_disk_hands_over_once_despite_its_priority,
+    ),
+    "slowness is absolute": (succession, "SLOW_FACTOR", 0, test_leadership_stays_when_all_disks_are_slow),
+    "starvation is forgotten": (
+        succession,
+        "STARVED_MEMORY_MS",
+        0,
+        test_nodes_that_starve_only_as_leaders_do_not_take_turns,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_mutant_of_health_or_succession_is_caught(name, monkeypatch) -> None:
+    *patch, scenario = MUTANTS[name]
+    monkeypatch.setattr(*patch)
+    with pytest.raises((Violation, AssertionError)):
+        scenario()
