@@ -196,7 +196,8 @@ class Members:
         """Completes forwarded changes that are applied here: a removed leader sends no response."""
         members = self._replica.store.applied.configuration
         for change_id, (request, _) in list(self._forwarded.items()):
-            if _change(request, members) is None:
+            # Only the leader can distinguish a reseeded member from one that it is about to record.
+            if not isinstance(request, cluster_pb2.ReseedMemberRequest) and _change(request, members) is None:
                 self.answered(Changed(change_id=change_id, outcome=members))
 
     def _begin(self, request: ChangeRequest, on_changed: OnOutcome) -> None:

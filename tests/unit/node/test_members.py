@@ -310,6 +310,16 @@ def test_a_reseed_waits_until_a_new_voter_is_recorded() -> None:
     assert [each.reason for each in outcomes] == [Reason.MEMBERS_CHANGING]
 
 
+def test_a_forwarded_reseed_waits_for_the_leader() -> None:
+    replica, outcomes = Replica(leads=False), []
+    unrecorded = Member(node_id=NodeId(3), is_voter=True)
+    replica.configuration = Configuration((*FOUNDERS.records[:2], unrecorded), NodeId(4))
+    members = members_of(replica)
+    members.request_change(cluster_pb2.ReseedMemberRequest(member_id=3), outcomes.append)
+    members.tick(0)
+    assert outcomes == []
+
+
 def test_only_those_are_noted_who_may_belong_to_the_cluster() -> None:
     """Whoever knows the cluster's id can name any number of nodes."""
     replica = Replica()
