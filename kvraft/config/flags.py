@@ -60,6 +60,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "heartbeat_interval_ms": "Interval between leader heartbeats, in milliseconds.",
         "avoid_slow_nodes": "Transfer leadership from a slow leader to a faster voter, and reject requests "
         "at a lagging follower so that clients fail over. Set it on all nodes. `kvraft init` enables it.",
+        "lease_reads": "Let the leader serve linearizable reads without a round trip. Assumes that the "
+        "rates of the nodes' clocks differ by at most 10%. Set it on all nodes. Needs feature level 6.",
         "thrift_ms": "Maximum time in milliseconds that a busy leader batches entries for followers "
         "outside the fastest majority. If a fast follower stalls, requests see this delay once. 0 disables "
         "the delay and uses more CPU.",

@@ -62,6 +62,7 @@ class ServerConfig:
     election_timeout_ms: int = Settings().election_timeout_ms
     heartbeat_interval_ms: int = Settings().heartbeat_interval_ms
     thrift_ms: int = Settings().thrift_ms
+    lease_reads: bool = False
     flush_interval_ms: int = NodeSettings().flush_interval_ms
     flush_replay_ms: int = NodeSettings().flush_replay_ms
     segment_bytes: int = 64 << 20

@@ -240,6 +240,7 @@ KEYS: Mapping[str, ValueKind] = {
     "election_timeout_ms": _duration(50, 60_000),
     "heartbeat_interval_ms": _duration(10, 30_000),
     "thrift_ms": _duration(0, 100),
+    "lease_reads": _BOOLEAN,
     "flush_interval_ms": _duration(100, 600_000),
     "flush_replay_ms": _duration(0, 600_000),
     "segment_bytes": _size(64 << 10, 1 << 30, multiple_of=4_096),

@@ -143,3 +143,5 @@ LATE_ATTEMPTS = 5
 """A routed send that arrives again after its sender's ID got a new owner is still a duplicate."""
 ABSENT_DEVICES = 6
 """Queue entries record whether history can replace them, and a cluster can omit those for absent devices."""
+LEASE_READS = 6
+"""A node with `lease_reads` stores the duration of its promises in its log (`kvraft.raft.lease`)."""

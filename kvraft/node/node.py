@@ -64,6 +64,8 @@ BUSY_SHARE, BUSY_WINDOW_S = 0.3, 0.5
 that mostly waits, as for distant followers, is better off with several entries in flight."""
 CHANGE_TIMEOUT_S = 10.0
 """The timeout of a membership change."""
+_BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", 0))
+"""macOS lacks the first, but its second includes sleep."""
 
 
 class _Awaited(Submission):
@@ -88,6 +90,7 @@ class Node:
         self._loop = asyncio.get_running_loop()
         self.replica = replica = make_replica(self.now_ms())
         self.node_id = replica.node_id
+        self._lease_reads = replica.raft.lease_reads
         self.watches = replica.watches
         self.deliveries = replica.deliveries
         self.queue_waiters = replica.queue_waiters
@@ -133,6 +136,11 @@ class Node:
     def now_ms() -> int:
         """Returns the milliseconds of the monotonic clock."""
         return time.monotonic_ns() // 1_000_000
+
+    @staticmethod
+    def boot_ms() -> int:
+        """Returns the milliseconds of a monotonic clock that also runs while the machine is suspended."""
+        return time.clock_gettime_ns(_BOOT_CLOCK) // 1_000_000
 
     def wake(self) -> None:
         """Schedules a turn after the sockets that are ready now have been read."""
@@ -182,6 +190,9 @@ class Node:
         finally:
             STAGES.set(stages)
 
+    def is_fresh(self) -> bool:
+        return self._lease_reads and self.replica.is_fresh(self.boot_ms())
+
     def when_fresh(self, on_fresh: OnFresh) -> None:
         self.replica.read(now_ms=self.now_ms(), on_fresh=on_fresh)
 
@@ -191,6 +202,10 @@ class Node:
 
     async def fresh(self) -> None:
         """Waits until the state may be read linearizably. Raises RequestError."""
+        if self.is_fresh():
+            STAGES.set({"fresh_ms": 0})
+            await asyncio.sleep(0)  # a caller that retries in a loop must not starve the turns
+            return
         done: asyncio.Future[None] = self._loop.create_future()
         accepted_ms = self.now_ms()
         self.replica.read(now_ms=accepted_ms, on_fresh=partial(_resolve, done))
@@ -347,6 +362,8 @@ class Node:
                 collectors, self._collectors, self._arrived = self._collectors, {}, 0
                 for submit in collectors:
                     submit()
+            if self._lease_reads:
+                replica.raft.set_boot_clock(self.boot_ms())
             replica.turn(self.now_ms(), time.time_ns() // 1_000_000, take_requests=take_requests)
         except Exception as error:  # noqa: BLE001 - `run` raises it
             self.fail(error)

@@ -166,6 +166,17 @@ class Replica:
             self._expect_requests(now_ms)
             self.reads.accept(Reader(now_ms, on_fresh))
 
+    def is_fresh(self, boot_ms: int) -> bool:
+        """Returns whether the leader's lease allows a linearizable read at once, without `read`. The clock
+        must be read after the request has arrived: the process may have been paused since the last turn."""
+        return (
+            self.raft.has_lease(boot_ms)
+            # A follower may already have acknowledged a committed write that is not applied here.
+            and self.state.applied.index >= self.raft.commit_index
+            and not self.stopping
+            and (self.fence.refusal or self.health.refusal) is None
+        )
+
     def read_at_least(self, revision: int, *, now_ms: int, on_fresh: OnFresh) -> None:
         """Accepts a read that must see `revision`. It needs no read index, and so no leader."""
         if self.stopping:
@@ -353,7 +364,7 @@ class Replica:
 
         `now_ms` is monotonic. `wall_ms` is Unix time, from which a new leader sets its `LeaderClock`. Without
         `take_requests`, client requests wait for a larger batch. Any exception, such as a storage error or a
-        broken invariant, must stop the node.
+        broken invariant, must stop the node. With lease reads, call `raft.set_boot_clock` first.
         """
         raft = self.raft
         self.now_ms, self._wall_ms = now_ms, wall_ms

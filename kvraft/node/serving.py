@@ -59,6 +59,10 @@ class Serving(Protocol):
         the estimated cost, or 0 to have it estimated."""
         ...
 
+    def is_fresh(self) -> bool:
+        """Returns whether the leader's lease allows a linearizable read of the state at once."""
+        ...
+
     def when_fresh(self, on_fresh: OnFresh) -> None:
         """Like `fresh`, with a callback that reads the state before it returns. For `collect` callbacks."""
         ...

@@ -219,6 +219,7 @@ def response_to_proto(message: StreamedResponse) -> raft_pb2.AppendEntriesRespon
                     fullness=_FULLNESS_TO_PROTO[message.fullness],
                     fault=message.fault or 0,
                     delay_ms=message.delay_ms,
+                    promise_ms=message.promise_ms,
                 ),
             )
 
@@ -284,6 +285,7 @@ def response_from_proto(
                 term=term,
                 round=ack.round,
                 standing=Standing.DIVERGED if ack.diverged else Standing.MEMBER,
+                promise_ms=ack.promise_ms,
                 wall_ms=ack.wall_ms or None,
                 follows_commits=ack.follows_commits,
                 fullness=_FULLNESS_FROM_PROTO.get(ack.fullness, Fullness.ROOMY),

@@ -21,6 +21,7 @@ Modules:
     replication                     sending and committing entries: 5.3, 5.4.2, dissertation 6.2
     following                       appending entries on a follower: 5.3
     reading                         linearizable reads that bypass the log (dissertation 6.4)
+    lease                           opt-in reads without a heartbeat round (dissertation 6.4.1)
     thrift                          selects the followers that a busy leader replicates to first
     snapshotting                    section 7; metadata only
     transfer                        leadership transfer (dissertation 3.10)
@@ -38,6 +39,6 @@ Extensions to the paper:
 - The commit index is sent with the next entries or heartbeat. It is sent immediately to a follower that waits
   for it (`CommitWanted`) or has subscribers (`HeartbeatResponse.follows_commits`).
 
-Not implemented: lease reads, which are unsafe under pauses and clock jumps, and joint consensus (section 6),
-which single-voter changes do not need. The state machine deduplicates client commands (dissertation 6.3).
+Not implemented: joint consensus (section 6), which single-voter changes do not need. The state machine
+deduplicates client commands (dissertation 6.3).
 """

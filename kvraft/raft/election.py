@@ -12,7 +12,7 @@ from kvraft.raft.types import TERM_MAX, HardState, Term
 def on_election_timeout(state: State) -> None:
     """ "If election timeout elapses without receiving AppendEntries RPC from current leader or
     granting vote to candidate: convert to candidate" - after asking whether that can succeed."""
-    if not may_campaign(state):
+    if not may_campaign(state) or state.now_ms < state.promised_until_ms:
         state.become_follower(state.term, None)
         return
     state.become_pre_candidate()
@@ -59,7 +59,10 @@ def _request_votes(state: State, term: Term, *, pre_vote: bool, leadership_trans
 
 def hears_a_leader(state: State) -> bool:
     """ "if a server receives a RequestVote request within the minimum election timeout of hearing
-    from a current leader, it does not update its term or grant its vote" (dissertation 4.2.3)."""
+    from a current leader, it does not update its term or grant its vote" (dissertation 4.2.3). A promise
+    (`lease`) also outlasts a broken connection, a new term and a restart."""
+    if state.now_ms < state.promised_until_ms:
+        return True
     match state.role:
         case Leader():
             return True

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kvraft.raft import lease
 from kvraft.raft.messages import (
     AppendEntries,
     AppendEntriesAccepted,
@@ -90,6 +91,8 @@ def answer_heartbeat(state: State, message: Heartbeat) -> None:
         round=message.round if message.term == state.term else 0,
         standing=state.standing,
     )
+    if (state.settings.lease_reads or state.promise_ms) and message.term == state.term:
+        response.promise_ms = lease.promise(state)
     if state.persisted_hard_state.term == state.term:
         state.send(response)
     else:

@@ -100,6 +100,8 @@ class HeartbeatResponse:
     term: Term
     round: int
     standing: Standing = Standing.MEMBER
+    promise_ms: int = 0
+    """For how long after the heartbeat the sender neither votes nor campaigns (`lease`)."""
     wall_ms: int | None = None
     """What the sender's machine takes for the time, milliseconds since the Unix epoch: not the algorithm's,
     and put in where the message leaves."""

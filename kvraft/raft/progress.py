@@ -47,6 +47,7 @@ class Progress:
         "moved_ms",
         "next_index",
         "probe_sent",
+        "promise_end_ms",
         "snapshot_index",
         "snapshot_retry_ms",
         "standing",
@@ -71,6 +72,8 @@ class Progress:
         """When an answer last advanced the window, or the window began to fill."""
         self.acknowledged_round = 0
         """The last heartbeat round this follower answered."""
+        self.promise_end_ms = LONG_AGO_MS
+        """Until when the follower withholds its vote, on the leader's boot clock (`lease`)."""
         self.commit_sent = Index(0)
         """The highest commit index sent to this follower."""
         self.commit_wanted = Index(0)

@@ -10,7 +10,17 @@ import random
 from collections.abc import Mapping
 from typing import assert_never
 
-from kvraft.raft import claims, election, following, membership, reading, replication, snapshotting, transfer
+from kvraft.raft import (
+    claims,
+    election,
+    following,
+    lease,
+    membership,
+    reading,
+    replication,
+    snapshotting,
+    transfer,
+)
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.events import (
     ChangeMembership,
@@ -88,6 +98,10 @@ class Raft:
         self._seen_role: RoleState | None = None
 
     @property
+    def lease_reads(self) -> bool:
+        return self._state.settings.lease_reads
+
+    @property
     def term(self) -> Term:
         return self._state.term
 
@@ -142,6 +156,15 @@ class Raft:
         """On the leader, what it knows of the others; elsewhere empty. To look at only."""
         role = self._state.role
         return role.progress if isinstance(role, Leader) else {}
+
+    def has_lease(self, boot_ms: int) -> bool:
+        """Returns whether `commit_index` is a read index for the reads that arrived before this time."""
+        role = self._state.role
+        return isinstance(role, Leader) and lease.is_held(self._state, role, boot_ms)
+
+    def set_boot_clock(self, boot_ms: int) -> None:
+        """Sets `State.boot_ms`. With lease reads, this must happen between a read's arrival and its step."""
+        self._state.boot_ms = boot_ms
 
     def keeps_up(self, learner: NodeId) -> bool:
         """Returns whether a learner could vote now without holding up the others, as far as a leader sees."""
@@ -217,7 +240,12 @@ class Raft:
         ready.entries = state.log.take_new()
         ready.role_change = self._take_role_change()
         handed = state.handed_hard_state
-        if (state.term, state.voted_for, state.standing) != (handed.term, handed.voted_for, handed.standing):
+        if (
+            state.term != handed.term
+            or state.voted_for != handed.voted_for
+            or state.standing is not handed.standing
+            or state.promise_ms != handed.promise_ms
+        ):
             ready.hard_state = state.handed_hard_state = state.hard_state
         if state.installing_is_new:
             ready.install_snapshot, state.installing_is_new = state.installing, False

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+from kvraft.raft import lease
 from kvraft.raft.ready import ConfirmedRead
 from kvraft.raft.roles import Leader, PendingRound
 from kvraft.raft.state import State
 
 
 def on_request_read(state: State, ticket: int) -> None:
-    """Takes a read that will be confirmed by the next round, or fails it."""
-    match state.role:
-        case Leader() as leader if len(leader.new_reads) < state.settings.pending_reads_max:
-            leader.new_reads.append(ticket)
-        case _:
-            state.outbox.failed_reads.append(ticket)
+    """Confirms a read under the lease, queues it for the next round, or fails it."""
+    leader = state.role
+    if not isinstance(leader, Leader) or len(leader.new_reads) >= state.settings.pending_reads_max:
+        state.outbox.failed_reads.append(ticket)
+    elif state.settings.lease_reads and lease.is_held(state, leader, state.boot_ms):
+        state.outbox.confirmed_reads.append(ConfirmedRead(ticket=ticket, index=state.commit_index))
+    else:
+        leader.new_reads.append(ticket)
 
 
 def start_pending_round(state: State, leader: Leader) -> None:
@@ -42,7 +45,7 @@ def _start_round(state: State, leader: Leader) -> None:
     if len(asked) == len(leader.progress):
         state.start_round(leader)
         return
-    leader.round += 1
+    state.advance_round(leader)
     leader.heartbeat_due_ms = min(leader.heartbeat_due_ms, thrift.due_ms)
     for peer in asked:
         state.send_heartbeat(leader, peer, leader.progress[peer])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvraft.raft import snapshotting, transfer
+from kvraft.raft import lease, snapshotting, transfer
 from kvraft.raft.messages import (
     AppendEntries,
     AppendEntriesAccepted,
@@ -97,6 +97,8 @@ def on_heartbeat_response(state: State, leader: Leader, message: HeartbeatRespon
     progress.standing = message.standing
     progress.is_stalled = message.fault is Fault.DISK_STALLED
     progress.acknowledged_round = max(progress.acknowledged_round, min(message.round, leader.round))
+    if message.promise_ms:
+        lease.on_promise(leader, message)
     progress.probe_sent = False
     idle_ms = state.now_ms - progress.moved_ms
     if (

@@ -81,7 +81,11 @@ class Leader:
     new_reads: list[int] = field(default_factory=list)
     """Tickets for which no round was sent yet."""
     pending_rounds: deque[PendingRound] = field(default_factory=deque)
+    round_starts: deque[int] = field(default_factory=lambda: deque(maxlen=256))
+    """With lease reads: when the latest rounds began on the boot clock, newest first."""
     transfer: Transfer | None = None
+    has_sent_timeout_now: bool = False
+    """Revokes the lease for the rest of the term: TimeoutNow can still arrive after an aborted transfer."""
     stalled_since_ms: int | None = None
     """Since when the own disk has not confirmed what it was given; None while it keeps up."""
 

@@ -15,6 +15,10 @@ class Settings:
     heartbeat_interval_ms: int = 150
     thrift_ms: int = 10
     """How long a busy leader may spare the followers that a majority does not need (`thrift`); 0: never."""
+    lease_reads: bool = False
+    """Whether this node makes promises as a follower, and relies on them as the leader (`lease`)."""
+    lease_level: int = 0
+    """The feature level from which it makes promises."""
     append_bytes_max: int = 1 << 20
     """Of the entries of one AppendEntries; a single larger entry still goes, alone."""
     inflight_messages_max: int = 64

@@ -33,6 +33,7 @@ class State:
 
     __slots__ = (
         "applied_index",
+        "boot_ms",
         "commit_index",
         "election_deadline_ms",
         "handed_hard_state",
@@ -44,6 +45,8 @@ class State:
         "now_ms",
         "outbox",
         "persisted_hard_state",
+        "promise_ms",
+        "promised_until_ms",
         "random",
         "role",
         "settings",
@@ -71,6 +74,9 @@ class State:
         self.voted_for = hard_state.voted_for
         """votedFor: "candidateId that received vote in current term" """
         self.standing = hard_state.standing
+        self.promise_ms = hard_state.promise_ms
+        self.promised_until_ms = now_ms + hard_state.promise_ms
+        """Until then, this node votes and campaigns only for a leadership transfer. Never decreases."""
         self.handed_hard_state = hard_state
         self.persisted_hard_state = hard_state
         self.log = log
@@ -85,6 +91,8 @@ class State:
         self.leader_id: NodeId | None = None
         """Who leads, as far as this node knows."""
         self.now_ms = now_ms
+        self.boot_ms = 0
+        """The time of the boot clock: a monotonic clock that also runs while the machine is suspended."""
         self.election_deadline_ms = 0
         self.outbox = Ready()
         """What `Raft.take_ready` hands over next."""
@@ -92,7 +100,7 @@ class State:
 
     @property
     def hard_state(self) -> HardState:
-        return HardState(self.term, self.voted_for, self.standing)
+        return HardState(self.term, self.voted_for, self.standing, self.promise_ms)
 
     @property
     def configuration(self) -> Configuration:
@@ -176,9 +184,15 @@ class State:
             leader.stalled_since_ms = self.now_ms
         return entry.index
 
+    def advance_round(self, leader: Leader) -> None:
+        """Increments the round, before any of its heartbeats is sent."""
+        leader.round += 1
+        if self.settings.lease_reads:
+            leader.round_starts.appendleft(self.boot_ms)
+
     def start_round(self, leader: Leader) -> None:
         """Sends a heartbeat to everyone; the answers show that this node still led *after* now."""
-        leader.round += 1
+        self.advance_round(leader)
         leader.heartbeat_due_ms = self.now_ms + self.settings.heartbeat_interval_ms
         for peer, progress in leader.progress.items():
             self.send_heartbeat(leader, peer, progress)

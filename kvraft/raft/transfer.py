@@ -36,6 +36,7 @@ def continue_transfer(state: State, leader: Leader) -> None:
     transfer = leader.transfer
     if transfer is None or leader.progress[transfer.target].match_index < state.log.last_index:
         return
+    leader.has_sent_timeout_now = True
     state.send(TimeoutNow(sender=state.node_id, target=transfer.target, term=state.term))
 
 

@@ -107,6 +107,8 @@ class HardState:
     voted_for: NodeId | None
     """candidateId that received vote in current term (or None)"""
     standing: Standing = Standing.MEMBER
+    promise_ms: int = 0
+    """An upper bound on the remaining time of every promise that this node has made (`lease`)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

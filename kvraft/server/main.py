@@ -23,6 +23,7 @@ from kvraft.api.authorization import AUTH_DISABLED_WARNING
 from kvraft.api.reasons import Reason
 from kvraft.config.settings import RELOADABLE, ServerConfig, reloaded
 from kvraft.config.values import ConfigError
+from kvraft.machine import features
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.node.alarms import name_of
 from kvraft.node.cells import leading as cell_tasks
@@ -315,6 +316,8 @@ class _Server:
                 election_timeout_ms=config.election_timeout_ms,
                 heartbeat_interval_ms=config.heartbeat_interval_ms,
                 thrift_ms=config.thrift_ms,
+                lease_reads=config.lease_reads,
+                lease_level=features.LEASE_READS,
             ),
             log=self._log,
             state=state,

@@ -203,7 +203,7 @@ class AppendEntriesResponse(_message.Message):
         hint_term: int
         def __init__(self, rejected_index: _Optional[int] = ..., hint_index: _Optional[int] = ..., hint_term: _Optional[int] = ...) -> None: ...
     class HeartbeatAck(_message.Message):
-        __slots__ = ("round", "wall_ms", "follows_commits", "diverged", "fullness", "fault", "delay_ms")
+        __slots__ = ("round", "wall_ms", "follows_commits", "diverged", "fullness", "fault", "delay_ms", "promise_ms")
         ROUND_FIELD_NUMBER: _ClassVar[int]
         WALL_MS_FIELD_NUMBER: _ClassVar[int]
         FOLLOWS_COMMITS_FIELD_NUMBER: _ClassVar[int]
@@ -211,6 +211,7 @@ class AppendEntriesResponse(_message.Message):
         FULLNESS_FIELD_NUMBER: _ClassVar[int]
         FAULT_FIELD_NUMBER: _ClassVar[int]
         DELAY_MS_FIELD_NUMBER: _ClassVar[int]
+        PROMISE_MS_FIELD_NUMBER: _ClassVar[int]
         round: int
         wall_ms: int
         follows_commits: bool
@@ -218,7 +219,8 @@ class AppendEntriesResponse(_message.Message):
         fullness: Fullness
         fault: int
         delay_ms: int
-        def __init__(self, round: _Optional[int] = ..., wall_ms: _Optional[int] = ..., follows_commits: _Optional[bool] = ..., diverged: _Optional[bool] = ..., fullness: _Optional[_Union[Fullness, str]] = ..., fault: _Optional[int] = ..., delay_ms: _Optional[int] = ...) -> None: ...
+        promise_ms: int
+        def __init__(self, round: _Optional[int] = ..., wall_ms: _Optional[int] = ..., follows_commits: _Optional[bool] = ..., diverged: _Optional[bool] = ..., fullness: _Optional[_Union[Fullness, str]] = ..., fault: _Optional[int] = ..., delay_ms: _Optional[int] = ..., promise_ms: _Optional[int] = ...) -> None: ...
     class StateDigest(_message.Message):
         __slots__ = ("applied_index", "digest")
         APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]

@@ -26,7 +26,7 @@ _GET = operations()[kv_pb2.GetRequest]
 
 
 class BatchedReads:
-    """Collects Gets until the node's next turn."""
+    """Collects Gets until the node's next turn, unless the leader's lease lets it serve them at once."""
 
     __slots__ = ("_collected", "_headers", "_in_flight", "_node")
 
@@ -50,7 +50,10 @@ class BatchedReads:
                 gets.append((stream, key))
         if len(gets) < len(requests):
             group.settle()
-        if gets:
+        if gets and self._node.is_fresh():
+            self._read(group, gets, self._headers.at(self._node.revision), None)
+            group.settle()
+        elif gets:
             self._collected.append((group, gets))
             self._in_flight += len(gets)
             self._node.collect(self._submit, arrived=len(gets), callers=self._in_flight)

@@ -101,6 +101,11 @@ def _members(value_of: Callable[[cluster_pb2.Member], float]) -> Callable[[NodeS
     }
 
 
+def _has_lease(seen: NodeSample) -> bool:
+    raft = seen.node.replica.raft
+    return raft.lease_reads and raft.has_lease(seen.node.boot_ms())
+
+
 def _calls_ended(seen: NodeSample) -> Labelled:
     return {
         (method, outcome): count
@@ -205,6 +210,12 @@ METRICS: tuple[Metric[NodeSample], ...] = (
         "kvraft_raft_has_leader",
         "1 if this node has a leader. Without one it serves only stale reads.",
         lambda seen: seen.node.leader_id is not None,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_raft_has_lease",
+        "1 if this node is the leader and holds the lease of `lease_reads`.",
+        _has_lease,
     ),
     Metric(
         GAUGE,

@@ -4,13 +4,14 @@ Integers are little-endian and unsigned.
 
     start of a segment  cluster id 8, node id 8, incarnation 8, seed 8, size of the segment file 8,
                         last index 8, last term 8, chain of the record before 16, then: name,
-                        configuration, hard state, flags 1 (1: installed snapshot, 4: diverged),
-                        installed snapshot if flagged
-    write               flags 1 (1: installed snapshot, 2: hard state, 4: diverged), each if flagged, then
-                        first index 8, term of the entry before it 8, count 4, the heads of all
+                        configuration, hard state, flags 1 (1: installed snapshot, 4: diverged, 8: promise),
+                        promise and installed snapshot if flagged
+    write               flags 1 (1: installed snapshot, 2: hard state, 4: diverged, 8: promise), each if
+                        flagged, then first index 8, term of the entry before it 8, count 4, the heads of all
                         entries, the data of all entries
     head of an entry    term 8, kind 1, length of the data 4
     hard state          term 8, voted for 8 (0: nobody)
+    promise             milliseconds 4; only with lease reads, from feature level 6
     installed snapshot  index 8, term 8, generation 8, configuration
     configuration       length 4, `kvraft.raft.configuration.Configuration.encode`
     name                length 2, UTF-8
@@ -32,11 +33,13 @@ _LENGTH = struct.Struct("<I")
 _COUNT = struct.Struct("<H")
 _FLAGS = struct.Struct("<B")
 _HARD_STATE = struct.Struct("<QQ")
+_PROMISE = struct.Struct("<I")
 _SNAPSHOT = struct.Struct("<QQQ")
 _ENTRIES = struct.Struct("<QQI")
 _HEAD = struct.Struct("<QBI")
 _HAS_SNAPSHOT = 1
 _HAS_HARD_STATE = 2
+_HAS_PROMISE = 8
 _STANDING_FLAGS = {Standing.MEMBER: 0, Standing.DIVERGED: 4}
 """Of the hard state, whose bytes have no place for it."""
 _STANDINGS = {flag: standing for standing, flag in _STANDING_FLAGS.items()}
@@ -86,9 +89,8 @@ def encode_start(start: SegmentStart) -> bytes:
                 name,
                 _encode_configuration(identity.founders),
                 _encode_hard_state(start.hard_state),
-                _FLAGS.pack(
-                    (0 if snapshot is None else _HAS_SNAPSHOT) | _STANDING_FLAGS[start.hard_state.standing]
-                ),
+                _FLAGS.pack((0 if snapshot is None else _HAS_SNAPSHOT) | _flags_of(start.hard_state)),
+                _encode_promise(start.hard_state),
                 b"" if snapshot is None else _encode_snapshot(snapshot),
             )
         )
@@ -116,8 +118,8 @@ def decode_start(contents: memoryview) -> SegmentStart:
     )
     hard_state = cursor.hard_state()
     (flags,) = cursor.unpack(_FLAGS)
-    _check_flags(flags, _HAS_SNAPSHOT | _STANDING_MASK)
-    hard_state = replace(hard_state, standing=_standing(flags))
+    _check_flags(flags, _HAS_SNAPSHOT | _STANDING_MASK | _HAS_PROMISE)
+    hard_state = replace(hard_state, standing=_standing(flags), promise_ms=cursor.promise(flags))
     start = SegmentStart(
         identity=identity,
         seed=seed,
@@ -138,12 +140,12 @@ def encode_write(write: LogWrite, previous_term: Term) -> bytes:
     snapshot, hard_state, entries = write.installed_snapshot, write.hard_state, write.entries
     flags = 0 if snapshot is None else _HAS_SNAPSHOT
     if hard_state is not None:
-        flags |= _HAS_HARD_STATE | _STANDING_FLAGS[hard_state.standing]
+        flags |= _HAS_HARD_STATE | _flags_of(hard_state)
     parts = [_FLAGS.pack(flags)]
     if snapshot is not None:
         parts.append(_encode_snapshot(snapshot))
     if hard_state is not None:
-        parts.append(_encode_hard_state(hard_state))
+        parts.append(_encode_hard_state(hard_state) + _encode_promise(hard_state))
     parts.append(_ENTRIES.pack(entries[0].index if entries else 0, previous_term, len(entries)))
     pack = _HEAD.pack
     parts.extend([pack(entry.term, entry.kind.value, len(entry.data)) for entry in entries])
@@ -156,11 +158,11 @@ def decode_write(contents: memoryview) -> tuple[LogWrite, Term]:
     cursor = _Cursor(contents)
     (flags,) = cursor.unpack(_FLAGS)
     known = _HAS_SNAPSHOT | _HAS_HARD_STATE
-    _check_flags(flags, known | _STANDING_MASK if flags & _HAS_HARD_STATE else known)
+    _check_flags(flags, known | _STANDING_MASK | _HAS_PROMISE if flags & _HAS_HARD_STATE else known)
     snapshot = cursor.snapshot() if flags & _HAS_SNAPSHOT else None
     hard_state = None
     if flags & _HAS_HARD_STATE:
-        hard_state = replace(cursor.hard_state(), standing=_standing(flags))
+        hard_state = replace(cursor.hard_state(), standing=_standing(flags), promise_ms=cursor.promise(flags))
     first_index, previous_term, count = cursor.unpack(_ENTRIES)
     heads = cursor.take(count * _HEAD.size)
     try:
@@ -195,6 +197,14 @@ def _encode_configuration(configuration: Configuration) -> bytes:
 
 def _encode_hard_state(hard_state: HardState) -> bytes:
     return _HARD_STATE.pack(hard_state.term, hard_state.voted_for or 0)
+
+
+def _flags_of(hard_state: HardState) -> int:
+    return _STANDING_FLAGS[hard_state.standing] | (_HAS_PROMISE if hard_state.promise_ms else 0)
+
+
+def _encode_promise(hard_state: HardState) -> bytes:
+    return _PROMISE.pack(hard_state.promise_ms) if hard_state.promise_ms else b""
 
 
 def _encode_snapshot(snapshot: InstalledSnapshot) -> bytes:
@@ -244,6 +254,9 @@ class _Cursor:
     def hard_state(self) -> HardState:
         term, voted_for = self.unpack(_HARD_STATE)
         return HardState(Term(term), NodeId(voted_for) if voted_for else None)
+
+    def promise(self, flags: int) -> int:
+        return int(self.unpack(_PROMISE)[0]) if flags & _HAS_PROMISE else 0
 
     def snapshot(self) -> InstalledSnapshot:
         index, term, generation = self.unpack(_SNAPSHOT)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import time
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -28,6 +29,8 @@ ALONE = Configuration.of((SELF,))
 class Leader(Surroundings):
     """The only voter. Its entries are committed when the test lets the disk write them."""
 
+    raft_settings = Settings()
+
     def __init__(self) -> None:
         super().__init__()
         self.log = MemoryLog(
@@ -41,7 +44,7 @@ class Leader(Surroundings):
         return Replica(
             node_id=SELF,
             settings=NodeSettings(flush_interval_ms=1 << 30),
-            raft_settings=Settings(),
+            raft_settings=self.raft_settings,
             log=self.log,
             state=LayeredState(MemoryEngine(), configuration=ALONE),
             peers=self,
@@ -157,4 +160,43 @@ def test_a_write_of_another_cell_counts_until_it_ends(method: str) -> None:
         await idle()
         assert leader.node.cells.endpoint.remote_writes == 0
 
+    on_leader(story)
+
+
+def test_lease_read_needs_no_turn_unless_the_node_refuses_clients(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(leader: Leader) -> None:
+        with monkeypatch.context() as patch:
+            patch.delattr(Replica, "read")
+            asyncio.get_running_loop().call_soon(leader.told.append, "yielded")
+            await leader.node.fresh()
+        assert leader.told == ["yielded"]
+        leader.replica.stopping = True
+        assert not leader.node.is_fresh()
+        leader.replica.stopping = False
+        leader.replica.fence.close()
+        assert not leader.node.is_fresh()
+
+    monkeypatch.setattr(Leader, "raft_settings", Settings(lease_reads=True))
+    on_leader(story)
+
+
+def test_lease_read_waits_until_every_commit_is_applied(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(leader: Leader) -> None:
+        await leader.put()
+        assert leader.node.is_fresh()
+        leader.log.append(leader.writes.pop())
+        leader.replica.log_written()
+        assert not leader.node.is_fresh()
+
+    monkeypatch.setattr(Leader, "raft_settings", Settings(lease_reads=True))
+    on_leader(story)
+
+
+@pytest.mark.skipif(not hasattr(time, "CLOCK_BOOTTIME"), reason="needs Linux")
+def test_lease_is_timed_by_the_clock_that_includes_suspension(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(leader: Leader) -> None:
+        assert leader.replica.raft._state.boot_ms == 7
+
+    monkeypatch.setattr(time, "clock_gettime_ns", {time.CLOCK_BOOTTIME: 7_000_000}.__getitem__)
+    monkeypatch.setattr(Leader, "raft_settings", Settings(lease_reads=True))
     on_leader(story)

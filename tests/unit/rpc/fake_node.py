@@ -338,6 +338,9 @@ class FakeNode:
 
         self._spawn(write())
 
+    def is_fresh(self) -> bool:
+        return False
+
     def when_fresh(self, on_fresh) -> None:
         async def read() -> None:
             try:

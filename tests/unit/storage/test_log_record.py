@@ -34,6 +34,7 @@ WRITES = [
     LogWrite(hard_state=replace(hard_state(3, 2), standing=Standing.DIVERGED), entries=(entry(7, 3),)),
     LogWrite(entries=(entry(7), entry(8, 2, b""), entry(9, 2, bytes(300)))),
     LogWrite(installed_snapshot=snapshot(5, 1), hard_state=hard_state(1), entries=(entry(6),)),
+    LogWrite(hard_state=replace(hard_state(3, 2), promise_ms=30_000), entries=(entry(7, 3),)),
 ]
 START = SegmentStart(
     identity=IDENTITY,
@@ -45,6 +46,11 @@ START = SegmentStart(
     hard_state=replace(hard_state(4, 1), standing=Standing.DIVERGED),
     installed_snapshot=snapshot(5, 1),
 )
+
+
+def test_segment_start_keeps_the_promise() -> None:
+    start = replace(START, hard_state=replace(START.hard_state, promise_ms=300))
+    assert decode_start(memoryview(encode_start(start))) == start
 
 
 def test_the_format_is_what_it_always_was() -> None:
