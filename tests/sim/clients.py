@@ -105,7 +105,11 @@ class Call:
             command = encode(request, self.operation.number, self.operation.request_id)
             replica.submit(command, grows_state=grows_state, now_ms=now_ms, on_answer=self._answered)
         elif request.freshness is Freshness.LINEARIZABLE:
-            replica.read(now_ms=now_ms, on_fresh=self._fresh)
+            if replica.raft.lease_reads and replica.is_fresh(host.boot_ms()):
+                self._world.report.events["lease read"] += 1
+                self._fresh(None)
+            else:
+                replica.read(now_ms=now_ms, on_fresh=self._fresh)
         elif request.freshness is Freshness.AT_LEAST:
             replica.read_at_least(request.min_revision, now_ms=now_ms, on_fresh=self._fresh)
         else:

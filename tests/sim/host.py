@@ -147,6 +147,8 @@ class Host:
         self.disk.process = self
         self.build = levels.OWN
         """The program that is started here."""
+        self.own_settings: dict[str, int] = {}
+        """The Raft settings that differ from the world's."""
         self.life: int = 0
         self.replica: Replica | None = None
         self.is_paused = False
@@ -160,6 +162,7 @@ class Host:
         """What the clients of this life learn from its end."""
         self._backlog: deque[Callable[[], None]] = deque()
         self._booted_us = 0
+        self._suspended_us: int | None = None
         self._origin_ms = 0
         self._turn_due_us = NEVER_US
         self._busy_until_us = 0
@@ -181,6 +184,7 @@ class Host:
         assert self.replica is None
         world = self.world
         self._booted_us = world.timeline.now_us
+        self._suspended_us = None
         self._origin_ms = self.chance.randrange(1_000_000)
         self._turn_due_us = NEVER_US
         log, state = self.disk.boot(self._told_by_disk)
@@ -203,10 +207,15 @@ class Host:
         self.wake()
 
     def _replica(self, log: LogStorage, state: StateStore) -> Replica:
+        settings = replace(self.world.raft_settings, **self.own_settings)
+        if self.build.level_max < settings.lease_level:
+            if log.recovered.hard_state.promise_ms:
+                raise FeatureLevelError("an older version cannot read this log")
+            settings = replace(settings, lease_reads=False)
         replica = Replica(
             node_id=self.node_id,
             settings=replace(self.world.settings, build=self.build),
-            raft_settings=self.world.raft_settings,
+            raft_settings=settings,
             log=log,
             state=state,
             peers=self,
@@ -263,11 +272,19 @@ class Host:
     def pause(self) -> None:
         self.is_paused = True
 
+    def suspend(self) -> None:
+        """Pauses the machine, whose monotonic clock stops too."""
+        self.pause()
+        self._suspended_us = self.world.timeline.now_us
+
     def resume(self) -> None:
         """Everything that came meanwhile happens now."""
         if not self.is_paused:
             return
         self.is_paused = False
+        if self._suspended_us is not None:
+            self._booted_us += self.world.timeline.now_us - self._suspended_us
+            self._suspended_us = None
         life = self.life
         while self._backlog and self.life == life:
             self._backlog.popleft()()
@@ -282,6 +299,9 @@ class Host:
     def now_ms(self) -> int:
         elapsed_us = self.world.timeline.now_us - self._booted_us
         return self._origin_ms + int(elapsed_us * self.clock.rate) // 1000
+
+    def boot_ms(self) -> int:
+        return int(self.world.timeline.now_us * self.clock.rate) // 1000
 
     def wall_ms(self) -> int:
         return EPOCH_MS + self.world.timeline.now_us // 1000 + self.clock.wall_ahead_ms
@@ -313,6 +333,7 @@ class Host:
         """One turn of the replica, and what is known of it checked."""
         replica = self.replica
         assert replica is not None
+        replica.raft.set_boot_clock(self.boot_ms())
         try:
             replica.turn(self.now_ms(), self.wall_ms())
         except Killed:

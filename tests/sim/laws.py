@@ -54,10 +54,18 @@ class WatchedRaft(Raft):
             if state.role is role and isinstance(role, Leader) and state.commit_index > commit_index:
                 self._check_counted()
 
+    def has_lease(self, boot_ms: int) -> bool:
+        is_held = super().has_lease(boot_ms)
+        if is_held and self._laws is not None:
+            self._laws.check_lease(self)
+        return is_held
+
     def _note(self, event: Event) -> None:
         match event, self._state.role:
             case RequestRead(ticket=ticket), Leader() as leader:
-                self._reads[ticket] = self._state.term, leader.round
+                state = self._state
+                if not (state.settings.lease_reads and self.has_lease(state.boot_ms)):
+                    self._reads[ticket] = self._state.term, leader.round
             case Received(message=HeartbeatResponse() as answer), _:
                 of = answer.term, answer.sender
                 self._answered[of] = max(self._answered.get(of, 0), answer.round)

@@ -63,6 +63,7 @@ from tests.fakes.memory_log import MemoryLog
 from tests.sim.catching_seeds import search
 from tests.sim.chat.mutants import CHAT_MUTANTS
 from tests.sim.disk import SimulatedDisk
+from tests.sim.lease_read_mutants import SIMULATED
 from tests.sim.leases.mutants import LEASE_MUTANTS
 from tests.sim.mail.mutants import MAIL_MUTANTS
 from tests.sim.membership_mutants import MEMBERSHIP_MUTANTS
@@ -579,6 +580,7 @@ MUTANTS = (
     *(Mutant(name, apply, Kind.KEYS) for name, apply in MEMBERSHIP_MUTANTS),
     *(Mutant(name, apply, Kind.MAIL) for name, apply in (*MAIL_MUTANTS, *CHAT_MUTANTS)),
     *(Mutant(name, apply, Kind.LEASES) for name, apply in LEASE_MUTANTS),
+    *(Mutant(name, apply, Kind.KEYS) for name, apply in SIMULATED.items()),
 )
 
 

@@ -11,6 +11,7 @@ seed's last digit selects the workload:
     0, 5    messaging (`mail`), and from level 2 also `chat`; the runs upgrade to different feature levels
     8       leases, with clock steps and leader transfers
     others  reads, retried writes, transactions and watches; a quarter of these runs change the membership
+    6, 7    the same, with lease reads (`lease_reads`)
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from kvraft.raft.events import Unreachable
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import Index, NodeId
 from kvraft.storage.interfaces import Identity
-from tests.sim import upgrades
+from tests.sim import lease_reads, upgrades
 from tests.sim.checkers.invariants import ClusterChecker
 from tests.sim.checkers.states import StateAgreement
 from tests.sim.clients import EVERYTHING, Call, Recorder
@@ -180,6 +181,9 @@ class Simulation:
             clock = Clock(chance.choice((0.95, 1.0, 1.0, 1.05)), chance.randrange(-5_000, 5_000))
             self.world.machines[node_id] = Host(self.world, identity, self._stream(f"node {node_id}"), clock)
         self.world.hosts = {node_id: self.world.machines[node_id] for node_id in node_ids}
+        if lease_reads.has_lease_reads(seed):
+            level = upgrades.NEW.level_max if self._is_upgraded else 0
+            lease_reads.configure(self.world, self._stream("lease reads"), level=level)
         self._network.is_up = lambda node_id: self.world.machines[node_id].is_up
         self._network.on_broken = self._connection_broke
         pace_us = chance.choice((60, 150, 400)) * MS_US
@@ -224,6 +228,10 @@ class Simulation:
                 Upgrade(self.world, self._stream("upgrade"), is_early=is_early) if self._is_upgraded else None
             )
             forger = Forger(self.world, self._stream("forger"), dreams=dreams)
+            if lease_reads.has_lease_reads(self._seed):
+                lease_reads.LeaseFaults(
+                    self.world, self.recorder, self._stream("lease faults"), self._healed_us
+                )
             self.timeline.run_until(self._healed_us)
             nemesis.heal()
             forger.stop()

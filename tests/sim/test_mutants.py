@@ -21,6 +21,7 @@ QUICK = {
     "read confirmed by a follower that was spared": "laws of Raft",
     "read served before its index is applied": "ledger",
     "group given to a leader twice": "ledger",
+    "read lease on a clock that is suspended": "laws of Raft",
     "history trimmed but not told": "watches",
     "an upgrade loses the legacy policy": "feature levels",
     "an election extends leases": "owners of leases",

@@ -31,6 +31,7 @@ def test_clusters_keep_their_promises() -> None:
         "message delivered",
         "chat command",
         "lease ended",
+        "lease read",
     } <= happened.keys()
 
 

@@ -274,6 +274,14 @@ class ClusterChecker:
         """The highest index that any node has ever known as committed."""
         return max(self._committed_in.values(), default=Index(0))
 
+    def check_lease(self, raft: Raft) -> None:
+        """Raises AssertionError unless the holder of a lease is the newest leader and knows every commit."""
+        newest = max(self._leaders, default=0)
+        assert raft.term >= newest, _at(raft._state, f"holds a lease, but term {newest} has a leader")
+        assert raft.commit_index >= self.committed_index, _at(
+            raft._state, "holds a lease, but lacks a commit"
+        )
+
     def restarted(self, raft: Raft) -> None:
         """The node knows only of commits that its state holds."""
         self._commit_of[raft._state.node_id] = raft.commit_index

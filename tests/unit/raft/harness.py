@@ -230,6 +230,7 @@ class Node:
         return self.raft.followers[NodeId(peer)]
 
     def step(self, event: Event) -> None:
+        self.raft.set_boot_clock(self.clock_ms)
         self.raft.step(event, self.clock_ms)
         check_state(self.raft)
         self.transitions.check()
