@@ -114,6 +114,13 @@ CONTENDERS = (
         operations=_ALL,
     ),
     Contender(
+        key="lease",
+        name="kvraft, generated client, lease reads (opt-in, relies on clocks)",
+        system=kvraft.WITH_LEASE_READS,
+        load=_load("kvraft"),
+        operations=_KEYS,
+    ),
+    Contender(
         key="messenger",
         name="kvraft, generated client, history and push",
         system=kvraft.MESSENGER,
@@ -173,6 +180,7 @@ PAIRS = tuple(
     for key, references in {
         "unary": ("etcd", "jetstream-ids", "grpcio", "before-unary"),
         "secure": ("unary",),
+        "lease": ("etcd", "unary"),
         "messenger": ("unary",),
         "grpcio": ("etcd", "jetstream-ids"),
         "go": ("etcd", "jetstream-ids", "before-go"),

@@ -101,6 +101,7 @@ async def _register(endpoints: list[str]) -> None:
 KVRAFT = System(name="kvraft", version_command=[*PROGRAM, "--version"], nodes=_nodes)
 SECURED = System(name="kvraft", version_command=KVRAFT.version_command, nodes=_secured_nodes)
 MESSENGER = System(name="kvraft", version_command=KVRAFT.version_command, nodes=_messenger_nodes)
+WITH_LEASE_READS = replace(KVRAFT, nodes=partial(_bare_nodes, ["env", "KVRAFT_LEASE_READS=true", *PROGRAM]))
 ON_GRPCIO = System(
     name="kvraft",
     version_command=KVRAFT.version_command,

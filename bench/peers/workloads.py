@@ -57,10 +57,10 @@ def combinations(
 def core_suite() -> Iterator[tuple[Workload, Sequence[str]]]:
     """Yields the workloads behind the headline figures, each with the keys of its contenders."""
     direct = ("etcd", "jetstream-ids", "unary")
-    loaded = (*direct, "secure", "go", "before-go")
+    loaded = (*direct, "secure", "lease", "go", "before-go")
     for operation in ("put", "get", "send"):
         if operation != "send":
-            yield Workload(operation, 1), direct
+            yield Workload(operation, 1), (*direct, "lease")
         yield Workload(operation, 64), (*loaded, "grpcio")
         yield Workload(operation, 64, connections=64), direct
         yield Workload(operation, 1_000), loaded
