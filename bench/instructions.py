@@ -1,7 +1,8 @@
 """`make bench-instructions`: the instructions that a node executes per operation, compared between versions.
 
 Throughput on a shared machine varies by far more than a few percent; instruction counts by about 1%. One node
-runs under Callgrind and gets one request at a time. The counts omit the kernel, replication and flushes.
+runs under Callgrind and gets one request at a time, unless a row says otherwise. The counts omit the kernel,
+replication and flushes.
 """
 
 from __future__ import annotations
@@ -80,6 +81,7 @@ def _workloads(channel: grpc.aio.Channel) -> dict[str, Workload]:
         "put": (lambda: keys.Put(kv_pb2.PutRequest(key=b"%d" % next(numbers), value=payload)), 512, 1),
         "get": (lambda: keys.Get(kv_pb2.GetRequest(key=b"0")), 512, 1),
         "send": (send, 512, 1),
+        "send, 64 calls at once": (lambda: asyncio.gather(*(send() for _ in range(64))), 32, 64),
         f"send, in batches of {BATCH}": (Sender(channel, USERS).send, 64, BATCH),
         "pull and acknowledge, 8 at once": (consume, 256, 8),
         f"with history, in batches of {BATCH}": (lambda: chat(BATCH), 32, BATCH),
