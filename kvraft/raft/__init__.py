@@ -10,6 +10,9 @@ Stepping many events before collecting batches them: 100 proposals become one lo
 per follower. There is no tick; step `TimePassed` at `raft.deadline_ms`. Section numbers below refer to the
 paper unless noted.
 
+Events, messages and effects must not be modified once they are handed over. The frequent ones are not frozen,
+because a frozen dataclass is much slower to create.
+
 Modules:
 
     raft                            dispatches events to the rules; start here

@@ -16,14 +16,14 @@ class TimePassed:
     """Nothing happened, but `Raft.deadline_ms` has come."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Received:
     """A message arrived."""
 
     message: Message
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class Propose:
     """Please replicate this command. `Ready.proposed` or `Ready.refused` names the ticket."""
 
@@ -31,7 +31,7 @@ class Propose:
     data: bytes
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class RequestRead:
     """Which index must be applied for a linearizable read? `Ready.confirmed_reads` or
     `Ready.failed_reads` names the ticket. A ticket is never used twice."""
@@ -39,7 +39,7 @@ class RequestRead:
     ticket: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class Persisted:
     """One write of the log is durable: everything of the `Ready`s it was made of.
 
@@ -84,7 +84,7 @@ class Unreachable:
     peer: NodeId
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class CommitWanted:
     """This peer waits for the current log to commit, for its clients' commands or a read. Send it the commit
     index at once, not with the next entries or heartbeat."""

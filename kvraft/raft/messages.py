@@ -39,7 +39,7 @@ class RequestVoteResponse:
     pre_vote: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class AppendEntries:
     """ "Invoked by leader to replicate log entries" (5.3)."""
 
@@ -52,7 +52,7 @@ class AppendEntries:
     leader_commit: Index
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class AppendEntriesAccepted:
     """The follower's log equals the leader's up to `match_index`, durably."""
 
@@ -78,7 +78,7 @@ class AppendEntriesRefused:
     hint_term: Term
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class Heartbeat:
     """ "I lead", and how far this follower may commit."""
 

@@ -63,7 +63,7 @@ class RoleChange:
     leader: NodeId | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class Proposed:
     """The proposal `ticket` became the entry (index, term); it may still be overwritten."""
 
@@ -80,7 +80,7 @@ class Refused:
     reason: Refusal
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class ConfirmedRead:
     """The read `ticket` is linearizable once `index` is applied."""
 
