@@ -1,4 +1,4 @@
-"""What a message may claim: validated once, on arrival, before any rule uses it.
+"""Validates each peer message on arrival, before any rule uses it.
 
 A correct node never contradicts what this node knows for certain: its own log, what is committed, who leads
 the term, and what it has sent. A message that does, or whose numbers are implausibly large, comes from a
@@ -29,15 +29,15 @@ from kvraft.raft.state import State
 from kvraft.raft.types import INDEX_MAX, TERM_MAX, EntryKind, Index, SnapshotMetadata, Term
 
 TERM_JUMP_MAX = 1 << 32
-"""How far ahead of the own term a term may be: at an election every 0.6 s, eighty years of them."""
+"""How far a message's term may exceed the current one: 80 years of an election every 0.6 s."""
 FIRST_TERM_MAX = TERM_MAX // 2
-"""Of what a node without any term believes."""
+"""The highest term that a node accepts while its own is 0."""
 INDEX_JUMP_MAX = 1 << 48
-"""How far ahead of what is committed here a snapshot may be."""
+"""How far a snapshot's index may exceed the local commit index."""
 
 
 def wrong_claim(state: State, message: Message) -> str | None:
-    """Returns what is wrong with a message of a peer, in words that follow the peer's name; None: nothing."""
+    """Returns why a message is invalid, as a phrase that follows the peer's name, or None if it is valid."""
     return _impossible_number(state, message) or _contradiction(state, message)
 
 
@@ -71,12 +71,12 @@ def _highest_index(message: Message) -> Index:
             return Index(0)
 
 
-# --- what this node knows better ----------------------------------------------------------
+# --- contradictions of local state --------------------------------------------------------
 
 
 def _contradiction(state: State, message: Message) -> str | None:
     if message.term < state.term:
-        return None  # nothing of it is believed anyway
+        return None  # it is rejected as stale anyway
     match message:
         case AppendEntriesAccepted() if message.term == state.term:
             return _holds_more(state, message.match_index)
@@ -125,7 +125,7 @@ def _overwrites_committed(state: State, message: AppendEntries) -> str | None:
 
 
 def _no_configuration(message: AppendEntries) -> str | None:
-    """What an entry says of the members is believed as soon as the entry is in the log."""
+    """A configuration takes effect as soon as it is appended, so it must be validated before that."""
     for entry in message.entries:
         if entry.kind is EntryKind.CONFIGURATION:
             try:
@@ -169,7 +169,7 @@ def _no_successor(state: State, term: Term, snapshot: SnapshotMetadata) -> str |
 
 
 def _holds_more(state: State, match_index: Index) -> str | None:
-    """A follower's log never equals more than its leader has."""
+    """A follower's match index never exceeds the leader's last index."""
     if not isinstance(state.role, Leader) or match_index <= state.log.last_index:
         return None
     return (
@@ -179,7 +179,7 @@ def _holds_more(state: State, match_index: Index) -> str | None:
 
 
 def _answers_unasked(state: State, answered: int) -> str | None:
-    """Rounds confirm reads, so what was not asked is not answered."""
+    """An acknowledgement of a future round would confirm reads that have not arrived yet."""
     if not isinstance(state.role, Leader) or answered <= state.role.round:
         return None
     return (

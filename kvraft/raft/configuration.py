@@ -1,4 +1,4 @@
-"""Who belongs to a cluster, who of them votes, and what a majority of the voters is (dissertation 4)."""
+"""The cluster configuration: its voters, learners and quorum (dissertation 4)."""
 
 from __future__ import annotations
 
@@ -11,43 +11,43 @@ from typing import NewType, TypeVar
 T = TypeVar("T")
 
 NodeId = NewType("NodeId", int)
-"""A node, for ever: ids are at least 1 and never given twice."""
+"""A node's permanent ID. IDs start at 1 and are never reused."""
 
 NODE_ID_MAX = NodeId((1 << 63) - 1)
 
 
 @dataclass(frozen=True, slots=True)
 class Build:
-    """The program that a node runs, as the others have to know it."""
+    """The software version that a node runs."""
 
     version: str = ""
-    """Its name, for people."""
+    """For display only."""
     level_min: int = 0
     level_max: int = 0
-    """The feature levels that it can do."""
+    """The supported feature levels are `level_min` to `level_max`, inclusive."""
 
     def can_do(self, level: int) -> bool:
-        """Returns whether it can belong to a cluster at this feature level."""
+        """Returns whether this version supports a feature level."""
         return self.level_min <= level <= self.level_max
 
 
 UNKNOWN_BUILD = Build()
-"""Of a node that was not heard yet."""
+"""The build of a node that has never connected."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
-    """What the cluster knows of one of its nodes."""
+    """The replicated record of one node."""
 
     node_id: NodeId
     is_voter: bool
-    """Learners receive everything and count for nothing (dissertation 4.2.1: "non-voting members")."""
+    """A learner receives the log, but counts toward no quorum (dissertation 4.2.1: "non-voting members")."""
     is_standby: bool = False
     """Whether a learner stays one until it is explicitly promoted."""
     incarnation: int = 0
-    """Names the data directory that this id belongs to; 0: the node has not been heard yet."""
+    """Identifies the node's data directory; 0 until the node first connects, and after a reseed."""
     build: Build = UNKNOWN_BUILD
-    """With which a leader has last heard it."""
+    """The build with which the node last connected to a leader."""
     client_address: str = ""
     peer_address: str = ""
     """host:port; empty if unknown to the cluster."""
@@ -64,15 +64,18 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """The members of a cluster, sorted by id. Equal configurations are equal bytes (`encode`)."""
+    """The members of a cluster.
+
+    Invariants: `records` is sorted by ID, without duplicates, and no ID exceeds `last_id`. `voters` and
+    `learners` partition it. Equal configurations have equal encodings.
+    """
 
     records: tuple[Member, ...] = ()
     last_id: NodeId = NodeId(0)
-    """The highest id that was ever given, so that none is given again: whoever has a lower one and is no
-    member was removed."""
+    """The highest ID ever assigned. It never decreases, so a non-member with an ID up to it was removed."""
     level: int = 0
-    """The feature level: what comes with it may be in the log behind the entry that raised it, and every
-    member can do it. 0: none was agreed on yet."""
+    """The feature level, or 0 until the first is set. It never decreases, and every recorded build supports
+    it. Its commands appear in the log only after the entry that raised it."""
     origin: str = ""
     """How the cluster began (`kvraft.backup.origin`). Raft only passes it on."""
     voters: tuple[NodeId, ...] = field(init=False, compare=False, repr=False)
@@ -91,7 +94,7 @@ class Configuration:
 
     @classmethod
     def of(cls, voters: Iterable[int], learners: Iterable[int] = ()) -> Configuration:
-        """Members of whom only the ids are known; both sorted."""
+        """Returns a configuration of members without addresses. Both arguments must be sorted."""
         of_voters = (Member(node_id=NodeId(node_id), is_voter=True) for node_id in voters)
         of_learners = (Member(node_id=NodeId(node_id), is_voter=False) for node_id in learners)
         members = tuple(merge(of_voters, of_learners, key=lambda member: member.node_id))
@@ -105,19 +108,18 @@ class Configuration:
         return self.voters + self.learners
 
     def member(self, node_id: NodeId) -> Member | None:
-        """Returns what is known of a node; None if it is no member."""
+        """Returns a node's record, or None if it is not a member."""
         return next((member for member in self.records if member.node_id == node_id), None)
 
     def has_removed(self, node_id: NodeId) -> bool:
-        """Returns whether the node was a member and is not one any more, nor ever will be. One that has yet
-        to join, as far as this configuration knows, was not removed."""
+        """Returns whether the node is a former member. An ID above `last_id` may still join."""
         return node_id <= self.last_id and self.member(node_id) is None
 
     # --- majorities ---------------------------------------------------------------------------
 
     @property
     def quorum(self) -> int:
-        """How many voters are a majority."""
+        """The size of a majority of the voters."""
         return len(self.voters) // 2 + 1
 
     def has_quorum(self, nodes: Collection[NodeId]) -> bool:
@@ -135,7 +137,7 @@ class Configuration:
     # --- bytes --------------------------------------------------------------------------------
 
     def encode(self) -> bytes:
-        """JSON: what entries of the log, states and snapshots hold."""
+        """Returns the JSON that log entries, states and snapshots store."""
         members = [
             {
                 "id": member.node_id,
@@ -156,7 +158,7 @@ class Configuration:
 
     @classmethod
     def decode(cls, encoded: bytes) -> Configuration:
-        """Raises ValueError if `encode` does not write such bytes."""
+        """The inverse of `encode`. Raises ValueError for invalid input."""
         try:
             fields = _take(json.loads(encoded), dict)
         except RecursionError as error:
@@ -167,7 +169,7 @@ class Configuration:
 
 
 NOBODY = Configuration()
-"""What a node knows that is yet to join a cluster."""
+"""The empty configuration of a node that has not joined a cluster yet."""
 
 
 def _decode_member(member: object) -> Member:
@@ -187,7 +189,7 @@ def _decode_member(member: object) -> Member:
 
 
 def _take(value: object, kind: type[T]) -> T:
-    """Returns the value, which must be of this very type: to Python `True` is a number."""
+    """Returns the value if it has exactly this type. `isinstance` would accept `True` as an integer."""
     if type(value) is not kind:
         raise ValueError(f"invalid configuration value {value!r}: expected {kind.__name__}")
     return value

@@ -1,5 +1,5 @@
-"""Leader election: section 5.2 and the restriction of 5.4.1, with pre-vote and leader
-stickiness (dissertation 9.6, 4.2.3) and the leader's own check of its majority (6.2)."""
+"""Leader election (5.2) and the election restriction (5.4.1), with pre-vote (dissertation 9.6) and leader
+stickiness (dissertation 4.2.3)."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ from kvraft.raft.types import TERM_MAX, HardState, Term
 
 
 def on_election_timeout(state: State) -> None:
-    """ "If election timeout elapses without receiving AppendEntries RPC from current leader or
-    granting vote to candidate: convert to candidate" - after asking whether that can succeed."""
+    """ "If election timeout elapses without receiving AppendEntries RPC from current leader or granting vote
+    to candidate: convert to candidate". A pre-vote comes first, so that a node that cannot win does not
+    depose the leader by raising the term."""
     if not may_campaign(state) or state.now_ms < state.promised_until_ms:
         state.become_follower(state.term, None)
         return
@@ -23,8 +24,8 @@ def on_election_timeout(state: State) -> None:
 
 
 def may_campaign(state: State) -> bool:
-    """Only those who may lead stand for election, with the whole of their state, and not before that has
-    followed every membership change that is known to be committed."""
+    """Returns whether this node may start an election. It must be eligible to lead, must not be installing a
+    snapshot, and must have applied every membership change that it knows to be committed."""
     configurations = state.log.configurations
     return (
         state.may_lead
@@ -95,7 +96,8 @@ def on_request_vote(state: State, message: RequestVote) -> None:
 
 
 def _send_vote_response(state: State, request: RequestVote, *, granted: bool, term: Term) -> None:
-    """A pre-vote grant repeats the term that was asked for, which is not the voter's own."""
+    """Responds once the vote is durable, or a restarted node could vote twice in a term. A granted pre-vote
+    carries the requested term, not the voter's."""
     state.send_after_persist(
         RequestVoteResponse(
             sender=state.node_id,
@@ -108,7 +110,7 @@ def _send_vote_response(state: State, request: RequestVote, *, granted: bool, te
 
 
 def on_request_vote_response(state: State, message: RequestVoteResponse) -> None:
-    """Counts an answer; ignores those to questions that are no longer asked."""
+    """Counts a vote, unless it belongs to an earlier election or pre-vote."""
     match state.role:
         case PreCandidate() as role if message.pre_vote:
             current = not message.granted or message.term == state.term + 1
@@ -122,7 +124,8 @@ def on_request_vote_response(state: State, message: RequestVoteResponse) -> None
 
 
 def on_vote_persisted(state: State, hard_state: HardState) -> None:
-    """The candidate's own vote is durable and counts, also where it is the only one."""
+    """Counts the candidate's own vote once it is durable. Otherwise a sole voter could lead, crash, and lead
+    the same term again."""
     match state.role:
         case Candidate() as role if hard_state == state.hard_state:
             role.granted.add(state.node_id)

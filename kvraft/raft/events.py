@@ -1,4 +1,4 @@
-"""What can happen to a node. `Raft.step(event, now_ms)` takes one of these at a time."""
+"""The inputs of the algorithm. `Raft.step(event, now_ms)` takes one at a time."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kvraft.raft.types import HardState, Index, NodeId, Term
 
 @dataclass(frozen=True, slots=True)
 class TimePassed:
-    """Nothing happened, but `Raft.deadline_ms` has come."""
+    """`Raft.deadline_ms` has been reached."""
 
 
 @dataclass(slots=True)
@@ -25,7 +25,7 @@ class Received:
 
 @dataclass(slots=True, kw_only=True)
 class Propose:
-    """Please replicate this command. `Ready.proposed` or `Ready.refused` names the ticket."""
+    """A request to replicate a command. Its ticket appears once, in `Ready.proposed` or `Ready.refused`."""
 
     ticket: int
     data: bytes
@@ -33,18 +33,18 @@ class Propose:
 
 @dataclass(slots=True, kw_only=True)
 class RequestRead:
-    """Which index must be applied for a linearizable read? `Ready.confirmed_reads` or
-    `Ready.failed_reads` names the ticket. A ticket is never used twice."""
+    """A request for a read index. Its ticket must be unique, and appears once, in `Ready.confirmed_reads` or
+    `Ready.failed_reads`."""
 
     ticket: int
 
 
 @dataclass(slots=True, kw_only=True)
 class Persisted:
-    """One write of the log is durable: everything of the `Ready`s it was made of.
+    """A log write is durable, including every `Ready` that was merged into it.
 
-    The last entry is named with its term, so that a late completion of entries that were
-    overwritten meanwhile is never counted.
+    It identifies the last entry by index and term, so that a late completion never counts for the entries
+    that have overwritten it.
     """
 
     hard_state: HardState | None = None
@@ -56,7 +56,7 @@ class Persisted:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SnapshotInstalled:
-    """The snapshot of `Ready.install_snapshot` is the state now, durably."""
+    """The snapshot of `Ready.install_snapshot` is durable and has replaced the state."""
 
     index: Index
 
@@ -71,15 +71,15 @@ class SnapshotReported:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Compacted:
-    """The log no longer holds entries up to and with this index."""
+    """Stable storage has discarded the entries up to and including this index."""
 
     index: Index
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Unreachable:
-    """The connection to this peer broke; what was in flight may be lost. Most of the time its process has
-    ended."""
+    """The connection to this peer broke, usually because its process exited. Messages in flight may be
+    lost."""
 
     peer: NodeId
 
@@ -94,14 +94,14 @@ class CommitWanted:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransferLeadership:
-    """Hand leadership to this voter, or to the most up-to-date one (dissertation 3.10)."""
+    """A request to transfer leadership to this voter, or to the most up-to-date one (dissertation 3.10)."""
 
     target: NodeId | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class StateDiverged:
-    """A majority holds another state than this node at the same index (`Standing.DIVERGED`)."""
+    """This node's state differs from a majority's at the same index (`Standing.DIVERGED`)."""
 
 
 # --- membership ---------------------------------------------------------------------------
@@ -109,7 +109,7 @@ class StateDiverged:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AddLearner:
-    """A new node joins. It gets the next id (`Configuration.last_id` of the entry that was proposed)."""
+    """Adds a learner with the next ID, which is the `last_id` of the resulting configuration."""
 
     client_address: str
     peer_address: str
@@ -120,41 +120,40 @@ class AddLearner:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recognise:
-    """A member was heard for the first time, or with another program: its id belongs to this data directory
-    from now on, and it can do what this program can."""
+    """Records a member's incarnation and build, after its first connection or a change of version."""
 
     node_id: NodeId
     incarnation: int
     build: Build = UNKNOWN_BUILD
     origin: str = ""
-    """Becomes that of a cluster that has no feature level yet."""
+    """Becomes `Configuration.origin` if the cluster has no feature level yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Promote:
-    """A learner votes from now on."""
+    """Makes a learner a voter."""
 
     node_id: NodeId
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reseed:
-    """A member has lost its data: it may come with another directory. It does not vote until it has caught
-    up, so that it need not remember how it has voted."""
+    """Lets a member that has lost its data return with a new directory. It becomes a learner, because it has
+    forgotten its vote and the entries that it acknowledged."""
 
     node_id: NodeId
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Remove:
-    """A member leaves for ever; also the leader itself."""
+    """Removes a member permanently. It may be the leader."""
 
     node_id: NodeId
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Describe:
-    """A member is reached elsewhere, or labelled otherwise."""
+    """Replaces a member's addresses and labels."""
 
     node_id: NodeId
     client_address: str
@@ -164,7 +163,7 @@ class Describe:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaiseLevel:
-    """The cluster is at this feature level from now on."""
+    """Raises the cluster's feature level."""
 
     level: int
 
@@ -174,14 +173,14 @@ MembershipChange = AddLearner | Recognise | Promote | Reseed | Remove | Describe
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeMembership:
-    """Please change who belongs to the cluster (dissertation 4). `Ready.proposed` or `Ready.refused` names
-    the ticket; the change is complete when its entry is committed."""
+    """A request for a membership change (dissertation 4). Its ticket appears once, in `Ready.proposed` or
+    `Ready.refused`. The change is complete when its entry is committed."""
 
     ticket: int
     change: MembershipChange
     heard_after_ms: int = LONG_AGO_MS
-    """Voters that were not heard after this moment count as down, beside those that were not heard for an
-    election timeout: one may have died just now."""
+    """A voter counts as active only if it has responded after this time, and within an election timeout. The
+    timeout alone would miss one that has just crashed."""
 
 
 Event = (

@@ -17,7 +17,7 @@ from kvraft.raft.types import Index, NodeId, Term
 
 
 def recognise_leader(state: State, leader: NodeId) -> None:
-    """A message of the current term's leader arrived: follow it, and stay quiet for a while.
+    """Follows the current term's leader, and resets the election timer.
 
     "If the leader's term (included in its RPC) is at least as large as the candidate's current
     term, then the candidate recognizes the leader as legitimate and returns to follower state."
@@ -31,12 +31,12 @@ def recognise_leader(state: State, leader: NodeId) -> None:
 
 
 def on_leader_unreachable(state: State) -> None:
-    """The connection to the leader broke, and with a process all its connections break at once. So it is not
-    waited for as long as for one that is only silent: it has half the election timeout to connect again. If
-    others still hear it, they refuse to vote (dissertation 4.2.3).
+    """Shortens the election timeout after the connection to the leader broke, which suggests a crash. The
+    leader has half a timeout to reconnect. Followers that still hear it refuse to vote (dissertation 4.2.3).
 
-    All followers learn of it in the same moment, so they can stand in the order of their ids. By chance two
-    would now and then stand at once, and split the vote."""
+    All followers notice a crash at once, so they campaign in the order of their IDs. Random timeouts would
+    sometimes split the vote.
+    """
     if isinstance(state.role, Follower):
         state.role.last_contact_ms = LONG_AGO_MS
         half_ms = state.settings.election_timeout_ms // 2
@@ -50,13 +50,14 @@ def on_append_entries(state: State, message: AppendEntries) -> None:
     recognise_leader(state, message.sender)
     log = state.log
     # 2. "Reply false if log doesn't contain an entry at prevLogIndex whose term matches
-    #    prevLogTerm (5.3)" - what is committed matches for certain, even where it is compacted.
+    #    prevLogTerm (5.3)". Committed entries always match, even if they are compacted.
     matches = log.term(message.prev_log_index) == message.prev_log_term
     if not matches and message.prev_log_index >= state.commit_index:
         refuse(state, message, *log.find_hint(message.prev_log_index, message.prev_log_term))
         return
     # 3. "If an existing entry conflicts with a new one (same index but different terms), delete
-    #    the existing entry and all that follow it (5.3)" - and only then.
+    #    the existing entry and all that follow it (5.3)". Truncating without a conflict would let a
+    #    delayed message remove acknowledged entries.
     # 4. "Append any new entries not already in the log"
     last_new = Index(message.prev_log_index + len(message.entries))
     for position, entry in enumerate(message.entries):
@@ -67,22 +68,24 @@ def on_append_entries(state: State, message: AppendEntries) -> None:
             log.append(message.entries[position:])
             break
     # 5. "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)"
+    #    Later entries have not been checked against the leader's log.
     commit_to(state, min(message.leader_commit, last_new))
     _accept(state, message.sender, max(last_new, state.commit_index))
 
 
 def on_heartbeat(state: State, message: Heartbeat) -> None:
-    """The leader is alive. It never names a commit index beyond what it knows this log to hold."""
+    """Handles a heartbeat. It needs no consistency check, because the leader caps its commit index at this
+    follower's match index."""
     recognise_leader(state, message.sender)
     commit_to(state, message.commit_index)
     answer_heartbeat(state, message)
 
 
 def answer_heartbeat(state: State, message: Heartbeat) -> None:
-    """The answer promises nothing but the term, so it waits for the disk only if the term does.
+    """Responds without waiting for the disk, unless the term is not durable yet: no entry is acknowledged.
 
-    Rounds are counted within a term: the answer to an old term's heartbeat confirms none, since
-    its sender may lead the new term by now, with rounds of its own.
+    A heartbeat of a stale term gets round 0. Rounds restart in each term, and its sender may lead the current
+    one by now, where the old round number would confirm reads.
     """
     response = HeartbeatResponse(
         sender=state.node_id,
@@ -100,7 +103,7 @@ def answer_heartbeat(state: State, message: Heartbeat) -> None:
 
 
 def commit_to(state: State, index: Index) -> None:
-    """Raises the commit index, which never falls."""
+    """Advances the commit index, which never decreases."""
     if index > state.commit_index:
         assert index <= state.log.last_index, (index, state.log.last_index)
         state.commit_index = index
@@ -113,7 +116,7 @@ def _accept(state: State, leader: NodeId, match_index: Index) -> None:
 
 
 def refuse(state: State, message: AppendEntries, hint_index: Index, hint_term: Term) -> None:
-    """ "Reply false", with the term and a hint where to look next."""
+    """ "Reply false", with the current term and a hint for the next probe."""
     state.send_after_persist(
         AppendEntriesRefused(
             sender=state.node_id,

@@ -1,8 +1,7 @@
-"""The log as the algorithm sees it (5.3): terms for every index held, recent payloads in memory.
+"""The in-memory view of the log (5.3): the term of every entry, and a cache of recent entries.
 
-The terms are kept as runs, since they change once an election and not once an entry: a
-million entries of one leader are one pair of numbers. Payloads that have left memory are read
-back from stable storage, which only a follower far behind ever asks for.
+Terms are run-length encoded, because they change only with an election. Evicted entries are read from stable
+storage, for a lagging follower or after a restart.
 """
 
 from __future__ import annotations
@@ -19,12 +18,12 @@ class LogReader(Protocol):
     """Stable storage, for entries that are no longer in memory."""
 
     def entries(self, first: Index, last: Index, bytes_max: int) -> list[Entry]:
-        """first..last: at least one, then as many as fit `bytes_max`."""
+        """Returns the longest prefix of `first..last` that fits `bytes_max`, and at least one entry."""
         ...
 
 
 class ConfigurationsHeld:
-    """The configurations in a log, each with its index, after the one that was in force before them.
+    """The configurations in a log, after the one that precedes them. Never empty, and ordered by index.
 
     "Each server always uses the latest configuration found in its log", and "must be prepared to fall back
     to the previous configuration in its log" (dissertation 4.1)."""
@@ -44,27 +43,35 @@ class ConfigurationsHeld:
         self._follow()
 
     def truncate(self, index: Index) -> None:
-        """Falls back behind the entry at `index`."""
+        """Removes the configurations from `index` on, so that the previous one takes effect again."""
         while self.latest_index >= index and len(self._held) > 1:
             self._held.pop()
             self._follow()
 
     def forget(self, index: Index) -> None:
-        """Forgets those that were replaced up to `index`."""
+        """Discards the configurations that were superseded at or before `index`."""
         while len(self._held) > 1 and self._held[1][0] <= index:
             del self._held[0]
 
     def at(self, index: Index) -> Configuration:
-        """Returns the one in force after the entry at `index`."""
+        """Returns the configuration in effect after the entry at `index`."""
         return next(configuration for start, configuration in reversed(self._held) if start <= index)
 
     def since(self, index: Index) -> list[Configuration]:
-        """Returns the one in force after the entry at `index`, and those that came after it."""
+        """Returns the configuration in effect after the entry at `index`, and all later ones."""
         return [self.at(index), *(configuration for start, configuration in self._held if start > index)]
 
 
 class RaftLog:
-    """Entries base_index + 1 .. last_index. The entry at base_index is known by its term only."""
+    """The entries `base_index + 1` to `last_index`. Of the entry at `base_index`, only the term is kept.
+
+    Invariants:
+
+    - `base_index <= persisted_index <= _handed_index <= last_index`. The entries up to `_handed_index` have
+      been returned by `take_new`, and those up to `persisted_index` are durable.
+    - Terms never decrease along the log. The first run starts at `base_index`.
+    - The cache holds exactly the entries from `_cache_first` on, including all that are not durable.
+    """
 
     __slots__ = (
         "_cache",
@@ -125,7 +132,7 @@ class RaftLog:
         return self._run_terms[-1]
 
     def term(self, index: Index) -> Term | None:
-        """Returns the term of the entry at `index`; None where the log neither holds nor remembers it."""
+        """Returns the term of the entry at `index`, or None outside `base_index..last_index`."""
         if not self.base_index <= index <= self.last_index:
             return None
         return self._run_terms[bisect_right(self._run_starts, index) - 1]
@@ -139,9 +146,8 @@ class RaftLog:
     def find_hint(self, index: Index, term: Term) -> tuple[Index, Term]:
         """Returns the last index at or before `index` whose term is at most `term`, with its term.
 
-        Entries after it cannot match a log whose entry at `index` has that term, because terms
-        only rise along a log. Below the base nothing is known: the answer is then (0, 0), which
-        every log holds.
+        Later entries cannot match a log whose entry at `index` has that term, because terms never decrease.
+        For an index below the base, the term is unknown and is returned as 0.
         """
         index = min(index, self.last_index)
         if index < self.base_index:
@@ -191,7 +197,7 @@ class RaftLog:
         self._cache_first = Index(index + 1)
 
     def compact(self, index: Index) -> None:
-        """Forgets the entries up to and with `index`, which must be durable."""
+        """Discards the entries up to and including `index`, which must be durable."""
         if index <= self.base_index:
             return
         assert index <= self.persisted_index, (index, self.persisted_index)
@@ -205,7 +211,8 @@ class RaftLog:
         self._evict_before(Index(index + 1))
 
     def slice(self, first: Index, last: Index, bytes_max: int) -> list[Entry]:
-        """first..last: at least one entry, then as many as fit `bytes_max`; [] if first > last."""
+        """Returns the longest prefix of `first..last` that fits `bytes_max`, and at least one entry unless
+        the range is empty."""
         assert self.base_index < first, (first, self.base_index)
         assert last <= self.last_index, (last, self.last_index)
         found: list[Entry] = []
@@ -224,7 +231,7 @@ class RaftLog:
         return found
 
     def take_new(self) -> tuple[Entry, ...]:
-        """Returns the entries not yet handed over for writing."""
+        """Returns the entries that must be written next, each only once."""
         if self._handed_index == self.last_index:
             return ()
         new = tuple(self._cache[index] for index in range(self._handed_index + 1, self.last_index + 1))
@@ -232,14 +239,16 @@ class RaftLog:
         return new
 
     def mark_persisted(self, index: Index, term: Term) -> None:
-        """A write that ended with (index, term) is durable. Ignored if that entry was overwritten
-        since: a late fsync must not vouch for what replaced it, nor, if that entry came back
-        meanwhile, for what was not yet handed over again."""
+        """Records that a write that ended with (index, term) is durable.
+
+        A late completion is ignored if its entry has been overwritten, because the replacement is not
+        durable. It is also ignored if the same entry has been appended again and still awaits `take_new`.
+        """
         if self.term(index) == term and self.persisted_index < index <= self._handed_index:
             self.persisted_index = index
 
     def shrink_cache(self, applied_index: Index) -> None:
-        """Lets old payloads go that are durable and applied, down to the limit."""
+        """Evicts the oldest entries down to the size limit, but only durable and applied ones."""
         until = min(self.persisted_index, applied_index)
         first = self._cache_first
         excess = self._cache_bytes - self._cache_bytes_max

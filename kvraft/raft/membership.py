@@ -1,17 +1,22 @@
-"""Membership changes: dissertation 4, one server at a time.
+"""Single-server membership changes (dissertation 4).
 
 "The new configuration takes effect on each server as soon as it is added to that server's log" (4.1), and is
-gone when its entry is: so it is the log that knows who votes (`log.ConfigurationsHeld`). Here is what a
-leader lets into it.
+reverted if its entry is truncated. The log therefore tracks the configurations (`log.ConfigurationsHeld`).
+This module decides which changes a leader appends.
 
-Majorities of two configurations that differ by one voter have a member in common, those of others need not.
-So a leader begins a change only when the one before it is committed, and an entry of its own term as well:
-without that one, a change of an earlier leader that it never saw could still be completed beside its own
-(Ongaro's correction of 2015). Beyond safety it looks at what would come out, and refuses a configuration that
-could not commit anything, or whose learners would hold up the others once they vote (4.2.1).
+The majorities of two configurations are certain to overlap only if they differ by at most one voter. A leader
+therefore starts a change only after committing the previous one, and an entry of its own term (Ongaro's
+correction of 2015). Without the second rule, in a cluster ABCD:
 
-The feature level travels with the members, because each of them has to be able to do it: no entry raises it
-beyond one, or takes in one that cannot. A cluster begins at the highest level of whoever leads first.
+1. A appends "add E", replicates it only to E, and is cut off.
+2. B is elected by BCD, and commits "add F" on BCF.
+3. A is elected by ADE, and overwrites that committed entry.
+
+For availability, a leader also refuses a configuration without an active majority, and the promotion of a
+lagging learner (4.2.1).
+
+The feature level is part of the configuration, because every member must support it. A new cluster starts at
+the highest level of its first leader.
 """
 
 from __future__ import annotations
@@ -48,9 +53,9 @@ _RESPONSES = (AppendEntriesAccepted, HeartbeatResponse, AppendEntriesRefused, Re
 
 
 def hears(state: State, message: Message) -> bool:
-    """Returns whether a message concerns this node. "Servers process incoming RPC requests without consulting
-    their current configurations" (4.1): whoever asks may belong to one that is not known here yet. Answers
-    count only from members, since nobody else was asked."""
+    """Returns whether to process a message. "Servers process incoming RPC requests without consulting their
+    current configurations" (4.1), because the sender may have joined in an entry that has not arrived.
+    Responses count only from members."""
     if isinstance(message, _RESPONSES):
         return message.sender in state.configuration.members and message.sender != state.node_id
     return message.sender != state.node_id
@@ -73,7 +78,7 @@ def on_change(state: State, event: ChangeMembership) -> None:
 
 
 def _begin(state: State, leader: Leader, change: MembershipChange, heard_after_ms: int) -> Index | Refusal:
-    """Appends the entry that makes the change. Returns its index."""
+    """Appends the change's configuration entry. Returns its index, or why the change is refused."""
     objection = _objection(state, leader)
     if objection is not None:
         return objection
@@ -100,11 +105,11 @@ def _begin(state: State, leader: Leader, change: MembershipChange, heard_after_m
         return Refusal.NO_MAJORITY
     index = state.append_own(leader, EntryKind.CONFIGURATION, members.encode())
     if isinstance(change, Reseed):
-        leader.progress.pop(change.node_id, None)  # what it had acknowledged it has no more
+        leader.progress.pop(change.node_id, None)  # it has lost the entries that it acknowledged
     leader.progress = {
         peer: leader.progress.get(peer) or Progress(Index(state.log.last_index + 1)) for peer in state.peers
     }
-    reading.confirm_rounds(state, leader)  # of which fewer answers may be enough now
+    reading.confirm_rounds(state, leader)  # the quorum may have become smaller
     return index
 
 
@@ -115,7 +120,7 @@ def moves(configuration: Configuration, change: Describe) -> bool:
 
 
 def _objection(state: State, leader: Leader) -> Refusal | None:
-    """Returns why no change may begin now, whatever it is: majorities could miss each other."""
+    """Returns why no change is safe now, if so. The module's docstring explains both rules."""
     if state.commit_index < leader.term_start:
         return Refusal.NOTHING_COMMITTED
     if state.commit_index < state.log.configurations.latest_index:
@@ -124,7 +129,7 @@ def _objection(state: State, leader: Leader) -> Refusal | None:
 
 
 def changed(configuration: Configuration, change: MembershipChange) -> Configuration | Refusal:
-    """Returns the configuration that would come out."""
+    """Returns the configuration after a change, or why the change is invalid."""
     if isinstance(change, AddLearner):
         if configuration.last_id == NODE_ID_MAX:
             return Refusal.NO_ID_LEFT
@@ -181,7 +186,7 @@ def _described(member: Member, change: AddLearner | Describe) -> Member:
 
 
 def _with(configuration: Configuration, member: Member) -> Configuration | Refusal:
-    """With this record in place of the node's last one, if nobody else listens where it does."""
+    """Adds or replaces a member's record, unless another member has one of its addresses."""
     others = [record for record in configuration.records if record.node_id != member.node_id]
     taken = {address for record in others for address in (record.client_address, record.peer_address)}
     if ({member.client_address, member.peer_address} - {""}) & taken:
@@ -192,13 +197,12 @@ def _with(configuration: Configuration, member: Member) -> Configuration | Refus
 
 
 def has_caught_up(state: State, leader: Leader, learner: NodeId) -> bool:
-    """4.2.1, "to avoid availability gaps": a learner that votes too early holds up every commit."""
+    """Returns whether a learner may be promoted. A lagging voter could delay commits (4.2.1)."""
     return leader.progress[learner].standing is Standing.MEMBER and _keeps_up(state, leader, learner)
 
 
 def _keeps_up(state: State, leader: Leader, member: NodeId) -> bool:
-    """Returns whether a member was heard lately, and lacks nothing that was committed an election timeout
-    ago."""
+    """Returns whether a member is active and healthy, and has the entries up to `Leader.settled_index`."""
     if member == state.node_id:
         return True
     progress = leader.progress[member]
@@ -211,7 +215,7 @@ def _keeps_up(state: State, leader: Leader, member: NodeId) -> bool:
 
 
 def _is_heard(state: State, leader: Leader, member: NodeId) -> bool:
-    """Whether a member was heard within an election timeout."""
+    """Returns whether a member has responded within an election timeout."""
     if member == state.node_id:
         return True
     return state.now_ms - leader.progress[member].last_heard_ms <= state.settings.election_timeout_ms

@@ -1,4 +1,4 @@
-"""What nodes say to each other. Our own classes; protobuf stays in `kvraft.peers`.
+"""The RPCs of the algorithm, as one-way messages. `kvraft.peers` converts them to protobuf.
 
 Every message names its sender, its target and the sender's term ("current terms are
 exchanged whenever servers communicate", 5.1).
@@ -18,30 +18,30 @@ class RequestVote:
     sender: NodeId
     target: NodeId
     term: Term
-    """The candidate's term; of a pre-vote, the term it would start."""
+    """The candidate's term. In a pre-vote, the term that it would start."""
     last_log_index: Index
     last_log_term: Term
     pre_vote: bool = False
     """Only asks whether the vote would be given (dissertation 9.6)."""
     leadership_transfer: bool = False
-    """The leader itself asked for this election, so its lease is no objection (dissertation 4.2.3)."""
+    """The leader requested this election, so it overrides stickiness (dissertation 4.2.3) and promises."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestVoteResponse:
-    """The answer to `RequestVote`."""
+    """The response to `RequestVote`."""
 
     sender: NodeId
     target: NodeId
     term: Term
-    """Granted: the term that was asked for. Refused: the voter's term."""
+    """The requested term if the vote is granted, and otherwise the voter's current term."""
     granted: bool
     pre_vote: bool = False
 
 
 @dataclass(slots=True, kw_only=True)
 class AppendEntries:
-    """ "Invoked by leader to replicate log entries" (5.3)."""
+    """ "Invoked by leader to replicate log entries" (5.3). They are consecutive from `prev_log_index + 1`."""
 
     sender: NodeId
     target: NodeId
@@ -80,20 +80,21 @@ class AppendEntriesRefused:
 
 @dataclass(slots=True, kw_only=True)
 class Heartbeat:
-    """ "I lead", and how far this follower may commit."""
+    """Asserts leadership, and carries the commit index."""
 
     sender: NodeId
     target: NodeId
     term: Term
     commit_index: Index
-    """min(the follower's match index, the leader's commit index): never what it may not hold."""
+    """The leader's commit index, capped at the follower's match index."""
     round: int
-    """Rises with every round of heartbeats; its echo confirms reads (dissertation 6.4)."""
+    """`Leader.round`. The response echoes it, which confirms reads (dissertation 6.4)."""
 
 
 @dataclass(slots=True, kw_only=True)
 class HeartbeatResponse:
-    """The answer to `Heartbeat`."""
+    """The response to `Heartbeat`. The node fills in the fields from `wall_ms` on when it sends the
+    message."""
 
     sender: NodeId
     target: NodeId
@@ -103,12 +104,11 @@ class HeartbeatResponse:
     promise_ms: int = 0
     """For how long after the heartbeat the sender neither votes nor campaigns (`lease`)."""
     wall_ms: int | None = None
-    """What the sender's machine takes for the time, milliseconds since the Unix epoch: not the algorithm's,
-    and put in where the message leaves."""
+    """The sender's wall clock, in Unix milliseconds."""
     follows_commits: bool = False
-    """Whether the sender wants each new commit index at once; put in likewise."""
+    """Whether the sender wants each new commit index at once."""
     fullness: Fullness = Fullness.ROOMY
-    """Put in likewise."""
+    """The sender's free disk space."""
     fault: Fault | None = None
     delay_ms: int = 0
     """How much the sender's disk and CPU delay a write; 0 if it does not measure that."""
@@ -116,7 +116,7 @@ class HeartbeatResponse:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InstallSnapshot:
-    """A whole snapshot has arrived from the leader and waits beside the state (section 7)."""
+    """A complete snapshot from the leader has been received and staged (section 7)."""
 
     sender: NodeId
     target: NodeId

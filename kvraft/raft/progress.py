@@ -1,8 +1,7 @@
-"""What a leader knows of one follower, and how much it may send.
+"""The leader's replication state and flow control for one follower.
 
-A follower is probed until it is known where its log meets the leader's, then replicated to
-with a window of messages and bytes, or sent a snapshot when the log no longer reaches back far
-enough. ("nextIndex[], matchIndex[]" of figure 2, and the states of dissertation 10.2.)
+The leader probes until it finds the last matching entry, and then pipelines entries within a window of
+messages and bytes (dissertation 10.2). It sends a snapshot if the next entry has been compacted.
 """
 
 from __future__ import annotations
@@ -15,22 +14,31 @@ from kvraft.raft.types import Index, Standing
 
 
 class ProgressMode(Enum):
-    """How a follower is fed."""
+    """How the leader replicates to a follower."""
 
     PROBE = "probe"
     """One AppendEntries at a time, until one is accepted."""
     REPLICATE = "replicate"
     """Pipelined within the window."""
     SNAPSHOT = "snapshot"
-    """Nothing until the snapshot's transfer has ended."""
+    """No AppendEntries until the snapshot transfer has ended."""
 
 
 LONG_AGO_MS = -(1 << 62)
-"""Before every moment: of what has not happened yet."""
+"""Earlier than any time. The timestamp of an event that has not occurred."""
 
 
 class Progress:
-    """One follower, in the eyes of the leader."""
+    """One follower's nextIndex and matchIndex (figure 2), and its window.
+
+    Invariants:
+
+    - `match_index < next_index <= last log index + 1`.
+    - `match_index`, `acknowledged_round` and `commit_sent` never decrease.
+    - The window is empty except in REPLICATE mode. Its indexes ascend, and lie strictly between `match_index`
+      and `next_index`.
+    - `snapshot_index > 0` exactly in SNAPSHOT mode.
+    """
 
     __slots__ = (
         "_inflight",
@@ -60,8 +68,8 @@ class Progress:
         """ "index of the next log entry to send to that server" """
         self.mode = ProgressMode.PROBE
         self.is_set_aside = False
-        """It has claimed what cannot be: it does not count until a probe shows where its log meets the
-        leader's."""
+        """Whether the follower has sent an invalid message (`claims`). It does not count toward a commit
+        until it accepts a probe."""
         self.is_stalled = False
         """Whether it has reported a stalled disk. In an idle cluster, `match_index` cannot show that."""
         self.standing = Standing.MEMBER
@@ -69,9 +77,9 @@ class Progress:
         self.probe_sent = False
         self.last_heard_ms = LONG_AGO_MS
         self.moved_ms = 0
-        """When an answer last advanced the window, or the window began to fill."""
+        """When the window last advanced, began to fill, or was checked for lost messages."""
         self.acknowledged_round = 0
-        """The last heartbeat round this follower answered."""
+        """The highest heartbeat round that this follower has acknowledged; at most `Leader.round`."""
         self.promise_end_ms = LONG_AGO_MS
         """Until when the follower withholds its vote, on the leader's boot clock (`lease`)."""
         self.commit_sent = Index(0)
@@ -81,7 +89,8 @@ class Progress:
         self.follows_commits = False
         """Whether each commit is sent at once, unless entries in flight will lead to sending it."""
         self.snapshot_index = Index(0)
-        """While in SNAPSHOT mode: what is being sent; the log after it is kept."""
+        """The index of the snapshot in flight. Later entries must not be compacted, or the follower would
+        need another snapshot."""
         self.snapshot_retry_ms: int | None = None
         """When to retry a failed transfer; None during a transfer."""
         self._inflight: deque[tuple[Index, int]] = deque()
@@ -97,7 +106,7 @@ class Progress:
         return self.follows_commits or self.commit_wanted >= self.next_index
 
     def may_send(self, settings: Settings) -> bool:
-        """Returns whether an AppendEntries may leave now."""
+        """Returns whether flow control allows another AppendEntries."""
         match self.mode:
             case ProgressMode.PROBE:
                 return not self.probe_sent
@@ -110,7 +119,7 @@ class Progress:
                 return False
 
     def sent(self, last_index: Index, size_bytes: int, now_ms: int) -> None:
-        """Notes that an AppendEntries that ends with `last_index` has left."""
+        """Records an AppendEntries that ends with `last_index` as in flight."""
         if self.mode is ProgressMode.PROBE:
             self.probe_sent = True
             return
@@ -121,9 +130,9 @@ class Progress:
         self.next_index = Index(last_index + 1)
 
     def accepted(self, match_index: Index, now_ms: int) -> bool:
-        """Notes that the follower is durable up to `match_index`. Returns whether that is news. A probe is
-        answered only by what reaches it: a late answer to something earlier would lead back to where it
-        was."""
+        """Records that the follower's log is durable up to `match_index`, and returns whether that is higher
+        than before. A response below the probed index is stale and does not end the probe, because it would
+        move `next_index` back."""
         while self._inflight and self._inflight[0][0] <= match_index:
             self.free_first_inflight()
         self.moved_ms = now_ms
@@ -147,12 +156,12 @@ class Progress:
             self.probe_sent = False
 
     def free_first_inflight(self) -> None:
-        """Makes room in the window."""
+        """Removes the oldest message from the window."""
         _, size_bytes = self._inflight.popleft()
         self._inflight_bytes -= size_bytes
 
     def set_aside(self) -> None:
-        """Distrusts the follower's claims, and probes it again."""
+        """Excludes the follower from commits, and probes it again."""
         self.is_set_aside = True
         if self.mode is not ProgressMode.SNAPSHOT:
             self.become_probe(Index(self.match_index + 1))

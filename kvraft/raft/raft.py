@@ -1,7 +1,6 @@
-"""The interface of the algorithm: step events, then take what is owed.
+"""The interface of the algorithm: step events, then collect their effects.
 
-`Raft` decides which rule an event belongs to; the rules are in the modules named after the
-paper's sections. It owns no clock, no randomness and no I/O.
+`Raft` dispatches each event to its rule. It has no clock, randomness or I/O of its own.
 """
 
 from __future__ import annotations
@@ -60,7 +59,7 @@ from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, Standi
 
 
 class Raft:
-    """One node's part of the algorithm. The package says how to use it."""
+    """One Raft server. The package's docstring shows its use."""
 
     __slots__ = ("_reported_role", "_seen_role", "_state")
 
@@ -76,9 +75,8 @@ class Raft:
         applied_index: Index,
         now_ms: int,
     ) -> None:
-        """Starts as a follower from what stable storage holds: the log, the hard state, and a state
-        that has applied the log up to `applied_index`, where `configuration` was in force. A node that is
-        to join a cluster has an empty one."""
+        """Starts as a follower, from stable storage. `configuration` is the one in effect at `applied_index`,
+        and is empty on a node that has not joined a cluster yet."""
         assert log.base_index <= applied_index <= log.last_index, (
             log.base_index,
             applied_index,
@@ -119,7 +117,7 @@ class Raft:
 
     @property
     def hard_state(self) -> HardState:
-        """What was handed over last to be durable."""
+        """The hard state of the latest `Ready`, which may not be durable yet."""
         return self._state.handed_hard_state
 
     @property
@@ -153,7 +151,7 @@ class Raft:
 
     @property
     def followers(self) -> Mapping[NodeId, Progress]:
-        """On the leader, what it knows of the others; elsewhere empty. To look at only."""
+        """The leader's progress of each peer; empty on other nodes. The caller must not modify it."""
         role = self._state.role
         return role.progress if isinstance(role, Leader) else {}
 
@@ -167,7 +165,8 @@ class Raft:
         self._state.boot_ms = boot_ms
 
     def keeps_up(self, learner: NodeId) -> bool:
-        """Returns whether a learner could vote now without holding up the others, as far as a leader sees."""
+        """Returns whether this node leads, and a peer has caught up enough to vote without delaying
+        commits."""
         role = self._state.role
         return isinstance(role, Leader) and membership.has_caught_up(self._state, role, learner)
 
@@ -186,7 +185,7 @@ class Raft:
         return deadline_ms
 
     def step(self, event: Event, now_ms: int) -> None:
-        """Takes one event. Time never goes back: an older `now_ms` counts as the last one."""
+        """Processes one event. Time is monotonic: an earlier `now_ms` counts as the latest one."""
         state = self._state
         state.now_ms = max(state.now_ms, now_ms)
         match event:
@@ -226,11 +225,12 @@ class Raft:
                 assert_never(event)
 
     def take_ready(self, *, may_apply: bool = True) -> Ready:
-        """Returns everything owed since the last call. `kvraft.raft.ready` says in which order to do it.
+        """Returns the effects since the last call. `kvraft.raft.ready` prescribes their order.
 
-        Without `may_apply` committed entries stay where they are: the state has no room for more.
+        Without `may_apply`, committed entries are withheld, which is the state machine's backpressure.
         """
         state = self._state
+        # Before replication, so that a snapshot's index includes these entries.
         committed = self._take_committed() if may_apply and self.has_unapplied else ()
         if isinstance(state.role, Leader):
             replication.replicate(state, state.role)
@@ -252,8 +252,9 @@ class Raft:
         return ready
 
     def _take_committed(self) -> tuple[Entry, ...]:
-        """ "If commitIndex > lastApplied: increment lastApplied, apply log[lastApplied] to state
-        machine (5.3)" - as far as the own disk holds it, so that a state is never ahead of its log."""
+        """ "If commitIndex > lastApplied: increment lastApplied, apply log[lastApplied] to state machine
+        (5.3)". Only locally durable entries are applied, so that no crash leaves the state ahead of the
+        log."""
         state = self._state
         first, last = Index(state.applied_index + 1), min(state.commit_index, state.log.persisted_index)
         committed = tuple(state.log.slice(first, last, state.settings.committed_bytes_max))
@@ -267,7 +268,7 @@ class Raft:
 
     @property
     def has_unapplied(self) -> bool:
-        """Whether another `take_ready` would hand over more committed entries at once."""
+        """Whether `take_ready` would return committed entries."""
         state = self._state
         applied_index = state.applied_index
         return (
@@ -277,7 +278,7 @@ class Raft:
         )
 
     def _take_role_change(self) -> RoleChange | None:
-        if self._state.role is self._seen_role:  # another term or leader comes with a new one
+        if self._state.role is self._seen_role:  # a new term or leader always replaces the role object
             return None
         self._seen_role = self._state.role
         role, term, leader = self.role, self._state.term, self._state.leader_id
@@ -295,6 +296,7 @@ class Raft:
                 if state.role is not leader:
                     return
                 snapshotting.retry_due(state, leader)
+                # Before the heartbeats, with which a leader without a quorum would delay the next election.
                 if state.now_ms >= leader.quorum_check_due_ms:
                     replication.check_quorum(state, leader)
                 if state.role is leader and state.now_ms >= leader.heartbeat_due_ms:
@@ -336,17 +338,20 @@ class Raft:
         state = self._state
         if message.target != state.node_id or not membership.hears(state, message):
             return
+        # Before the term is adopted, because that is irreversible.
         claim = self.wrong_claim(message)
         if claim is not None:
             self._refuse(message.sender, claim)
             return
         if isinstance(message, RequestVote):
+            # Also before the term is adopted, or a removed server could depose the leader.
             if election.hears_a_leader(state) and not message.leadership_transfer:
                 return
             if message.term > state.term and not message.pre_vote:
                 state.become_follower(message.term, None)
             election.on_request_vote(state, message)
             return
+        # A granted pre-vote carries a term that has not begun.
         granted_pre_vote = isinstance(message, RequestVoteResponse) and message.pre_vote and message.granted
         if message.term > state.term and not granted_pre_vote:
             from_leader = isinstance(message, AppendEntries | Heartbeat | InstallSnapshot | TimeoutNow)
@@ -357,7 +362,7 @@ class Raft:
         self._on_current_message(message)
 
     def wrong_claim(self, message: Message) -> str | None:
-        """Returns what is wrong with a message of a peer, were it stepped now; None: nothing."""
+        """Returns why a peer's message is invalid in the current state, or None if it is valid."""
         return claims.wrong_claim(self._state, message)
 
     def _refuse(self, peer: NodeId, claim: str) -> None:
@@ -369,8 +374,8 @@ class Raft:
             state.role.progress[peer].set_aside()
 
     def _on_old_term(self, message: Message) -> None:
-        """ "If a server receives a request with a stale term number, it rejects the request" (5.1),
-        aloud: a leader that was left behind steps down on hearing the newer term."""
+        """ "If a server receives a request with a stale term number, it rejects the request" (5.1). The
+        response carries the current term, which makes a deposed leader step down."""
         state = self._state
         match message:
             case AppendEntries():

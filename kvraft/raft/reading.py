@@ -20,12 +20,11 @@ def on_request_read(state: State, ticket: int) -> None:
 
 
 def start_pending_round(state: State, leader: Leader) -> None:
-    """Sends a round of heartbeats for the reads that came since the last one.
+    """Starts a heartbeat round for the reads that have arrived since the last one.
 
     "If the leader has not yet marked an entry from its current term committed, it waits until it has done
-    so", since only then its commit index is known to include everything that was ever acknowledged. One round
-    is in flight at a time: reads that arrive meanwhile share the next, and each is confirmed only by a round
-    *sent after* it arrived.
+    so", because only then does its commit index cover every acknowledged write. A read cannot join the round
+    in flight: another leader may have committed a write between that round's responses and the read.
     """
     if not leader.new_reads or leader.pending_rounds or state.commit_index < leader.term_start:
         return
@@ -52,7 +51,7 @@ def _start_round(state: State, leader: Leader) -> None:
 
 
 def confirm_rounds(state: State, leader: Leader) -> None:
-    """Confirms the reads of every round that a majority has answered, the leader included."""
+    """Confirms the reads of every round that a majority has acknowledged, including the leader."""
     if not leader.pending_rounds:
         return
     rounds = {peer: progress.acknowledged_round for peer, progress in leader.progress.items()}

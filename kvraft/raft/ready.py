@@ -1,16 +1,15 @@
-"""The effects that some steps have produced, and their order.
+"""The outputs of the algorithm, and the order in which the caller must perform them.
 
-The order of effects is written here and nowhere else:
-
-1. `messages` may leave at once.
-2. `install_snapshot`, then `hard_state` and `entries`, go to stable storage as one write. (Where a
-   snapshot has to wait, hard state and the messages that promise only it may go ahead.)
-3. When that write is durable, `messages_after_persist` may leave, and `Persisted` (or
-   `SnapshotInstalled`) is stepped. Writes complete in the order they were made; what was
-   handed out while one is in flight is the next one.
-4. `committed` is applied at once, in order; it never holds an entry that is not durable here.
-5. `confirmed_reads` are served as soon as their index is applied, after `committed`.
-6. `send_snapshots` start from the state as it is after `committed`.
+1. Send `messages` at once. They depend on nothing that a crash could lose.
+2. Write `install_snapshot`, `hard_state` and `entries` atomically, in that order. A snapshot discards earlier
+   entries, and no entry may be durable before its term. If the snapshot must wait, the hard state and the
+   messages that depend only on it may go first, so that elections continue.
+3. When that write is durable, send `messages_after_persist`, and step `Persisted` or `SnapshotInstalled`. If
+   they were sent earlier, a crash could undo a vote or an acknowledgement. Writes must complete in order,
+   because a later one can overwrite the entries of an earlier one.
+4. Apply `committed` in order. It need not wait for the write, because its entries are already durable.
+5. Serve each of `confirmed_reads` once its index is applied, or it could miss an acknowledged write.
+6. Start `send_snapshots` from the state after `committed`, which is the index in their metadata.
 """
 
 from __future__ import annotations
@@ -33,12 +32,12 @@ class Role(Enum):
 
 
 class Refusal(Enum):
-    """Why a proposal was not taken. It is in no log and never will be."""
+    """Why a proposal was rejected. It was not appended, so a retry is safe."""
 
     NOT_LEADER = "not leader"
     TRANSFERRING = "leadership is being handed over"
     OVERLOADED = "too many uncommitted bytes"
-    # Of membership changes (`membership`):
+    # Only for membership changes (`membership`):
     NOTHING_COMMITTED = "the leader has not yet committed anything in its term"
     CHANGE_PENDING = "another membership change is not yet committed"
     NO_ID_LEFT = "the highest id was given already"
@@ -56,7 +55,7 @@ class Refusal(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoleChange:
-    """Who leads, as far as this node knows, and what it is itself."""
+    """This node's new role and term, and the leader if it is known."""
 
     role: Role
     term: Term
@@ -74,7 +73,7 @@ class Proposed:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refused:
-    """The proposal `ticket` was not taken."""
+    """The proposal `ticket` was rejected."""
 
     ticket: int
     reason: Refusal
@@ -90,7 +89,7 @@ class ConfirmedRead:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WrongClaim:
-    """A peer said what cannot be (`claims`); nothing of it was believed."""
+    """A peer's message was invalid (`claims`), and was dropped."""
 
     peer: NodeId
     claim: str
@@ -108,16 +107,14 @@ class SendSnapshot:
 
 @dataclass(slots=True, kw_only=True)
 class Ready:
-    """Everything owed since the last `Raft.take_ready()`. The module says in which order."""
+    """The effects since the last `Raft.take_ready()`. The module's docstring prescribes their order."""
 
     role_change: RoleChange | None = None
     hard_state: HardState | None = None
     entries: Sequence[Entry] = ()
-    """To append; where the log already holds an entry at the first index, it and all that
-    follow it are overwritten."""
+    """Consecutive entries to append. They replace any stored entries from their first index on."""
     install_snapshot: SnapshotMetadata | None = None
-    """Make the snapshot that waits beside the state the state, and drop the log before it.
-    Entries of the same `Ready` follow the snapshot."""
+    """The staged snapshot that must replace the state and the log. `entries` follow it."""
     messages: list[Message] = field(default_factory=list)
     messages_after_persist: list[Message] = field(default_factory=list)
     committed: Sequence[Entry] = ()
@@ -125,7 +122,7 @@ class Ready:
     refused: list[Refused] = field(default_factory=list)
     confirmed_reads: list[ConfirmedRead] = field(default_factory=list)
     failed_reads: list[int] = field(default_factory=list)
-    """Tickets of reads that will not be confirmed: leadership was lost, or never held."""
+    """Tickets of reads that will not be confirmed, because this node does not lead or has too many."""
     send_snapshots: list[SendSnapshot] = field(default_factory=list)
     wrong_claims: list[WrongClaim] = field(default_factory=list)
-    """For people: messages that were refused."""
+    """Dropped messages, for logs and alarms."""

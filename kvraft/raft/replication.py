@@ -16,8 +16,8 @@ from kvraft.raft.types import Entry, Fault, Index, NodeId, Term
 
 
 def replicate(state: State, leader: Leader) -> None:
-    """ "If last log index >= nextIndex for a follower: send AppendEntries RPC with log entries
-    starting at nextIndex", as far as its window lets."""
+    """ "If last log index >= nextIndex for a follower: send AppendEntries RPC with log entries starting at
+    nextIndex", as far as flow control allows."""
     last_index, thrift = state.log.last_index, leader.entries_thrift
     thrift.choose_spared(last_index, state.now_ms, leader.uncommitted_bytes)
     for peer, progress in leader.progress.items():
@@ -71,6 +71,7 @@ def on_accepted(state: State, leader: Leader, message: AppendEntriesAccepted) ->
     progress = leader.progress[message.sender]
     progress.last_heard_ms = state.now_ms
     if progress.accepted(message.match_index, state.now_ms):
+        # The commit comes last, because it can make a removed leader step down.
         transfer.continue_transfer(state, leader)
         advance_commit(state, leader)
 
@@ -78,8 +79,8 @@ def on_accepted(state: State, leader: Leader, message: AppendEntriesAccepted) ->
 def on_refused(state: State, leader: Leader, message: AppendEntriesRefused) -> None:
     """ "If AppendEntries fails because of log inconsistency: decrement nextIndex and retry (5.3)".
 
-    By whole terms: the follower named its last entry that can match; the leader goes back to its
-    own last entry of at most that term.
+    It skips whole terms. The hint is the follower's last entry that can match, and the leader goes back to
+    its own last entry of at most that term.
     """
     progress = leader.progress[message.sender]
     progress.last_heard_ms = state.now_ms
@@ -88,9 +89,8 @@ def on_refused(state: State, leader: Leader, message: AppendEntriesRefused) -> N
 
 
 def on_heartbeat_response(state: State, leader: Leader, message: HeartbeatResponse) -> None:
-    """The follower is reachable: probe again, and if what is in flight has not moved for a while, ask whether
-    all of it has arrived. More entries do not leave meanwhile: it may have them all, and a disk that stands
-    still."""
+    """Allows another probe, and checks a stalled window for lost messages. It does not free the window: the
+    follower may have received everything, and be waiting for its disk."""
     progress = leader.progress[message.sender]
     progress.last_heard_ms = state.now_ms
     progress.follows_commits = message.follows_commits
@@ -123,16 +123,20 @@ def _ask_for_inflight(state: State, peer: NodeId, progress: Progress) -> None:
 
 
 def on_unreachable(leader: Leader, peer: NodeId) -> None:
-    """What was in flight may be lost: find out where to resume."""
+    """Returns to probing, because the messages in flight may be lost."""
     progress = leader.progress.get(peer)
     if progress is not None and progress.mode is ProgressMode.REPLICATE:
         progress.become_probe(Index(progress.match_index + 1))
 
 
 def advance_commit(state: State, leader: Leader) -> None:
-    """ "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and
-    log[N].term == currentTerm: set commitIndex = N (5.3, 5.4)". The leader's own match index is
-    what its disk has confirmed (dissertation 10.2.1)."""
+    """ "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and log[N].term ==
+    currentTerm: set commitIndex = N (5.3, 5.4)". An entry of an earlier term can be overwritten even after a
+    majority has stored it (figure 8).
+
+    The leader counts only its durable entries, because it replicates before its write completes (dissertation
+    10.2.1).
+    """
     if state.commit_index == state.log.last_index:
         return
     match_indexes = {
@@ -149,9 +153,9 @@ def advance_commit(state: State, leader: Leader) -> None:
 
 
 def check_quorum(state: State, leader: Leader) -> None:
-    """ "A leader steps down if an election timeout elapses without a successful round of heartbeats
-    to a majority of its cluster" (dissertation 6.2). One whose own disk has stood still that long
-    hands over: it could go on leading, but not answer anybody."""
+    """ "A leader steps down if an election timeout elapses without a successful round of heartbeats to a
+    majority of its cluster" (dissertation 6.2). A leader whose disk has stalled for as long transfers
+    leadership, because it cannot apply entries or respond to clients."""
     timeout_ms = state.settings.election_timeout_ms
     leader.quorum_check_due_ms = state.now_ms + timeout_ms
     leader.settled_index = leader.checked_index

@@ -1,5 +1,4 @@
-"""What a node knows only because of its role: each role's data lives and dies with the role, so
-that leader data cannot exist on a follower."""
+"""The volatile state of each role. A role change replaces the object, so none of it outlives the role."""
 
 from __future__ import annotations
 
@@ -20,12 +19,12 @@ class Follower:
     name: ClassVar = Role.FOLLOWER
     leader: NodeId | None
     last_contact_ms: int = LONG_AGO_MS
-    """When the leader was last heard; within an election timeout of it, votes are refused."""
+    """When the leader's last message arrived. Vote requests are ignored for an election timeout after it."""
 
 
 @dataclass(slots=True, kw_only=True)
 class PreCandidate:
-    """Asks whether an election could be won, without disturbing anybody (dissertation 9.6)."""
+    """Collects pre-votes, without changing any term (dissertation 9.6). `granted` is less than a quorum."""
 
     name: ClassVar = Role.PRE_CANDIDATE
     granted: set[NodeId]
@@ -34,7 +33,8 @@ class PreCandidate:
 
 @dataclass(slots=True, kw_only=True)
 class Candidate:
-    """Has voted for itself and asks the others. Its own vote counts once it is durable."""
+    """Has voted for itself, and collects votes. `granted` is less than a quorum, and includes its own vote
+    only once that is durable."""
 
     name: ClassVar = Role.CANDIDATE
     granted: set[NodeId] = field(default_factory=set)
@@ -43,7 +43,8 @@ class Candidate:
 
 @dataclass(slots=True, kw_only=True)
 class PendingRound:
-    """Reads that are confirmed once a majority has answered heartbeat round `round`."""
+    """Reads that get the read index `index` once a majority acknowledges `round`. All arrived before it
+    began."""
 
     round: int
     index: Index
@@ -52,7 +53,8 @@ class PendingRound:
 
 @dataclass(slots=True, kw_only=True)
 class Transfer:
-    """Leadership is being handed over (dissertation 3.10); no proposals are taken meanwhile."""
+    """A leadership transfer to another voter (dissertation 3.10). Proposals are rejected meanwhile, so that
+    the target can catch up."""
 
     target: NodeId
     deadline_ms: int
@@ -60,7 +62,15 @@ class Transfer:
 
 @dataclass(slots=True, kw_only=True)
 class Leader:
-    """ "Volatile state on leaders (reinitialized after election)", and what reads need."""
+    """ "Volatile state on leaders (reinitialized after election)", and the pending reads.
+
+    Invariants:
+
+    - The leader's term and vote are durable, so its messages need not wait for the disk.
+    - `progress` has exactly the other members of the latest configuration.
+    - `term_start <= settled_index <= checked_index`.
+    - A pending round's index is between `term_start` and the commit index.
+    """
 
     name: ClassVar = Role.LEADER
     progress: dict[NodeId, Progress]
@@ -69,15 +79,15 @@ class Leader:
     heartbeat_due_ms: int
     quorum_check_due_ms: int
     checked_index: Index
-    """What was committed at the last check of the majority, at least `term_start`."""
+    """The commit index at the last quorum check, and at least `term_start`."""
     settled_index: Index
-    """And at the one before: for an election timeout at least. Who does not hold it does not keep up."""
+    """The previous `checked_index`. A follower that lacks this entry counts as lagging."""
     entries_thrift: Thrift
     rounds_thrift: Thrift
     uncommitted_bytes: int = 0
-    """Of the entries of this term that are not yet handed over for applying."""
+    """The size of this term's entries that have not appeared in `Ready.committed`."""
     round: int = 0
-    """Rises with each round of heartbeats and never repeats within a term."""
+    """The number of the latest heartbeat round. It only increases within a term."""
     new_reads: list[int] = field(default_factory=list)
     """Tickets for which no round was sent yet."""
     pending_rounds: deque[PendingRound] = field(default_factory=deque)
@@ -87,7 +97,7 @@ class Leader:
     has_sent_timeout_now: bool = False
     """Revokes the lease for the rest of the term: TimeoutNow can still arrive after an aborted transfer."""
     stalled_since_ms: int | None = None
-    """Since when the own disk has not confirmed what it was given; None while it keeps up."""
+    """Since when the leader has waited for a log write; None if its whole log is durable."""
 
 
 RoleState = Follower | PreCandidate | Candidate | Leader

@@ -1,4 +1,4 @@
-"""The numbers of the algorithm. Times in milliseconds, sizes in bytes."""
+"""The algorithm's timeouts and limits. Times are in milliseconds, and sizes in bytes."""
 
 from __future__ import annotations
 
@@ -7,30 +7,30 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """Every limit of the core. The defaults fit nodes in one region."""
+    """The settings of one node. The defaults suit a cluster in one region."""
 
     election_timeout_ms: int = 600
     """T: a follower campaigns after T to 2T without a leader (5.2); a leader that hears no
     majority for T steps down (dissertation 6.2)."""
     heartbeat_interval_ms: int = 150
     thrift_ms: int = 10
-    """How long a busy leader may spare the followers that a majority does not need (`thrift`); 0: never."""
+    """How long a busy leader may defer messages to followers outside the fastest majority; 0 disables it."""
     lease_reads: bool = False
     """Whether this node makes promises as a follower, and relies on them as the leader (`lease`)."""
     lease_level: int = 0
     """The feature level from which it makes promises."""
     append_bytes_max: int = 1 << 20
-    """Of the entries of one AppendEntries; a single larger entry still goes, alone."""
+    """The limit on the entries of one AppendEntries. A single larger entry is still sent, alone."""
     inflight_messages_max: int = 64
     inflight_bytes_max: int = 8 << 20
-    """The window of one follower: AppendEntries sent and not yet answered."""
+    """The window: the limits on one follower's unacknowledged AppendEntries."""
     uncommitted_bytes_max: int = 64 << 20
     """Proposals past this are refused."""
     committed_bytes_max: int = 4 << 20
-    """Of the entries one `Ready` hands over for applying."""
+    """The limit on the entries of one `Ready.committed`."""
     pending_reads_max: int = 100_000
     snapshot_retry_ms: int = 1_000
-    """The pause after a snapshot transfer that failed."""
+    """The backoff after a failed snapshot transfer."""
     log_cache_bytes: int = 32 << 20
     """Recent entries kept in memory for replication."""
 

@@ -1,4 +1,4 @@
-"""Snapshots: section 7. The state itself never passes through here, only what it includes."""
+"""Snapshots (section 7). The algorithm handles only their metadata, and the node transfers the data."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from kvraft.raft.types import Index, NodeId, SnapshotMetadata, Standing
 
 
 def offer(state: State, peer: NodeId, progress: Progress) -> None:
-    """ "the leader must occasionally send snapshots to followers that lag behind. This happens when
-    the leader has already discarded the next log entry that it needs to send" - to one that
-    answers heartbeats, since a transfer to a dead one is wasted. A state that diverged is sent to nobody."""
+    """ "the leader must occasionally send snapshots to followers that lag behind. This happens when the
+    leader has already discarded the next log entry that it needs to send". The follower must be active, or
+    the transfer would be wasted. A diverged state is never sent."""
     if (
         state.standing is not Standing.MEMBER
         or state.now_ms - progress.last_heard_ms > state.settings.election_timeout_ms
     ):
-        progress.probe_sent = True  # asked again when it answers a heartbeat
+        progress.probe_sent = True  # the next heartbeat response causes a retry
         return
     progress.become_snapshot(state.applied_index)
     term = state.log.term(state.applied_index)
@@ -38,7 +38,7 @@ def offer(state: State, peer: NodeId, progress: Progress) -> None:
 
 
 def on_reported(state: State, leader: Leader, peer: NodeId, *, succeeded: bool) -> None:
-    """The transfer has ended: probe after the snapshot, or try again after a pause."""
+    """Handles the end of a transfer: probes after the snapshot, or schedules a retry."""
     progress = leader.progress.get(peer)
     if progress is None or progress.mode is not ProgressMode.SNAPSHOT:
         return
@@ -70,10 +70,10 @@ def on_install_snapshot(state: State, message: InstallSnapshot) -> None:
     following.recognise_leader(state, message.sender)
     snapshot = message.snapshot
     if snapshot.index <= state.commit_index:
-        pass  # old: "instead, the follower's state already covers it"
+        pass  # stale: installing it would move the state back
     elif state.log.term(snapshot.index) == snapshot.term:
         # 6. "If existing log entry has same index and term as snapshot's last included entry,
-        #    retain log entries following it and reply": the log itself leads to that state.
+        #    retain log entries following it and reply": applying the log yields the same state.
         following.commit_to(state, snapshot.index)
     else:
         # 7., 8. "Discard the entire log. Reset state machine using snapshot contents"
@@ -89,8 +89,7 @@ def on_install_snapshot(state: State, message: InstallSnapshot) -> None:
 
 
 def on_installed(state: State, index: Index) -> None:
-    """Lets the entries after a snapshot be applied, now that it is the state. If a newer one has come
-    meanwhile, that one is waited for."""
+    """Resumes applying after an installed snapshot, unless a newer one has reset the log meanwhile."""
     assert state.installing is not None, index
     if state.installing.index == index:
         state.installing = None

@@ -29,7 +29,17 @@ ALLOWED_TRANSITIONS = {
 
 
 class State:
-    """Everything a node knows."""
+    """The persistent and volatile state of one server.
+
+    Invariants, which the simulator checks after every step:
+
+    - `term`, `commit_index` and `applied_index` never decrease. A vote never changes within a term.
+    - `persisted_hard_state.term <= handed_hard_state.term <= term`: the first is durable, and the second has
+      appeared in a `Ready`. No entry's term exceeds `term`.
+    - `log.base_index <= commit_index <= log.last_index`, and committed entries are never overwritten.
+    - `log.base_index <= applied_index <= min(commit_index, log.persisted_index)`, except while `installing`.
+      The node is then a follower, and its log starts after that snapshot.
+    """
 
     __slots__ = (
         "applied_index",
@@ -83,19 +93,19 @@ class State:
         self.commit_index = applied_index
         """commitIndex: "index of highest log entry known to be committed" """
         self.applied_index = applied_index
-        """lastApplied: everything up to here was handed over for applying"""
+        """lastApplied: the last entry that has appeared in `Ready.committed` or an installed snapshot."""
         self.installing: SnapshotMetadata | None = None
-        """A snapshot handed over for installation that is not yet the state."""
+        """An accepted snapshot that has not replaced the state yet."""
         self.installing_is_new = False
         self.role: RoleState = Follower(leader=None)
         self.leader_id: NodeId | None = None
-        """Who leads, as far as this node knows."""
+        """The leader of the current term, if it is known."""
         self.now_ms = now_ms
         self.boot_ms = 0
         """The time of the boot clock: a monotonic clock that also runs while the machine is suspended."""
         self.election_deadline_ms = 0
         self.outbox = Ready()
-        """What `Raft.take_ready` hands over next."""
+        """The effects that the next `Raft.take_ready` returns."""
         self.reset_election_timer()
 
     @property
@@ -109,9 +119,9 @@ class State:
 
     @property
     def may_lead(self) -> bool:
-        """Whether the node is of full standing and a voter: by the newest configuration, or by an earlier one
-        while the newest may be uncommitted. "A server that is not part of its own latest configuration should
-        still start new elections, as it might still be needed until the Cnew entry is committed" (4.2.2)."""
+        """Whether the node has not diverged, and is a voter in the committed configuration or a later one. "A
+        server that is not part of its own latest configuration should still start new elections, as it might
+        still be needed until the Cnew entry is committed" (4.2.2)."""
         return self.standing is Standing.MEMBER and any(
             self.node_id in configuration.voters
             for configuration in self.log.configurations.since(self.commit_index)
@@ -123,7 +133,7 @@ class State:
         return tuple(member for member in self.configuration.members if member != self.node_id)
 
     def send(self, message: Message) -> None:
-        """Sends a message at once: nothing in it depends on what is not yet durable."""
+        """Sends a message without waiting for the disk. It must stay true if the pending writes are lost."""
         self.outbox.messages.append(message)
 
     def send_after_persist(self, message: Message) -> None:
@@ -191,7 +201,8 @@ class State:
             leader.round_starts.appendleft(self.boot_ms)
 
     def start_round(self, leader: Leader) -> None:
-        """Sends a heartbeat to everyone; the answers show that this node still led *after* now."""
+        """Sends a heartbeat to every peer. A majority's responses prove that no later leader existed when the
+        round began."""
         self.advance_round(leader)
         leader.heartbeat_due_ms = self.now_ms + self.settings.heartbeat_interval_ms
         for peer, progress in leader.progress.items():

@@ -22,8 +22,11 @@ applying."""
 
 
 class Thrift:
-    """Of one kind of question, which has rising numbers: entries, or rounds of heartbeats. (Whose disk is
-    the quickest need not have the shortest way.)"""
+    """Selects the followers to defer, for one increasing sequence: log indexes or heartbeat rounds. Each has
+    its own instance, because the follower with the fastest disk need not be the nearest.
+
+    Invariant: followers are deferred only while `due_ms` is set, which is at most one interval ahead.
+    """
 
     __slots__ = ("_all_asked_ms", "_interval_ms", "_number", "_quickest", "due_ms")
 
@@ -33,10 +36,11 @@ class Thrift:
         self._number = 0
         self._all_asked_ms = LONG_AGO_MS
         self.due_ms = NEVER_MS
-        """When those who are spared have to be asked."""
+        """When the deferred messages must be sent; `NEVER_MS` if there are none."""
 
     def choose_spared(self, number: int, now_ms: int, size_bytes: int = 0) -> None:
-        """Decides who is spared, by the number of the newest question and the size of the open ones."""
+        """Decides whether to defer or to broadcast, given the latest index or round and the bytes in
+        flight."""
         is_new, self._number = number > self._number, number
         if (
             is_new
@@ -49,9 +53,9 @@ class Thrift:
             self._all_asked_ms, self.due_ms = now_ms, NEVER_MS
 
     def spares(self, peer: NodeId) -> bool:
-        """Returns whether a follower is not to be asked yet."""
+        """Returns whether messages to a follower are deferred."""
         return self.due_ms != NEVER_MS and peer not in self._quickest
 
     def answered(self, number: int, reached: Mapping[NodeId, int]) -> None:
-        """Notes who made the majority that has just answered `number`."""
+        """Records the majority that has acknowledged `number` first."""
         self._quickest = [node for node, own in reached.items() if own >= number]

@@ -9,8 +9,8 @@ from kvraft.raft.types import NodeId, Standing
 
 
 def begin(state: State, leader: Leader, target: NodeId | None) -> None:
-    """1. "The prior leader stops accepting new client requests." Without a target, the voter that
-    is furthest and was heard lately; without such a one nothing happens."""
+    """1. "The prior leader stops accepting new client requests." The default target is the most up-to-date
+    voter. Does nothing unless the target is active and healthy."""
     if leader.transfer is not None:
         return
     heard = [
@@ -31,8 +31,9 @@ def begin(state: State, leader: Leader, target: NodeId | None) -> None:
 
 
 def continue_transfer(state: State, leader: Leader) -> None:
-    """2. "The prior leader fully updates the target server's log to match its own", then 3. "sends
-    a TimeoutNow request to the target server"."""
+    """2. "The prior leader fully updates the target server's log to match its own", then 3. "sends a
+    TimeoutNow request to the target server". With a shorter log, the target could depose the leader and still
+    lose the election (5.4.1)."""
     transfer = leader.transfer
     if transfer is None or leader.progress[transfer.target].match_index < state.log.last_index:
         return
@@ -50,14 +51,14 @@ def expire(state: State, leader: Leader) -> None:
 
 
 def resign(state: State, leader: Leader) -> None:
-    """Whoever may not lead any more hands over, or steps down where nobody can take over at once."""
+    """Ends the term of a removed or diverged leader: by a transfer, or else by stepping down."""
     begin(state, leader, None)
     if leader.transfer is None:
         state.become_follower(state.term, None)
 
 
 def on_diverged(state: State) -> None:
-    """Whoever has another state than a majority goes on replicating and voting, but does not lead."""
+    """Stops this node from leading or campaigning. Its log is still correct, so it replicates and votes."""
     if state.standing is not Standing.MEMBER:
         return
     state.standing = Standing.DIVERGED

@@ -1,4 +1,4 @@
-"""The nouns of figure 2: ids, terms, indexes, entries, and what must survive a crash."""
+"""The basic types of figure 2: IDs, terms, indexes, entries and the persistent state."""
 
 from __future__ import annotations
 
@@ -28,28 +28,27 @@ Index = NewType("Index", int)
 """A position in the log. The first entry has index 1; 0 is "before the log"."""
 
 TERM_MAX = Term(1 << 62)
-"""No term is higher: far beyond what elections reach, and far below what 8 bytes hold, so that nothing
-that is computed from a term overflows where it is sent or stored."""
+"""The highest valid term. Elections never reach it, and arithmetic on it cannot overflow 64 bits."""
 
 INDEX_MAX = Index(1 << 62)
-"""No log is longer."""
+"""The highest valid log index."""
 
 
 class EntryKind(Enum):
-    """What an entry is. The values are a disk format."""
+    """The type of an entry. The values are a disk format."""
 
     NOOP = 1
     """The empty entry a new leader commits first (paper section 8)."""
     COMMAND = 2
     """Opaque to the algorithm."""
     CONFIGURATION = 3
-    """A serialised `Configuration`; in force from the moment it is appended (dissertation 4.1)."""
+    """An encoded `Configuration`, which takes effect when it is appended (dissertation 4.1)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A log entry: "each entry contains command for state machine, and term when entry was
-    received by leader (first index is 1)"."""
+    """A log entry: "each entry contains command for state machine, and term when entry was received by leader
+    (first index is 1)". Its index and term identify it and all earlier entries (Log Matching)."""
 
     index: Index
     term: Term
@@ -58,23 +57,22 @@ class Entry:
 
     @property
     def size_bytes(self) -> int:
-        """What the entry counts against byte limits: its data and a flat share for the rest."""
+        """The size that counts against byte limits: the data and a fixed overhead."""
         return len(self.data) + 32
 
 
 class Fullness(IntEnum):
-    """How much room a node has for more. It decides nothing in the algorithm, which only carries it to the
-    leader."""
+    """A node's free disk space. The algorithm only carries it to the leader."""
 
     ROOMY = 0
     LOW = 1
-    """Soon there will be too little: for an operator to know."""
+    """Space will run out soon, which raises an alarm."""
     FULL = 2
-    """What grows the state would take the room that everything else lives on."""
+    """Only the reserve is left, so the state must not grow."""
     SPENT = 3
-    """That room is gone as well: it is taken by something else than the state, which is spared by nothing."""
+    """Something other than the state has used up the reserve too."""
     STALLED = 4
-    """Its log takes no entry: until there is room it counts for no majority."""
+    """The log cannot be written, so the node acknowledges no entries."""
 
 
 class Fault(IntEnum):
@@ -88,19 +86,19 @@ class Fault(IntEnum):
 
 
 class Standing(Enum):
-    """What a node may do in the cluster, beside what its role allows."""
+    """Whether a node's state machine can be trusted, independently of its role."""
 
     MEMBER = "member"
-    """Everything."""
+    """No restrictions."""
     DIVERGED = "diverged"
-    """Its state is not what its log leads to; the log itself is right. It replicates and votes, so that
-    commits need no other node, but it does not lead: until another state is installed."""
+    """The state does not match the log, which is correct. The node replicates and votes, so the quorum is
+    unaffected, but does not lead until it has installed a snapshot."""
 
 
 @dataclass(frozen=True, slots=True)
 class HardState:
-    """ "Persistent state on all servers (updated on stable storage before responding to RPCs)",
-    less the log."""
+    """ "Persistent state on all servers (updated on stable storage before responding to RPCs)", without the
+    log."""
 
     term: Term
     """latest term server has seen (initialized to 0 on first boot, increases monotonically)"""
@@ -113,7 +111,8 @@ class HardState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SnapshotMetadata:
-    """What a state includes (figure 13): everything up to and with entry `index`."""
+    """A snapshot's last included index and term (figure 13), and the configuration at that index. It covers
+    only committed entries."""
 
     index: Index
     term: Term
