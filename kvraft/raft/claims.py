@@ -79,23 +79,23 @@ def _contradiction(state: State, message: Message) -> str | None:
         return None  # it is rejected as stale anyway
     match message:
         case AppendEntriesAccepted() if message.term == state.term:
-            return _holds_more(state, message.match_index)
+            return _match_beyond_log(state, message.match_index)
         case HeartbeatResponse() if message.term == state.term:
-            return _answers_unasked(state, message.round)
+            return _unsent_round(state, message.round)
         case RequestVote(pre_vote=False, term=term, last_log_term=last_log_term) if last_log_term >= term:
             return f"requested votes in term {term} with a log that is already in term {last_log_term}"
         case AppendEntries():
             return (
                 _other_leader(state, message)
                 or _overwrites_committed(state, message)
-                or _no_configuration(message)
+                or _invalid_configuration(message)
             )
         case Heartbeat(commit_index=index):
-            return _other_leader(state, message) or _counts_what_is_not_here(state, index)
+            return _other_leader(state, message) or _commit_beyond_log(state, index)
         case TimeoutNow():
             return _other_leader(state, message)
         case InstallSnapshot(snapshot=snapshot):
-            return _other_leader(state, message) or _no_successor(state, message.term, snapshot)
+            return _other_leader(state, message) or _invalid_snapshot(state, message.term, snapshot)
         case _:
             return None
 
@@ -124,7 +124,7 @@ def _overwrites_committed(state: State, message: AppendEntries) -> str | None:
     return None
 
 
-def _no_configuration(message: AppendEntries) -> str | None:
+def _invalid_configuration(message: AppendEntries) -> str | None:
     """A configuration takes effect as soon as it is appended, so it must be validated before that."""
     for entry in message.entries:
         if entry.kind is EntryKind.CONFIGURATION:
@@ -137,7 +137,7 @@ def _no_configuration(message: AppendEntries) -> str | None:
     return None
 
 
-def _counts_what_is_not_here(state: State, commit_index: Index) -> str | None:
+def _commit_beyond_log(state: State, commit_index: Index) -> str | None:
     """A leader never sends a commit index beyond what it knows to be durable on the follower."""
     if commit_index <= state.log.last_index:
         return None
@@ -148,7 +148,7 @@ def _counts_what_is_not_here(state: State, commit_index: Index) -> str | None:
     )
 
 
-def _no_successor(state: State, term: Term, snapshot: SnapshotMetadata) -> str | None:
+def _invalid_snapshot(state: State, term: Term, snapshot: SnapshotMetadata) -> str | None:
     """Terms never decrease along a log or exceed the leader's. A configuration always has a voter, and its
     highest member ID never decreases."""
     if not snapshot.configuration.voters:
@@ -168,7 +168,7 @@ def _no_successor(state: State, term: Term, snapshot: SnapshotMetadata) -> str |
     return None
 
 
-def _holds_more(state: State, match_index: Index) -> str | None:
+def _match_beyond_log(state: State, match_index: Index) -> str | None:
     """A follower's match index never exceeds the leader's last index."""
     if not isinstance(state.role, Leader) or match_index <= state.log.last_index:
         return None
@@ -178,10 +178,10 @@ def _holds_more(state: State, match_index: Index) -> str | None:
     )
 
 
-def _answers_unasked(state: State, answered: int) -> str | None:
+def _unsent_round(state: State, number: int) -> str | None:
     """An acknowledgement of a future round would confirm reads that have not arrived yet."""
-    if not isinstance(state.role, Leader) or answered <= state.role.round:
+    if not isinstance(state.role, Leader) or number <= state.role.round:
         return None
     return (
-        f"acknowledged heartbeat round {answered} in term {state.term}, but only {state.role.round} were sent"
+        f"acknowledged heartbeat round {number} in term {state.term}, but only {state.role.round} were sent"
     )

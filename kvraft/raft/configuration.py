@@ -160,12 +160,12 @@ class Configuration:
     def decode(cls, encoded: bytes) -> Configuration:
         """The inverse of `encode`. Raises ValueError for invalid input."""
         try:
-            fields = _take(json.loads(encoded), dict)
+            fields = _expect(json.loads(encoded), dict)
         except RecursionError as error:
             raise ValueError("the configuration has too many brackets") from error
-        members = tuple(map(_decode_member, _take(fields.get("members"), list)))
-        last_id, level = NodeId(_take(fields.get("last_id"), int)), _take(fields.get("level"), int)
-        return cls(members, last_id, level, _take(fields.get("origin", ""), str))
+        members = tuple(map(_decode_member, _expect(fields.get("members"), list)))
+        last_id, level = NodeId(_expect(fields.get("last_id"), int)), _expect(fields.get("level"), int)
+        return cls(members, last_id, level, _expect(fields.get("origin", ""), str))
 
 
 NOBODY = Configuration()
@@ -173,22 +173,22 @@ NOBODY = Configuration()
 
 
 def _decode_member(member: object) -> Member:
-    fields = _take(member, dict)
-    labels = _take(fields.get("labels"), dict)
-    level_min, level_max = _take(fields.get("levels"), list)
+    fields = _expect(member, dict)
+    labels = _expect(fields.get("labels"), dict)
+    level_min, level_max = _expect(fields.get("levels"), list)
     return Member(
-        node_id=NodeId(_take(fields.get("id"), int)),
-        is_voter=_take(fields.get("voter"), bool),
-        is_standby=_take(fields.get("standby"), bool),
-        incarnation=_take(fields.get("incarnation"), int),
-        build=Build(_take(fields.get("version"), str), _take(level_min, int), _take(level_max, int)),
-        client_address=_take(fields.get("client_address"), str),
-        peer_address=_take(fields.get("peer_address"), str),
-        labels=tuple((name, _take(value, str)) for name, value in labels.items()),
+        node_id=NodeId(_expect(fields.get("id"), int)),
+        is_voter=_expect(fields.get("voter"), bool),
+        is_standby=_expect(fields.get("standby"), bool),
+        incarnation=_expect(fields.get("incarnation"), int),
+        build=Build(_expect(fields.get("version"), str), _expect(level_min, int), _expect(level_max, int)),
+        client_address=_expect(fields.get("client_address"), str),
+        peer_address=_expect(fields.get("peer_address"), str),
+        labels=tuple((name, _expect(value, str)) for name, value in labels.items()),
     )
 
 
-def _take(value: object, kind: type[T]) -> T:
+def _expect(value: object, kind: type[T]) -> T:
     """Returns the value if it has exactly this type. `isinstance` would accept `True` as an integer."""
     if type(value) is not kind:
         raise ValueError(f"invalid configuration value {value!r}: expected {kind.__name__}")

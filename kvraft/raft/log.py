@@ -33,20 +33,20 @@ class ConfigurationsHeld:
     def __init__(self, index: Index, configuration: Configuration) -> None:
         """`configuration` is in force after the entry at `index`."""
         self._held = [(index, configuration)]
-        self._follow()
+        self._update_latest()
 
-    def _follow(self) -> None:
+    def _update_latest(self) -> None:
         self.latest_index, self.latest = self._held[-1]
 
     def add(self, entry: Entry) -> None:
         self._held.append((entry.index, Configuration.decode(entry.data)))
-        self._follow()
+        self._update_latest()
 
     def truncate(self, index: Index) -> None:
         """Removes the configurations from `index` on, so that the previous one takes effect again."""
         while self.latest_index >= index and len(self._held) > 1:
             self._held.pop()
-            self._follow()
+            self._update_latest()
 
     def forget(self, index: Index) -> None:
         """Discards the configurations that were superseded at or before `index`."""

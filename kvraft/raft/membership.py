@@ -87,7 +87,7 @@ def _begin(state: State, leader: Leader, change: MembershipChange, heard_after_m
         return members
     if isinstance(change, Promote) and not has_caught_up(state, leader, change.node_id):
         return Refusal.NOT_CAUGHT_UP
-    if isinstance(change, Reseed) and _is_heard(state, leader, change.node_id):
+    if isinstance(change, Reseed) and _is_active(state, leader, change.node_id):
         return Refusal.STILL_HEARD
     if not members.voters:
         return Refusal.NO_VOTERS
@@ -103,7 +103,7 @@ def _begin(state: State, leader: Leader, change: MembershipChange, heard_after_m
         active = [voter for voter in active if voter != change.node_id]
     if not members.has_quorum(active):
         return Refusal.NO_MAJORITY
-    index = state.append_own(leader, EntryKind.CONFIGURATION, members.encode())
+    index = state.append_as_leader(leader, EntryKind.CONFIGURATION, members.encode())
     if isinstance(change, Reseed):
         leader.progress.pop(change.node_id, None)  # it has lost the entries that it acknowledged
     leader.progress = {
@@ -135,7 +135,7 @@ def changed(configuration: Configuration, change: MembershipChange) -> Configura
             return Refusal.NO_ID_LEFT
         node_id = NodeId(configuration.last_id + 1)
         learner = Member(node_id=node_id, is_voter=False, is_standby=change.is_standby)
-        return _with(configuration, _described(learner, change))
+        return _with_member(configuration, _described(learner, change))
     if isinstance(change, RaiseLevel):
         return _raised(configuration, change.level)
     member = configuration.member(change.node_id)
@@ -145,13 +145,15 @@ def changed(configuration: Configuration, change: MembershipChange) -> Configura
         case Promote():
             if member.is_voter:
                 return Refusal.VOTES_ALREADY
-            return _with(configuration, replace(member, is_voter=True, is_standby=False))
+            return _with_member(configuration, replace(member, is_voter=True, is_standby=False))
         case Recognise():
             return _recognised(configuration, member, change)
         case Reseed():
-            return _with(configuration, replace(member, is_voter=False, incarnation=0, build=UNKNOWN_BUILD))
+            return _with_member(
+                configuration, replace(member, is_voter=False, incarnation=0, build=UNKNOWN_BUILD)
+            )
         case Describe():
-            return _with(configuration, _described(member, change))
+            return _with_member(configuration, _described(member, change))
         case Remove():
             others = tuple(record for record in configuration.records if record != member)
             return replace(configuration, records=others)
@@ -165,7 +167,7 @@ def _recognised(configuration: Configuration, member: Member, change: Recognise)
     if not change.build.can_do(level):
         return Refusal.LEVEL_IMPOSSIBLE
     origin = configuration.origin if configuration.level else change.origin
-    return _with(replace(configuration, level=level, origin=origin), recognised)
+    return _with_member(replace(configuration, level=level, origin=origin), recognised)
 
 
 def _raised(configuration: Configuration, level: int) -> Configuration | Refusal:
@@ -185,7 +187,7 @@ def _described(member: Member, change: AddLearner | Describe) -> Member:
     )
 
 
-def _with(configuration: Configuration, member: Member) -> Configuration | Refusal:
+def _with_member(configuration: Configuration, member: Member) -> Configuration | Refusal:
     """Adds or replaces a member's record, unless another member has one of its addresses."""
     others = [record for record in configuration.records if record.node_id != member.node_id]
     taken = {address for record in others for address in (record.client_address, record.peer_address)}
@@ -207,14 +209,14 @@ def _keeps_up(state: State, leader: Leader, member: NodeId) -> bool:
         return True
     progress = leader.progress[member]
     return (
-        not progress.is_set_aside
+        not progress.is_distrusted
         and not progress.is_stalled
-        and _is_heard(state, leader, member)
+        and _is_active(state, leader, member)
         and progress.match_index >= leader.settled_index
     )
 
 
-def _is_heard(state: State, leader: Leader, member: NodeId) -> bool:
+def _is_active(state: State, leader: Leader, member: NodeId) -> bool:
     """Returns whether a member has responded within an election timeout."""
     if member == state.node_id:
         return True

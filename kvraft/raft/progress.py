@@ -44,15 +44,15 @@ class Progress:
         "_inflight",
         "_inflight_bytes",
         "acknowledged_round",
+        "advanced_ms",
         "commit_sent",
         "commit_wanted",
         "follows_commits",
-        "is_set_aside",
+        "is_distrusted",
         "is_stalled",
         "last_heard_ms",
         "match_index",
         "mode",
-        "moved_ms",
         "next_index",
         "probe_sent",
         "promise_end_ms",
@@ -67,7 +67,7 @@ class Progress:
         self.next_index = next_index
         """ "index of the next log entry to send to that server" """
         self.mode = ProgressMode.PROBE
-        self.is_set_aside = False
+        self.is_distrusted = False
         """Whether the follower has sent an invalid message (`claims`). It does not count toward a commit
         until it accepts a probe."""
         self.is_stalled = False
@@ -76,7 +76,7 @@ class Progress:
         """As last reported by the follower."""
         self.probe_sent = False
         self.last_heard_ms = LONG_AGO_MS
-        self.moved_ms = 0
+        self.advanced_ms = 0
         """When the window last advanced, began to fill, or was checked for lost messages."""
         self.acknowledged_round = 0
         """The highest heartbeat round that this follower has acknowledged; at most `Leader.round`."""
@@ -124,7 +124,7 @@ class Progress:
             self.probe_sent = True
             return
         if not self._inflight:
-            self.moved_ms = now_ms
+            self.advanced_ms = now_ms
         self._inflight.append((last_index, size_bytes))
         self._inflight_bytes += size_bytes
         self.next_index = Index(last_index + 1)
@@ -135,15 +135,15 @@ class Progress:
         move `next_index` back."""
         while self._inflight and self._inflight[0][0] <= match_index:
             self.free_first_inflight()
-        self.moved_ms = now_ms
+        self.advanced_ms = now_ms
         self.next_index = max(self.next_index, Index(match_index + 1))
-        is_news = match_index > self.match_index
+        has_advanced = match_index > self.match_index
         self.match_index = max(self.match_index, match_index)
         if (self.mode is ProgressMode.PROBE and self.next_index == match_index + 1) or (
             self.mode is ProgressMode.SNAPSHOT and self.match_index >= self.snapshot_index
         ):
             self.become_replicate()
-        return is_news
+        return has_advanced
 
     def refused(self, rejected_index: Index, next_index: Index) -> None:
         """Notes that the follower lacks the leader's entry at `rejected_index`. Ignores stale rejections."""
@@ -160,9 +160,9 @@ class Progress:
         _, size_bytes = self._inflight.popleft()
         self._inflight_bytes -= size_bytes
 
-    def set_aside(self) -> None:
+    def distrust(self) -> None:
         """Excludes the follower from commits, and probes it again."""
-        self.is_set_aside = True
+        self.is_distrusted = True
         if self.mode is not ProgressMode.SNAPSHOT:
             self.become_probe(Index(self.match_index + 1))
 
@@ -172,7 +172,7 @@ class Progress:
 
     def become_replicate(self) -> None:
         self._clear(ProgressMode.REPLICATE)
-        self.is_set_aside = False
+        self.is_distrusted = False
         self.next_index = Index(self.match_index + 1)
 
     def become_snapshot(self, snapshot_index: Index) -> None:

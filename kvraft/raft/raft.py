@@ -312,7 +312,7 @@ class Raft:
                 if leader.uncommitted_bytes + len(data) > state.settings.uncommitted_bytes_max:
                     refusal = Refusal.OVERLOADED
                 else:
-                    index = state.append_own(leader, EntryKind.COMMAND, data)
+                    index = state.append_as_leader(leader, EntryKind.COMMAND, data)
                     state.outbox.proposed.append(Proposed(ticket=ticket, index=index, term=state.term))
                     return
             case Leader():
@@ -357,7 +357,7 @@ class Raft:
             from_leader = isinstance(message, AppendEntries | Heartbeat | InstallSnapshot | TimeoutNow)
             state.become_follower(message.term, message.sender if from_leader else None)
         elif message.term < state.term:
-            self._on_old_term(message)
+            self._on_stale_term(message)
             return
         self._on_current_message(message)
 
@@ -371,9 +371,9 @@ class Raft:
         state = self._state
         state.outbox.wrong_claims.append(WrongClaim(peer=peer, claim=claim))
         if isinstance(state.role, Leader) and peer in state.role.progress:
-            state.role.progress[peer].set_aside()
+            state.role.progress[peer].distrust()
 
-    def _on_old_term(self, message: Message) -> None:
+    def _on_stale_term(self, message: Message) -> None:
         """ "If a server receives a request with a stale term number, it rejects the request" (5.1). The
         response carries the current term, which makes a deposed leader step down."""
         state = self._state

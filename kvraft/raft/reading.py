@@ -39,14 +39,14 @@ def start_pending_round(state: State, leader: Leader) -> None:
 def _start_round(state: State, leader: Leader) -> None:
     """Starts a round. If it skips followers, a full round follows soon, whose responses also count."""
     thrift = leader.rounds_thrift
-    thrift.choose_spared(leader.round + 1, state.now_ms)
-    asked = [peer for peer in leader.progress if not thrift.spares(peer)]
-    if len(asked) == len(leader.progress):
+    thrift.choose_deferred(leader.round + 1, state.now_ms)
+    targets = [peer for peer in leader.progress if not thrift.spares(peer)]
+    if len(targets) == len(leader.progress):
         state.start_round(leader)
         return
     state.advance_round(leader)
     leader.heartbeat_due_ms = min(leader.heartbeat_due_ms, thrift.due_ms)
-    for peer in asked:
+    for peer in targets:
         state.send_heartbeat(leader, peer, leader.progress[peer])
 
 
@@ -59,7 +59,7 @@ def confirm_rounds(state: State, leader: Leader) -> None:
     confirmed = state.configuration.quorum_value(rounds)
     while leader.pending_rounds and leader.pending_rounds[0].round <= confirmed:
         done = leader.pending_rounds.popleft()
-        leader.rounds_thrift.answered(done.round, rounds)
+        leader.rounds_thrift.acknowledged(done.round, rounds)
         state.outbox.confirmed_reads.extend(
             ConfirmedRead(ticket=ticket, index=done.index) for ticket in done.tickets
         )

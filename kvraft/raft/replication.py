@@ -19,7 +19,7 @@ def replicate(state: State, leader: Leader) -> None:
     """ "If last log index >= nextIndex for a follower: send AppendEntries RPC with log entries starting at
     nextIndex", as far as flow control allows."""
     last_index, thrift = state.log.last_index, leader.entries_thrift
-    thrift.choose_spared(last_index, state.now_ms, leader.uncommitted_bytes)
+    thrift.choose_deferred(last_index, state.now_ms, leader.uncommitted_bytes)
     for peer, progress in leader.progress.items():
         while (
             progress.mode is ProgressMode.PROBE
@@ -100,17 +100,17 @@ def on_heartbeat_response(state: State, leader: Leader, message: HeartbeatRespon
     if message.promise_ms:
         lease.on_promise(leader, message)
     progress.probe_sent = False
-    idle_ms = state.now_ms - progress.moved_ms
+    idle_ms = state.now_ms - progress.advanced_ms
     if (
         progress.mode is ProgressMode.REPLICATE
         and progress.has_inflight
         and idle_ms >= state.settings.heartbeat_interval_ms
     ):
-        progress.moved_ms = state.now_ms
-        _ask_for_inflight(state, message.sender, progress)
+        progress.advanced_ms = state.now_ms
+        _probe_inflight(state, message.sender, progress)
 
 
-def _ask_for_inflight(state: State, peer: NodeId, progress: Progress) -> None:
+def _probe_inflight(state: State, peer: NodeId, progress: Progress) -> None:
     """Sends an empty AppendEntries after the entries in flight. If any were lost, the follower rejects it
     with the index to resume from."""
     prev_index = Index(progress.next_index - 1)
@@ -140,14 +140,14 @@ def advance_commit(state: State, leader: Leader) -> None:
     if state.commit_index == state.log.last_index:
         return
     match_indexes = {
-        peer: progress.match_index for peer, progress in leader.progress.items() if not progress.is_set_aside
+        peer: progress.match_index for peer, progress in leader.progress.items() if not progress.is_distrusted
     }
     match_indexes[state.node_id] = state.log.persisted_index
     index = Index(state.configuration.quorum_value(match_indexes))
     if index > state.commit_index and state.log.term(index) == state.term:
         completes_change = state.commit_index < state.log.configurations.latest_index <= index
         state.commit_index = index
-        leader.entries_thrift.answered(index, match_indexes)
+        leader.entries_thrift.acknowledged(index, match_indexes)
         if completes_change and not state.may_lead:
             transfer.resign(state, leader)
 
@@ -160,12 +160,12 @@ def check_quorum(state: State, leader: Leader) -> None:
     leader.quorum_check_due_ms = state.now_ms + timeout_ms
     leader.settled_index = leader.checked_index
     leader.checked_index = max(leader.checked_index, state.commit_index)
-    heard = {
+    active = {
         peer
         for peer, progress in leader.progress.items()
         if state.now_ms - progress.last_heard_ms <= timeout_ms
     }
-    if not state.configuration.has_quorum(heard | {state.node_id}):
+    if not state.configuration.has_quorum(active | {state.node_id}):
         state.become_follower(state.term, None)
     elif leader.stalled_since_ms is not None and state.now_ms - leader.stalled_since_ms > timeout_ms:
         transfer.begin(state, leader, None)

@@ -183,9 +183,9 @@ class State:
             rounds_thrift=Thrift(self.settings.thrift_ms),
         )
         self._become(leader, self.node_id)
-        self.append_own(leader, EntryKind.NOOP, b"")
+        self.append_as_leader(leader, EntryKind.NOOP, b"")
 
-    def append_own(self, leader: Leader, kind: EntryKind, data: bytes) -> Index:
+    def append_as_leader(self, leader: Leader, kind: EntryKind, data: bytes) -> Index:
         """ "If command received from client: append entry to local log"."""
         entry = Entry(Index(self.log.last_index + 1), self.term, kind, data)
         self.log.append((entry,))

@@ -28,34 +28,34 @@ class Thrift:
     Invariant: followers are deferred only while `due_ms` is set, which is at most one interval ahead.
     """
 
-    __slots__ = ("_all_asked_ms", "_interval_ms", "_number", "_quickest", "due_ms")
+    __slots__ = ("_broadcast_ms", "_fastest", "_interval_ms", "_number", "due_ms")
 
     def __init__(self, interval_ms: int) -> None:
         self._interval_ms = interval_ms
-        self._quickest: Collection[NodeId] = ()
+        self._fastest: Collection[NodeId] = ()
         self._number = 0
-        self._all_asked_ms = LONG_AGO_MS
+        self._broadcast_ms = LONG_AGO_MS
         self.due_ms = NEVER_MS
         """When the deferred messages must be sent; `NEVER_MS` if there are none."""
 
-    def choose_spared(self, number: int, now_ms: int, size_bytes: int = 0) -> None:
+    def choose_deferred(self, number: int, now_ms: int, size_bytes: int = 0) -> None:
         """Decides whether to defer or to broadcast, given the latest index or round and the bytes in
         flight."""
         is_new, self._number = number > self._number, number
         if (
             is_new
             and size_bytes <= BYTES_MAX
-            and self._quickest
-            and now_ms < self._all_asked_ms + self._interval_ms
+            and self._fastest
+            and now_ms < self._broadcast_ms + self._interval_ms
         ):
             self.due_ms = min(self.due_ms, now_ms + self._interval_ms)
         elif is_new or now_ms >= self.due_ms:
-            self._all_asked_ms, self.due_ms = now_ms, NEVER_MS
+            self._broadcast_ms, self.due_ms = now_ms, NEVER_MS
 
     def spares(self, peer: NodeId) -> bool:
         """Returns whether messages to a follower are deferred."""
-        return self.due_ms != NEVER_MS and peer not in self._quickest
+        return self.due_ms != NEVER_MS and peer not in self._fastest
 
-    def answered(self, number: int, reached: Mapping[NodeId, int]) -> None:
+    def acknowledged(self, number: int, reached: Mapping[NodeId, int]) -> None:
         """Records the majority that has acknowledged `number` first."""
-        self._quickest = [node for node, own in reached.items() if own >= number]
+        self._fastest = [node for node, own in reached.items() if own >= number]

@@ -13,18 +13,18 @@ def begin(state: State, leader: Leader, target: NodeId | None) -> None:
     voter. Does nothing unless the target is active and healthy."""
     if leader.transfer is not None:
         return
-    heard = [
+    eligible = [
         peer
         for peer in state.configuration.voters
         if peer != state.node_id
-        and not leader.progress[peer].is_set_aside
+        and not leader.progress[peer].is_distrusted
         and not leader.progress[peer].is_stalled
         and leader.progress[peer].standing is Standing.MEMBER
         and state.now_ms - leader.progress[peer].last_heard_ms <= state.settings.election_timeout_ms
     ]
     if target is None:
-        target = max(heard, key=lambda peer: leader.progress[peer].match_index, default=None)
-    if target not in heard:
+        target = max(eligible, key=lambda peer: leader.progress[peer].match_index, default=None)
+    if target not in eligible:
         return
     leader.transfer = Transfer(target=target, deadline_ms=state.now_ms + state.settings.election_timeout_ms)
     continue_transfer(state, leader)

@@ -209,7 +209,7 @@ def test_a_follower_that_acknowledges_what_was_never_sent_does_not_count() -> No
     assert leader.raft.role is Role.LEADER
     assert leader.raft.commit_index == 0
     assert "acknowledged entries up to 9" in leader.wrong_claims[0].claim
-    assert leader.progress(2).is_set_aside
+    assert leader.progress(2).is_distrusted
     cluster.receive(accepted(3, term=1, match=1))
     assert leader.raft.commit_index == 1
 
@@ -219,9 +219,9 @@ def test_it_counts_again_when_a_probe_has_shown_what_it_holds() -> None:
     leader = become_leader(cluster)
     cluster.receive(accepted(2, term=1, match=1))
     cluster.receive(accepted(2, term=1, match=9))
-    assert leader.progress(2).is_set_aside
+    assert leader.progress(2).is_distrusted
     cluster.propose(1)
     cluster.receive(heartbeat_response(2, term=1, round=0))
     cluster.receive(accepted(2, term=1, match=2))
-    assert not leader.progress(2).is_set_aside
+    assert not leader.progress(2).is_distrusted
     assert leader.raft.commit_index == 2
