@@ -49,7 +49,7 @@ def messages_of(term: int) -> list[Message]:
 
 
 @pytest.mark.parametrize("term", IMPOSSIBLE)
-def test_a_term_that_no_cluster_reaches_is_neither_followed_nor_stored(term: int) -> None:
+def test_implausible_term_is_neither_adopted_nor_stored(term: int) -> None:
     for message in messages_of(term):
         cluster = Cluster(3, terms={1: 5})
         node = cluster[1]
@@ -60,7 +60,7 @@ def test_a_term_that_no_cluster_reaches_is_neither_followed_nor_stored(term: int
         assert f"term {term}" in node.wrong_claims[0].claim
 
 
-def test_a_leader_continues_whatever_term_is_invented() -> None:
+def test_leader_ignores_an_implausible_term() -> None:
     for message in messages_of((1 << 64) - 1):
         cluster = Cluster(3)
         leader = become_leader(cluster)
@@ -68,7 +68,7 @@ def test_a_leader_continues_whatever_term_is_invented() -> None:
         assert leader.raft.role is Role.LEADER, message
 
 
-def test_the_furthest_term_that_is_followed() -> None:
+def test_largest_permitted_term_jump_is_adopted() -> None:
     cluster = Cluster(3, terms={1: 5})
     cluster.receive(heartbeat(1, term=5 + TERM_JUMP_MAX, sender=2))
     assert cluster[1].raft.term == 5 + TERM_JUMP_MAX
@@ -76,14 +76,14 @@ def test_the_furthest_term_that_is_followed() -> None:
     assert cluster[1].raft.term == 5 + 2 * TERM_JUMP_MAX
 
 
-def test_a_node_without_any_term_may_join_a_cluster_of_any_age() -> None:
+def test_node_without_any_term_may_join_a_cluster_of_any_age() -> None:
     for term, followed in ((FIRST_TERM_MAX, FIRST_TERM_MAX), (FIRST_TERM_MAX + 1, 0)):
         cluster = Cluster(3)
         cluster.receive(heartbeat(1, term=term, sender=2))
         assert cluster[1].raft.term == followed
 
 
-def test_nobody_campaigns_beyond_the_last_term() -> None:
+def test_node_at_the_maximum_term_does_not_campaign() -> None:
     cluster = Cluster(3, terms={1: TERM_MAX})
     cluster.time_out(1)
     assert cluster[1].raft.role is Role.FOLLOWER
@@ -92,7 +92,7 @@ def test_nobody_campaigns_beyond_the_last_term() -> None:
 
 
 @pytest.mark.parametrize("index", [INDEX_MAX + 1, (1 << 64) - 1])
-def test_an_index_that_no_log_reaches_is_not_believed(index: int) -> None:
+def test_impossible_index_is_rejected(index: int) -> None:
     for message in (
         request_vote(2, 1, term=6, last=(index, 5), leadership_transfer=True),
         append(1, term=6, sender=2, prev=(index, 5)),
@@ -109,7 +109,7 @@ def test_an_index_that_no_log_reaches_is_not_believed(index: int) -> None:
         assert len(cluster[1].wrong_claims) == 1, message
 
 
-def test_the_last_index_before_that_is_still_out_of_a_snapshots_reach() -> None:
+def test_snapshot_at_the_maximum_index_is_rejected() -> None:
     cluster = Cluster(3)
     cluster.receive(heartbeat(2, term=1))
     cluster.receive(install(2, INDEX_MAX, 1, term=1, configuration=THREE))
@@ -130,7 +130,7 @@ def test_the_last_index_before_that_is_still_out_of_a_snapshots_reach() -> None:
     ],
     ids=lambda message: type(message).__name__,
 )
-def test_a_second_leader_of_a_term_is_refused_and_the_first_is_followed(message: Message) -> None:
+def test_second_leader_of_a_term_is_rejected_and_the_first_is_followed(message: Message) -> None:
     """5.2: "at most one candidate can win the election for a particular term"."""
     cluster = Cluster(3)
     cluster.receive(heartbeat(2, term=1, sender=1))
@@ -142,7 +142,7 @@ def test_a_second_leader_of_a_term_is_refused_and_the_first_is_followed(message:
     assert "lead term 1, whose leader is node 1" in cluster[2].wrong_claims[0].claim
 
 
-def test_a_leader_that_hears_of_another_in_its_term_leads_on() -> None:
+def test_leader_ignores_a_second_leader_of_its_term() -> None:
     cluster = Cluster(3)
     leader = become_leader(cluster)
     cluster.receive(heartbeat(1, term=1, sender=2))
@@ -153,7 +153,7 @@ def test_a_leader_that_hears_of_another_in_its_term_leads_on() -> None:
 # --- what this node knows better ----------------------------------------------------------
 
 
-def test_a_leader_that_would_overwrite_what_is_committed_is_refused() -> None:
+def test_overwrite_of_committed_entries_is_rejected() -> None:
     """5.4.3, Leader Completeness: a leader without a committed entry cannot be."""
     cluster = Cluster(3)
     cluster.receive(append(2, *entries(1, 1, 1, 1), term=1, commit=3))
@@ -165,7 +165,7 @@ def test_a_leader_that_would_overwrite_what_is_committed_is_refused() -> None:
     assert "tried, as leader of term 2, to overwrite entry 2" in cluster[2].wrong_claims[0].claim
 
 
-def test_a_leader_that_counts_what_is_not_here_is_refused() -> None:
+def test_commit_index_beyond_the_log_is_rejected() -> None:
     """Figure 2, "persistent state": a disk that forgot is noticed by the first heartbeat, and acknowledges
     nothing. Or somebody speaks in the leader's name: that proves nothing of this disk."""
     cluster = Cluster(3)
@@ -174,7 +174,7 @@ def test_a_leader_that_counts_what_is_not_here_is_refused() -> None:
     assert "lost acknowledged data" in cluster[2].wrong_claims[0].claim
 
 
-def test_a_snapshot_of_another_history_is_refused() -> None:
+def test_snapshot_of_another_history_is_rejected() -> None:
     cluster = Cluster(3)
     cluster.receive(append(2, *entries(1, 4, 4, 4), term=4, commit=3))
     for index, of_term in ((9, 5), (9, 3)):  # of a term to come; older than what is committed before it
@@ -183,13 +183,13 @@ def test_a_snapshot_of_another_history_is_refused() -> None:
     assert cluster[2].log_terms == [4, 4, 4]
 
 
-def test_votes_are_not_asked_with_a_log_of_the_term_itself() -> None:
+def test_vote_request_with_an_entry_of_its_own_term_is_rejected() -> None:
     cluster = Cluster(3)
     cluster.receive(request_vote(2, 1, term=7, last=(3, 7), leadership_transfer=True))
     assert cluster[1].raft.term == 0
 
 
-def test_an_answer_to_a_round_that_was_not_sent_confirms_no_read() -> None:
+def test_response_to_an_unsent_round_confirms_no_read() -> None:
     cluster = Cluster(3)
     leader = become_leader(cluster)
     cluster.receive(accepted(2, term=1, match=1))
@@ -202,7 +202,7 @@ def test_an_answer_to_a_round_that_was_not_sent_confirms_no_read() -> None:
 # --- set aside ----------------------------------------------------------------------------
 
 
-def test_a_follower_that_acknowledges_what_was_never_sent_does_not_count() -> None:
+def test_follower_that_acknowledges_unsent_entries_is_distrusted() -> None:
     cluster = Cluster(3)
     leader = become_leader(cluster)
     cluster.receive(accepted(2, term=1, match=9))
@@ -214,7 +214,7 @@ def test_a_follower_that_acknowledges_what_was_never_sent_does_not_count() -> No
     assert leader.raft.commit_index == 1
 
 
-def test_it_counts_again_when_a_probe_has_shown_what_it_holds() -> None:
+def test_distrusted_follower_counts_again_after_a_probe() -> None:
     cluster = Cluster(3)
     leader = become_leader(cluster)
     cluster.receive(accepted(2, term=1, match=1))

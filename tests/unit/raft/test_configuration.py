@@ -13,14 +13,14 @@ def configuration(voters: list[int], learners: list[int] | None = None) -> Confi
 
 
 @pytest.mark.parametrize(("count", "quorum"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3)])
-def test_a_quorum_is_more_than_half(count: int, quorum: int) -> None:
+def test_quorum_is_more_than_half(count: int, quorum: int) -> None:
     members = configuration(list(range(1, count + 1)))
     assert members.quorum == quorum
     assert members.has_quorum({NodeId(node) for node in range(1, quorum + 1)})
     assert not members.has_quorum({NodeId(node) for node in range(1, quorum)})
 
 
-def test_learners_and_strangers_do_not_count() -> None:
+def test_quorum_excludes_learners_and_non_members() -> None:
     members = configuration([1, 2, 3], [4, 5])
     assert not members.has_quorum({NodeId(1), NodeId(4), NodeId(5), NodeId(9)})
     assert members.quorum_value({NodeId(1): 7, NodeId(4): 9, NodeId(5): 9}) == 0
@@ -35,12 +35,12 @@ def test_learners_and_strangers_do_not_count() -> None:
         ({}, 0),
     ],
 )
-def test_quorum_value_is_what_a_majority_has_reached(values: dict[int, int], reached: int) -> None:
+def test_quorum_value_is_the_highest_value_of_a_majority(values: dict[int, int], reached: int) -> None:
     members = configuration([1, 2, 3])
     assert members.quorum_value({NodeId(node): value for node, value in values.items()}) == reached
 
 
-def test_nobody_has_no_majority() -> None:
+def test_empty_configuration_has_no_quorum() -> None:
     assert not configuration([]).has_quorum(set())
     assert configuration([]).quorum_value({NodeId(1): 4}) == 0
 
@@ -53,14 +53,14 @@ def test_members_are_sorted_unique_and_positive(voters: list[int], learners: lis
         configuration(voters, learners)
 
 
-def test_an_election_timeout_holds_two_heartbeats() -> None:
+def test_election_timeout_must_cover_two_heartbeats() -> None:
     with pytest.raises(ValueError, match="two heartbeat intervals"):
         Settings(election_timeout_ms=199, heartbeat_interval_ms=100)
     with pytest.raises(ValueError, match="two heartbeat intervals"):
         Settings(heartbeat_interval_ms=0)
 
 
-def test_a_configuration_survives_as_bytes() -> None:
+def test_configuration_encoding_round_trips() -> None:
     members = Configuration(
         (
             Member(node_id=NodeId(2), is_voter=True, client_address="a:1", peer_address="[::1]:2"),
@@ -73,7 +73,7 @@ def test_a_configuration_survives_as_bytes() -> None:
     assert Configuration.decode(Configuration().encode()) == Configuration()
 
 
-def test_the_bytes_are_a_format() -> None:
+def test_configuration_encoding_is_stable() -> None:
     assert Configuration.of([1]).encode() == (
         b'{"last_id":1,"level":0,"members":[{"id":1,"voter":true,"standby":false,"incarnation":0,'
         b'"version":"","levels":[0,0],"client_address":"","peer_address":"","labels":{}}]}'

@@ -93,24 +93,24 @@ def check(nodes: int, links: Links) -> None:
     assert all(node.state == leader.state for node in cluster.nodes.values()), "healed, all agree"
 
 
-def test_there_are_as_many_graphs_as_there_should_be() -> None:
+def test_graph_enumeration_is_complete() -> None:
     """Of directed graphs of three nodes 16 differ by more than names, of undirected ones of five 34."""
     assert len(DIRECTED_THREE) == 16
     assert len(UNDIRECTED_FIVE) == 34
 
 
 @pytest.mark.parametrize("links", DIRECTED_THREE, ids=lambda links: str(sorted(links)))
-def test_three_nodes(links: Links) -> None:
+def test_three_node_topology_has_a_stable_leader_if_possible(links: Links) -> None:
     check(3, links)
 
 
 @pytest.mark.parametrize("links", UNDIRECTED_FIVE, ids=lambda links: str(sorted(links)))
-def test_five_nodes(links: Links) -> None:
+def test_five_node_topology_has_a_stable_leader_if_possible(links: Links) -> None:
     check(5, links)
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_five_nodes_with_links_in_one_direction(seed: int) -> None:
+def test_asymmetric_topology_has_a_stable_leader_if_possible(seed: int) -> None:
     """There are 9,608 directed graphs of five nodes; these are forty of them, drawn from all densities."""
     chance = random.Random(seed)
     density = chance.random()
@@ -118,7 +118,7 @@ def test_five_nodes_with_links_in_one_direction(seed: int) -> None:
 
 
 @pytest.mark.parametrize("cut", [((1, 2),), ((2, 1),), ((1, 2), (2, 1)), ((2, 1), (3, 1))])
-def test_links_that_break_under_a_leader(cut: tuple[tuple[int, int], ...]) -> None:
+def test_leadership_stabilizes_after_links_break(cut: tuple[tuple[int, int], ...]) -> None:
     """The same, from a cluster at work: at most one change of leader, then rest."""
     cluster = Cluster(3, settings=SLOW_HEARTBEATS)
     cluster.elect(1)

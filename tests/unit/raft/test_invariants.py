@@ -59,7 +59,7 @@ BREAKS: dict[str, Callable[[State, Leader], None]] = {
 
 
 @pytest.mark.parametrize("message", BREAKS)
-def test_a_state_that_contradicts_itself_is_noticed(message: str) -> None:
+def test_inconsistent_state_is_detected(message: str) -> None:
     cluster, state, leader = leader_state()
     check_state(cluster[1].raft)
     if "3 < next 3" in message:
@@ -78,7 +78,7 @@ def test_a_state_that_contradicts_itself_is_noticed(message: str) -> None:
         ("applied_index", Index(1), "applied fell"),
     ],
 )
-def test_what_goes_back_is_noticed(name: str, value: object, message: str) -> None:
+def test_state_regression_is_detected(name: str, value: object, message: str) -> None:
     cluster, state, _ = leader_state()
     checker = TransitionChecker(cluster[1].raft)
     checker.check()
@@ -87,7 +87,7 @@ def test_what_goes_back_is_noticed(name: str, value: object, message: str) -> No
         checker.check()
 
 
-def test_a_leader_that_shortens_its_log_is_noticed() -> None:
+def test_leader_that_shortens_its_log_is_detected() -> None:
     cluster, state, _ = leader_state()
     checker = TransitionChecker(cluster[1].raft)
     state.log.truncate(Index(3))
@@ -95,7 +95,7 @@ def test_a_leader_that_shortens_its_log_is_noticed() -> None:
         checker.check()
 
 
-def test_a_leader_that_overwrites_its_log_is_noticed() -> None:
+def test_leader_that_overwrites_its_log_is_detected() -> None:
     cluster, state, _ = leader_state()
     checker = TransitionChecker(cluster[1].raft)
     state.log.truncate(Index(3))
@@ -104,7 +104,7 @@ def test_a_leader_that_overwrites_its_log_is_noticed() -> None:
         checker.check()
 
 
-def test_a_follower_that_overwrites_what_is_committed_is_noticed() -> None:
+def test_overwrite_of_committed_entries_is_detected() -> None:
     cluster = Cluster(3)
     cluster.receive(append(2, *entries(1, 1, 1, 1), term=1, commit=2))
     node = cluster[2]
@@ -117,7 +117,7 @@ def test_a_follower_that_overwrites_what_is_committed_is_noticed() -> None:
         checker.check()
 
 
-def test_a_round_or_a_match_that_goes_back_is_noticed() -> None:
+def test_decreasing_round_or_match_index_is_detected() -> None:
     for name, message in (("round", "rounds never go back"), ("match", "match of 2 fell")):
         cluster, _, leader = leader_state()
         leader.round = 5
@@ -142,7 +142,7 @@ def with_entries(ready: Ready, new: tuple[Entry, ...], applied: tuple[Entry, ...
     return Ready(**{**values, "entries": new, "committed": applied})
 
 
-def test_two_leaders_in_one_term_are_noticed() -> None:
+def test_two_leaders_in_one_term_are_detected() -> None:
     """Election Safety."""
     one, other = Cluster(3), Cluster(3)
     become_leader(one, 1)
@@ -153,7 +153,7 @@ def test_two_leaders_in_one_term_are_noticed() -> None:
         checker.observe(other[2].raft, ready_of(other, 2))
 
 
-def test_logs_that_differ_before_an_equal_entry_are_noticed() -> None:
+def test_log_matching_violation_is_detected() -> None:
     """Log Matching."""
     one, other = Cluster(3), Cluster(3)
     one.receive(append(2, *entries(1, 1, 2), term=2))
@@ -164,7 +164,7 @@ def test_logs_that_differ_before_an_equal_entry_are_noticed() -> None:
         checker.observe(other[3].raft, with_entries(ready_of(other, 3), entries(2, 2)))
 
 
-def test_a_leader_without_a_committed_entry_is_noticed() -> None:
+def test_leader_without_a_committed_entry_is_detected() -> None:
     """Leader Completeness."""
     for log, message in (((), "leads without committed entry 2"), ((1, 3, 3), "another entry")):
         one = Cluster(3)
@@ -177,7 +177,7 @@ def test_a_leader_without_a_committed_entry_is_noticed() -> None:
             checker.observe(other[3].raft, ready_of(other, 3))
 
 
-def test_other_entries_committed_at_one_index_are_noticed() -> None:
+def test_conflicting_commits_are_detected() -> None:
     """State Machine Safety, in the logs."""
     one, other = Cluster(3), Cluster(3)
     one.receive(append(2, *entries(1, 1), term=1, commit=1))
@@ -188,7 +188,7 @@ def test_other_entries_committed_at_one_index_are_noticed() -> None:
         checker.observe(other[3].raft, ready_of(other, 3))
 
 
-def test_other_entries_applied_at_one_index_are_noticed() -> None:
+def test_conflicting_applied_entries_are_detected() -> None:
     """State Machine Safety."""
     cluster = Cluster(3)
     checker = ClusterChecker()
@@ -198,7 +198,7 @@ def test_other_entries_applied_at_one_index_are_noticed() -> None:
         checker.observe(cluster[2].raft, with_entries(ready, (), (entry(1, 1, b"y"),)))
 
 
-def test_the_disk_of_the_harness_refuses_a_second_vote() -> None:
+def test_disk_of_the_harness_refuses_a_second_vote() -> None:
     """What was voted is remembered across a restart, and a second vote never reaches the disk."""
     cluster = Cluster(3)
     cluster.receive(request_vote(2, 1, term=1))

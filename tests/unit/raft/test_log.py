@@ -40,7 +40,7 @@ def indexes(found: list[Entry]) -> list[int]:
 
 @pytest.mark.parametrize("terms", [(), (1,), (1, 1, 2, 2, 5), (3, 4, 5)])
 @pytest.mark.parametrize("base", [(0, 0), (7, 1)])
-def test_every_held_index_has_its_term(terms: tuple[int, ...], base: tuple[int, int]) -> None:
+def test_term_is_known_for_every_retained_index(terms: tuple[int, ...], base: tuple[int, int]) -> None:
     log = stored(*terms, base=base)
     assert all_terms(log) == [base[1], *terms, None]
     assert log.term(Index(base[0] - 1)) is None
@@ -78,11 +78,11 @@ def test_compacting_keeps_the_term_of_the_base() -> None:
         (0, 0, (0, 0)),
     ],
 )
-def test_the_hint_steps_over_whole_terms(index: int, term: int, hint: tuple[int, int]) -> None:
+def test_hint_skips_whole_terms(index: int, term: int, hint: tuple[int, int]) -> None:
     assert stored(1, 1, 2, 2, 3).find_hint(Index(index), Term(term)) == hint
 
 
-def test_the_hint_ends_at_the_base() -> None:
+def test_hint_ends_at_the_base() -> None:
     log = stored(4, 5, base=(7, 4))
     assert log.find_hint(Index(9), Term(4)) == (8, 4)
     assert log.find_hint(Index(9), Term(3)) == (6, 0)
@@ -98,7 +98,7 @@ def test_slices_are_bounded_but_hold_one_entry() -> None:
     assert log.slice(Index(6), Index(5), 300) == []
 
 
-def test_slices_join_what_is_on_disk_with_what_is_in_memory() -> None:
+def test_slice_joins_stored_and_cached_entries() -> None:
     log = stored(1, 1, 1)
     log.append(entries(4, 2, 2))
     assert indexes(log.slice(Index(1), Index(5), 1 << 20)) == [1, 2, 3, 4, 5]
@@ -114,7 +114,7 @@ def test_entries_on_disk_that_were_overwritten_are_not_read() -> None:
     assert [held.term for held in log.slice(Index(1), Index(3), 1 << 20)] == [1, 2, 2]
 
 
-def test_only_what_is_durable_and_applied_leaves_memory() -> None:
+def test_only_durable_and_applied_entries_are_evicted() -> None:
     log = stored(cache_bytes_max=64)
     log.append(entries(1, 1, 1, 1, 1))
     log.take_new()
@@ -127,7 +127,7 @@ def test_only_what_is_durable_and_applied_leaves_memory() -> None:
     assert len(log._cache) == 2
 
 
-def test_new_entries_are_handed_over_once() -> None:
+def test_new_entries_are_taken_once() -> None:
     log = stored(1)
     log.append(entries(2, 1, 1))
     assert [new.index for new in log.take_new()] == [2, 3]
@@ -137,7 +137,7 @@ def test_new_entries_are_handed_over_once() -> None:
     assert [(new.index, new.term) for new in log.take_new()] == [(3, 2)]
 
 
-def test_a_completion_vouches_for_its_own_entries_only() -> None:
+def test_write_completion_counts_only_for_its_own_entries() -> None:
     log = stored()
     log.append(entries(1, 1, 1))
     log.take_new()
@@ -151,7 +151,7 @@ def test_a_completion_vouches_for_its_own_entries_only() -> None:
     assert log.persisted_index == 3
 
 
-def test_an_entry_that_came_back_is_handed_over_before_it_leaves_memory() -> None:
+def test_reappended_entry_is_written_before_eviction() -> None:
     """Overwritten and restored between two turns, while its first write was under way: what is durable
     is ahead of what was handed over."""
     log = stored(cache_bytes_max=0)

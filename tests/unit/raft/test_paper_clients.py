@@ -38,7 +38,7 @@ def serving(voters: int = 3) -> Cluster:
 # --- section 8 ----------------------------------------------------------------------------
 
 
-def test_only_the_leader_takes_commands() -> None:
+def test_only_the_leader_accepts_proposals() -> None:
     """8: "If the client's first choice is not the leader, that server will reject the client's request
     and supply information about the most recent leader it has heard from"."""
     cluster = Cluster(3)
@@ -49,7 +49,7 @@ def test_only_the_leader_takes_commands() -> None:
     assert cluster[2].role_changes[-1].leader == 1
 
 
-def test_a_leader_begins_its_term_with_a_no_op() -> None:
+def test_leader_begins_its_term_with_a_no_op() -> None:
     """8: "Raft handles this by having each leader commit a blank no-op entry into the log at the
     start of its term"."""
     cluster = Cluster(3, logs={1: [1], 2: [1], 3: [1]})
@@ -87,7 +87,7 @@ def test_read_2_the_read_index_is_the_commit_index_when_the_round_is_sent() -> N
     assert cluster[1].confirmed_reads == [ConfirmedRead(ticket=1, index=Index(1))]
 
 
-def test_read_3_a_majority_answers_a_round_sent_after_the_read() -> None:
+def test_read_3_needs_a_majority_for_a_round_sent_after_it() -> None:
     """6.4: "3. It issues a new round of heartbeats and waits for their acknowledgments from a majority
     of the cluster": the answer to an earlier round confirms nothing."""
     cluster = serving(5)
@@ -136,7 +136,7 @@ def test_reads_that_wait_share_the_next_round() -> None:
     assert [read.ticket for read in cluster[1].confirmed_reads] == [1, 2, 3]
 
 
-def test_a_later_rounds_answer_confirms_earlier_reads() -> None:
+def test_later_rounds_response_confirms_earlier_reads() -> None:
     """Rounds rise: a lost answer is made up for by the next periodic one."""
     cluster = serving()
     cluster.read(1, 1)
@@ -164,7 +164,7 @@ def test_rounds_are_never_used_twice() -> None:
     assert [read.ticket for read in cluster[1].confirmed_reads] == [1, 2, 3, 4, 5]
 
 
-def test_a_heartbeat_that_tells_a_commit_repeats_the_round_in_flight() -> None:
+def test_commit_heartbeat_repeats_the_current_round() -> None:
     """It left after that round began, so its answer may confirm it, and nothing later."""
     cluster = serving()
     cluster.propose(1)
@@ -189,7 +189,7 @@ def test_reads_fail_when_leadership_is_lost() -> None:
     assert cluster[1].confirmed_reads == []
 
 
-def test_reads_fail_where_nobody_leads() -> None:
+def test_reads_fail_on_a_non_leader() -> None:
     cluster = Cluster(3)
     cluster.read(2, 4)
     assert cluster[2].failed_reads == [4]
@@ -202,14 +202,14 @@ def test_waiting_reads_are_bounded() -> None:
     assert cluster[1].failed_reads == [2, 3]
 
 
-def test_a_single_voter_confirms_at_once() -> None:
+def test_single_voter_confirms_at_once() -> None:
     cluster = Cluster(1)
     cluster.elect(1)
     cluster.read(1, 1)
     assert cluster[1].confirmed_reads == [ConfirmedRead(ticket=1, index=Index(1))]
 
 
-def test_learners_confirm_nothing() -> None:
+def test_learners_do_not_confirm_reads() -> None:
     cluster = Cluster(3, learners=[4, 5])
     become_leader(cluster)
     cluster.receive(accepted(2, term=1, match=1))
@@ -219,7 +219,7 @@ def test_learners_confirm_nothing() -> None:
     assert cluster[1].confirmed_reads == []
 
 
-def test_the_answer_to_an_old_terms_heartbeat_confirms_nothing() -> None:
+def test_response_to_a_stale_heartbeat_confirms_no_read() -> None:
     """Node 1 led term 1 and sent round 1 to node 2, which arrives only when node 1 has been deposed
     and leads term 3. The answer carries term 3, but not as a word on a round of that term: when it
     left, node 2 had not heard of the read, and may since have voted in term 4."""
@@ -242,7 +242,7 @@ def test_the_answer_to_an_old_terms_heartbeat_confirms_nothing() -> None:
     assert cluster[1].confirmed_reads == []
 
 
-def test_a_deposed_leader_serves_no_stale_read() -> None:
+def test_deposed_leader_serves_no_stale_read() -> None:
     """6.4: "It must make sure it still is the leader": a new leader has committed meanwhile."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -261,7 +261,7 @@ def test_a_deposed_leader_serves_no_stale_read() -> None:
     assert cluster[1].failed_reads == [1]
 
 
-def test_a_vote_is_no_answer_to_a_round() -> None:
+def test_vote_does_not_acknowledge_a_round() -> None:
     cluster = serving()
     cluster.read(1, 1)
     cluster.receive(vote(2, term=1))

@@ -34,7 +34,7 @@ def test_servers_start_as_followers() -> None:
     assert cluster[1].raft.leader_id is None
 
 
-def test_an_old_request_is_rejected_aloud() -> None:
+def test_stale_request_is_rejected_with_the_current_term() -> None:
     """5.1: "If a server receives a request with a stale term number, it rejects the request": so that
     an old leader or candidate learns the newer term."""
     cluster = Cluster(3, terms={1: 5})
@@ -45,7 +45,7 @@ def test_an_old_request_is_rejected_aloud() -> None:
         assert cluster[1].raft.leader_id is None
 
 
-def test_an_old_response_is_ignored() -> None:
+def test_stale_response_is_ignored() -> None:
     """5.1: terms order what was said; votes of an earlier term elect nobody."""
     cluster = Cluster(3, terms={1: 5})
     cluster.time_out(1)
@@ -72,7 +72,7 @@ def test_election_timeouts_are_random_between_once_and_twice_the_minimum() -> No
     assert len(timeouts) > 60
 
 
-def test_split_votes_are_resolved_by_other_timeouts() -> None:
+def test_split_vote_is_resolved_by_random_timeouts() -> None:
     """5.2: "each candidate restarts its randomized election timeout at the start of an election", so
     that a tie does not repeat for ever."""
     for seed in range(20):
@@ -84,7 +84,7 @@ def test_split_votes_are_resolved_by_other_timeouts() -> None:
         assert len(cluster.leaders) == 1
 
 
-def test_refused_by_a_majority_a_candidate_waits_as_a_follower() -> None:
+def test_candidate_rejected_by_a_majority_becomes_a_follower() -> None:
     """5.2: it cannot win this term, so it lets a better candidate try first."""
     cluster = Cluster(3)
     cluster.time_out(1)
@@ -96,7 +96,7 @@ def test_refused_by_a_majority_a_candidate_waits_as_a_follower() -> None:
     assert cluster[1].core.voted_for == 1
 
 
-def test_the_same_voter_counts_once() -> None:
+def test_same_voter_counts_once() -> None:
     """5.2: "votes from a majority of the servers", not a majority of messages."""
     cluster = Cluster(5)
     cluster.time_out(1)
@@ -109,7 +109,7 @@ def test_the_same_voter_counts_once() -> None:
     assert cluster[1].raft.role is Role.CANDIDATE
 
 
-def test_the_own_vote_counts_once_it_is_durable() -> None:
+def test_candidates_own_vote_counts_once_durable() -> None:
     """5.2 and figure 2: "It then votes for itself" is a vote like any other: first on disk."""
     cluster = Cluster(5, writes_at_once=False)
     cluster.time_out(1)
@@ -125,7 +125,7 @@ def test_the_own_vote_counts_once_it_is_durable() -> None:
     assert cluster[1].raft.role is Role.LEADER
 
 
-def test_messages_of_others_are_ignored() -> None:
+def test_messages_from_non_peers_are_ignored() -> None:
     """5.2: votes and what was accepted count from members only; an echo changes nothing at all."""
     cluster = Cluster(3)
     cluster.time_out(1)
@@ -146,7 +146,7 @@ def test_messages_of_others_are_ignored() -> None:
     assert leader.raft.commit_index == 0
 
 
-def test_a_message_for_another_node_is_ignored() -> None:
+def test_message_for_another_node_is_ignored() -> None:
     cluster = Cluster(3)
     node = cluster[1]
     message = request_vote(2, 3, term=1)
@@ -182,7 +182,7 @@ def test_only_a_log_at_least_as_up_to_date_gets_the_vote(
         assert answer == vote(1, target=2, term=answer.term, granted=granted, pre_vote=pre_vote)
 
 
-def test_entries_not_yet_durable_count_in_the_comparison() -> None:
+def test_election_restriction_includes_entries_that_are_not_durable() -> None:
     """5.4.1: an entry that was taken may be acknowledged any moment, so a candidate must have it."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(append(2, *entries(1, 1), term=1))
@@ -195,7 +195,7 @@ def test_entries_not_yet_durable_count_in_the_comparison() -> None:
 # --- dissertation 9.6, pre-vote -----------------------------------------------------------
 
 
-def test_a_pre_vote_changes_neither_term_nor_vote() -> None:
+def test_pre_vote_changes_neither_term_nor_vote() -> None:
     """9.6: "a candidate only increments its term if it first learns from a majority of the cluster
     that they would be willing to grant the candidate their votes"."""
     cluster = Cluster(3)
@@ -206,7 +206,7 @@ def test_a_pre_vote_changes_neither_term_nor_vote() -> None:
     assert cluster[2].disk.hard_state == hard_state(0, None)
 
 
-def test_a_pre_vote_grant_echoes_the_term_and_a_refusal_names_the_own() -> None:
+def test_pre_vote_grant_echoes_the_term_and_rejection_has_the_current_one() -> None:
     """9.6: the grant is for a term the voter is not in; only a refusal teaches a newer term."""
     cluster = Cluster(3, terms={2: 3})
     cluster.receive(request_vote(1, 2, term=5, pre_vote=True))
@@ -229,7 +229,7 @@ def test_any_number_of_pre_votes_may_be_granted() -> None:
     assert cluster[1].raft.deadline_ms == deadline_ms
 
 
-def test_a_pre_vote_grant_of_another_round_does_not_count() -> None:
+def test_pre_vote_grant_of_another_round_does_not_count() -> None:
     """9.6: an answer to a question that is no longer asked."""
     cluster = Cluster(3, terms={1: 4})
     cluster.time_out(1)
@@ -240,7 +240,7 @@ def test_a_pre_vote_grant_of_another_round_does_not_count() -> None:
     assert cluster[1].raft.role is Role.CANDIDATE
 
 
-def test_a_node_that_cannot_win_never_raises_its_term() -> None:
+def test_node_that_cannot_win_never_raises_its_term() -> None:
     """9.6: "partitioned servers' terms do not increase, so that they do not disrupt on return"."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -252,7 +252,7 @@ def test_a_node_that_cannot_win_never_raises_its_term() -> None:
     assert (cluster[1].raft.role, cluster[1].raft.term) == (Role.LEADER, 1)
 
 
-def test_learners_do_not_stand_for_election_but_vote_if_asked() -> None:
+def test_learners_do_not_campaign_but_vote_if_asked() -> None:
     """4.2.1 and 4.2.2: non-voting members; one may have been promoted without knowing it yet."""
     cluster = Cluster(3, learners=[4])
     cluster[4].clock_ms = 5_000
@@ -276,7 +276,7 @@ def test_votes_of_learners_do_not_count() -> None:
     assert cluster[1].raft.role is Role.PRE_CANDIDATE
 
 
-def test_a_node_without_its_state_does_not_stand_for_election() -> None:
+def test_node_installing_a_snapshot_does_not_campaign() -> None:
     """A snapshot is being installed: the node could lead, but apply nothing."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.snapshots[Index(5), Term(1)] = entries(1, 1, 1, 1, 1, 1)
@@ -309,7 +309,7 @@ def test_votes_are_ignored_within_an_election_timeout_of_hearing_a_leader(*, pre
     assert answer == vote(2, target=3, term=2, pre_vote=pre_vote)
 
 
-def test_a_leader_whose_connection_breaks_is_waited_for_half_as_long() -> None:
+def test_broken_leader_connection_halves_the_election_timeout() -> None:
     """With a process its connections end at once; whoever still hears it ignores votes."""
     for seed in range(20):
         cluster = Cluster(3, seed=seed)
@@ -325,7 +325,7 @@ def test_a_leader_whose_connection_breaks_is_waited_for_half_as_long() -> None:
         assert cluster[2].raft.deadline_ms >= 600, "it has connected again"
 
 
-def test_a_leader_ignores_votes() -> None:
+def test_leader_ignores_vote_requests() -> None:
     """4.2.3: a leader hears itself; `check_quorum` is what ends its time."""
     cluster = Cluster(3)
     become_leader(cluster)
@@ -333,7 +333,7 @@ def test_a_leader_ignores_votes() -> None:
     assert (cluster[1].raft.role, cluster[1].raft.term) == (Role.LEADER, 1)
 
 
-def test_a_transfers_vote_is_not_ignored() -> None:
+def test_transfer_vote_overrides_leader_stickiness() -> None:
     """4.2.3: "a special flag indicating ... the leader has permission to disrupt"."""
     cluster = Cluster(3)
     cluster.receive(heartbeat(2, term=1))
@@ -345,7 +345,7 @@ def test_a_transfers_vote_is_not_ignored() -> None:
 # --- dissertation 6.2, the leader's majority ----------------------------------------------
 
 
-def test_a_leader_without_a_majority_steps_down() -> None:
+def test_leader_without_a_majority_steps_down() -> None:
     """6.2: "A leader in Raft steps down if an election timeout elapses without a successful round of
     heartbeats to a majority of its cluster"."""
     cluster = Cluster(3)
@@ -356,7 +356,7 @@ def test_a_leader_without_a_majority_steps_down() -> None:
     assert cluster[1].raft.term == 1
 
 
-def test_one_follower_of_two_keeps_a_leader() -> None:
+def test_one_of_two_followers_satisfies_the_quorum_check() -> None:
     """6.2: a majority, the leader included."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -365,7 +365,7 @@ def test_one_follower_of_two_keeps_a_leader() -> None:
     assert cluster[1].raft.role is Role.LEADER
 
 
-def test_learners_do_not_keep_a_leader() -> None:
+def test_learners_do_not_satisfy_the_quorum_check() -> None:
     """6.2: they are no part of the majority."""
     cluster = Cluster(3, learners=[4, 5])
     cluster.elect(1)
@@ -375,7 +375,7 @@ def test_learners_do_not_keep_a_leader() -> None:
     assert cluster[1].raft.role is not Role.LEADER
 
 
-def test_a_leader_that_hears_only_itself_sends_in_vain() -> None:
+def test_leader_that_receives_nothing_steps_down() -> None:
     """6.2: what counts is what it hears: its messages arrive, no answer does."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -387,7 +387,7 @@ def test_a_leader_that_hears_only_itself_sends_in_vain() -> None:
 # --- dissertation 3.10, transfer ----------------------------------------------------------
 
 
-def test_transfer_1_no_new_proposals() -> None:
+def test_transfer_1_rejects_new_proposals() -> None:
     """3.10: "1. The prior leader stops accepting new client requests."."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -442,7 +442,7 @@ def test_transfer_is_aborted_after_an_election_timeout() -> None:
     assert len(cluster[1].proposed) == 2
 
 
-def test_transfer_goes_to_the_voter_that_is_furthest() -> None:
+def test_transfer_chooses_the_most_up_to_date_voter() -> None:
     """3.10: without a target, the one that can take over soonest; never a learner."""
     cluster = Cluster(3, learners=[4])
     cluster.elect(1)
@@ -456,7 +456,7 @@ def test_transfer_goes_to_the_voter_that_is_furthest() -> None:
 
 
 @pytest.mark.parametrize("target", [1, 4, 9])
-def test_transfer_to_one_that_cannot_lead_does_nothing(target: int) -> None:
+def test_transfer_to_an_ineligible_node_is_ignored(target: int) -> None:
     cluster = Cluster(3, learners=[4])
     cluster.elect(1)
     cluster.step(1, TransferLeadership(target=NodeId(target)))
@@ -465,7 +465,7 @@ def test_transfer_to_one_that_cannot_lead_does_nothing(target: int) -> None:
     assert not any(isinstance(sent, TimeoutNow) for sent in cluster.network)
 
 
-def test_transfer_to_one_that_was_not_heard_lately_does_nothing() -> None:
+def test_transfer_to_an_inactive_voter_is_ignored() -> None:
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.isolate(2)
@@ -475,7 +475,7 @@ def test_transfer_to_one_that_was_not_heard_lately_does_nothing() -> None:
     assert cluster[1].refused == []
 
 
-def test_a_leader_deposed_during_a_transfer_forgets_it() -> None:
+def test_leader_deposed_during_a_transfer_forgets_it() -> None:
     """The transfer is the old leader's; a later term begins without."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -492,7 +492,7 @@ def test_a_leader_deposed_during_a_transfer_forgets_it() -> None:
     assert cluster[1].proposed[-1].ticket == 5
 
 
-def test_a_late_timeout_now_of_an_old_term_is_ignored() -> None:
+def test_late_timeout_now_of_a_stale_term_is_ignored() -> None:
     cluster = Cluster(3)
     cluster.receive(heartbeat(2, term=3))
     cluster.receive(timeout_now(2, term=2))
@@ -510,7 +510,7 @@ def test_timers_have_one_deadline() -> None:
     assert {type(sent) for sent in cluster.take_sent()} == {Heartbeat}
 
 
-def test_a_learner_forgets_a_leader_that_is_gone() -> None:
+def test_learner_forgets_a_leader_that_is_gone() -> None:
     cluster = Cluster(3, learners=[4])
     cluster.elect(1)
     cluster.pass_ms(1_000)

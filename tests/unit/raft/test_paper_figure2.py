@@ -30,7 +30,7 @@ from tests.unit.raft.harness import (
 # --- State --------------------------------------------------------------------------------
 
 
-def test_persistent_state_is_on_disk_before_the_answer() -> None:
+def test_persistent_state_is_on_disk_before_the_response() -> None:
     """ "Updated on stable storage before responding to RPCs": currentTerm and votedFor."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(request_vote(2, 1, term=1))
@@ -40,7 +40,7 @@ def test_persistent_state_is_on_disk_before_the_answer() -> None:
     assert cluster.take_sent() == [vote(1, target=2, term=1)]
 
 
-def test_the_log_is_on_disk_before_the_answer() -> None:
+def test_log_is_on_disk_before_the_response() -> None:
     """ "Updated on stable storage before responding to RPCs": log[]."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(append(2, *entries(1, 1), term=1))
@@ -50,7 +50,7 @@ def test_the_log_is_on_disk_before_the_answer() -> None:
     assert cluster.take_sent() == [accepted(2, term=1, match=1)]
 
 
-def test_even_a_refusal_waits_for_the_term_on_disk() -> None:
+def test_even_a_rejection_waits_for_the_term_on_disk() -> None:
     """ "Updated on stable storage before responding to RPCs": a refusal names the new term."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(append(2, term=4, prev=(7, 3)))
@@ -78,7 +78,7 @@ def test_voted_for_is_forgotten_in_a_new_term() -> None:
     assert cluster[1].core.voted_for is None
 
 
-def test_the_first_entry_has_index_1_and_the_leaders_term() -> None:
+def test_first_entry_has_index_1_and_the_leaders_term() -> None:
     """ "Each entry contains command for state machine, and term when entry was received by leader
     (first index is 1)"."""
     cluster = Cluster(1)
@@ -89,7 +89,7 @@ def test_the_first_entry_has_index_1_and_the_leaders_term() -> None:
     assert (second.index, second.term, second.data) == (2, 1, b"x")
 
 
-def test_commit_index_begins_with_what_the_state_holds_and_only_rises() -> None:
+def test_commit_index_starts_at_the_applied_index_and_never_decreases() -> None:
     """ "commitIndex: initialized to 0, increases monotonically": after a restart, with the applied
     index, since what is applied was committed."""
     cluster = Cluster(3)
@@ -114,7 +114,7 @@ def test_next_index_begins_after_the_leaders_last_entry() -> None:
     assert leader.raft.last_log_index == 4
 
 
-def test_match_index_begins_with_0_and_only_rises() -> None:
+def test_match_index_starts_at_0_and_never_decreases() -> None:
     """ "matchIndex[]: initialized to 0, increases monotonically"."""
     cluster = Cluster(3, logs={1: [1, 1, 2]})
     leader = become_leader(cluster)
@@ -139,7 +139,7 @@ def test_leader_state_is_reinitialized_after_election() -> None:
 # --- AppendEntries RPC --------------------------------------------------------------------
 
 
-def test_append_1_an_old_term_is_refused() -> None:
+def test_append_1_a_stale_term_is_rejected() -> None:
     """1. "Reply false if term < currentTerm (5.1)", and the answer names the newer term."""
     cluster = Cluster(3, terms={2: 5})
     cluster.receive(append(2, *entries(1, 1), term=4))
@@ -149,7 +149,7 @@ def test_append_1_an_old_term_is_refused() -> None:
     assert cluster[2].log_terms == []
 
 
-def test_append_2_without_the_entry_before_it_is_refused() -> None:
+def test_append_2_missing_previous_entry_is_rejected() -> None:
     """2. "Reply false if log doesn't contain an entry at prevLogIndex whose term matches
     prevLogTerm (5.3)": the entry is missing."""
     cluster = Cluster(3, logs={2: [1, 1]})
@@ -158,7 +158,7 @@ def test_append_2_without_the_entry_before_it_is_refused() -> None:
     assert cluster[2].log_terms == [1, 1]
 
 
-def test_append_2_with_another_entry_before_it_is_refused() -> None:
+def test_append_2_conflicting_previous_entry_is_rejected() -> None:
     """2. The entry is there, of another term."""
     cluster = Cluster(3, logs={2: [1, 2]})
     cluster.receive(append(2, *entries(3, 3), term=3, prev=(2, 3)))
@@ -206,7 +206,7 @@ def test_append_5_commits_up_to_the_last_new_entry() -> None:
 # --- RequestVote RPC ----------------------------------------------------------------------
 
 
-def test_vote_1_an_old_term_is_refused() -> None:
+def test_vote_1_a_stale_term_is_rejected() -> None:
     """1. "Reply false if term < currentTerm (5.1)"."""
     cluster = Cluster(3, terms={1: 5})
     cluster.receive(request_vote(2, 1, term=4, last=(9, 4)))
@@ -214,7 +214,7 @@ def test_vote_1_an_old_term_is_refused() -> None:
     assert cluster[1].core.voted_for is None
 
 
-def test_vote_2_the_first_candidate_gets_it() -> None:
+def test_vote_2_is_granted_to_the_first_candidate() -> None:
     """2. "If votedFor is null or candidateId, and candidate's log is at least as up-to-date as
     receiver's log, grant vote (5.2, 5.4)"."""
     cluster = Cluster(3)
@@ -228,7 +228,7 @@ def test_vote_2_the_first_candidate_gets_it() -> None:
     ]
 
 
-def test_vote_2_a_candidate_with_an_older_log_does_not_get_it() -> None:
+def test_vote_2_is_denied_to_a_candidate_with_an_older_log() -> None:
     """2. And is not voted for, but its term is taken."""
     cluster = Cluster(3, logs={1: [1, 2]})
     cluster.receive(request_vote(2, 1, term=3, last=(5, 1)))
@@ -303,7 +303,7 @@ def test_followers_respond_to_candidates_and_leaders() -> None:
     assert [type(answer) for answer in answers] == [RequestVoteResponse, AppendEntriesAccepted]
 
 
-def test_a_follower_without_a_leader_stands_for_election() -> None:
+def test_follower_without_a_leader_campaigns() -> None:
     """ "If election timeout elapses without receiving AppendEntries RPC from current leader or
     granting vote to candidate: convert to candidate" - with a pre-vote first."""
     cluster = Cluster(3)
@@ -313,7 +313,7 @@ def test_a_follower_without_a_leader_stands_for_election() -> None:
     assert cluster[1].raft.role is Role.PRE_CANDIDATE
 
 
-def test_the_leader_and_a_granted_vote_put_the_election_off() -> None:
+def test_leader_contact_and_granted_vote_reset_the_election_timer() -> None:
     """The same: hearing from the leader and granting a vote begin the timeout anew; refusing a vote
     does not."""
     cluster = Cluster(3, logs={1: [1]})
@@ -335,7 +335,7 @@ def test_the_leader_and_a_granted_vote_put_the_election_off() -> None:
     assert node.raft.deadline_ms == node.clock_ms + 1
 
 
-def test_a_candidate_increments_its_term_votes_for_itself_and_asks_everyone() -> None:
+def test_candidate_increments_its_term_votes_for_itself_and_asks_everyone() -> None:
     """ "On conversion to candidate, start election: increment currentTerm, vote for self, reset
     election timer, send RequestVote RPCs to all other servers"."""
     cluster = Cluster(3, logs={1: [1, 2]})
@@ -352,7 +352,7 @@ def test_a_candidate_increments_its_term_votes_for_itself_and_asks_everyone() ->
     ]
 
 
-def test_a_majority_of_votes_makes_a_leader() -> None:
+def test_majority_of_votes_makes_a_leader() -> None:
     """ "If votes received from majority of servers: become leader"."""
     cluster = Cluster(5)
     cluster.time_out(1)
@@ -367,7 +367,7 @@ def test_a_majority_of_votes_makes_a_leader() -> None:
     assert cluster[1].raft.role is Role.LEADER
 
 
-def test_a_candidate_follows_the_new_leader() -> None:
+def test_candidate_follows_the_new_leader() -> None:
     """ "If AppendEntries RPC received from new leader: convert to follower"."""
     for message in (append(1, term=1, sender=2), heartbeat(1, term=1, sender=2)):
         cluster = Cluster(3)
@@ -379,7 +379,7 @@ def test_a_candidate_follows_the_new_leader() -> None:
         assert cluster[1].core.voted_for == 1
 
 
-def test_a_candidate_whose_timeout_elapses_starts_again() -> None:
+def test_candidate_whose_timeout_elapses_starts_again() -> None:
     """ "If election timeout elapses: start new election" - asking first, once more."""
     cluster = Cluster(3)
     cluster.time_out(1)
@@ -396,7 +396,7 @@ def test_a_candidate_whose_timeout_elapses_starts_again() -> None:
 # --- Rules for Servers: leaders -----------------------------------------------------------
 
 
-def test_a_new_leader_sends_at_once() -> None:
+def test_new_leader_sends_at_once() -> None:
     """ "Upon election: send initial empty AppendEntries RPCs (heartbeat) to each server": here with
     the no-op that begins the term, and repeated as heartbeats."""
     cluster = Cluster(3)
@@ -421,7 +421,7 @@ def test_heartbeats_prevent_election_timeouts() -> None:
     assert {type(message) for message in cluster.take_sent()} == {Heartbeat}
 
 
-def test_a_command_is_answered_after_it_is_applied() -> None:
+def test_command_is_answered_after_it_is_applied() -> None:
     """ "If command received from client: append entry to local log, respond after entry applied to
     state machine (5.3)"."""
     cluster = Cluster(3)
@@ -434,7 +434,7 @@ def test_a_command_is_answered_after_it_is_applied() -> None:
     assert cluster[1].state[proposed.index - 1].data == b"x"
 
 
-def test_what_a_follower_lacks_is_sent_from_next_index_on() -> None:
+def test_missing_entries_are_sent_from_next_index() -> None:
     """ "If last log index >= nextIndex for a follower: send AppendEntries RPC with log entries
     starting at nextIndex"."""
     cluster = Cluster(3)
@@ -447,7 +447,7 @@ def test_what_a_follower_lacks_is_sent_from_next_index_on() -> None:
     assert (sent.target, sent.prev_log_index, [new.data for new in sent.entries]) == (2, 1, [b"x"])
 
 
-def test_success_moves_next_and_match() -> None:
+def test_success_advances_next_index_and_match_index() -> None:
     """ "If successful: update nextIndex and matchIndex for follower (5.3)"."""
     cluster = Cluster(3, logs={1: [1, 1]})
     leader = become_leader(cluster)
@@ -457,7 +457,7 @@ def test_success_moves_next_and_match() -> None:
     assert progress.mode is ProgressMode.REPLICATE
 
 
-def test_inconsistency_moves_next_back_and_retries() -> None:
+def test_inconsistency_decrements_next_index_and_retries() -> None:
     """ "If AppendEntries fails because of log inconsistency: decrement nextIndex and retry (5.3)"."""
     cluster = Cluster(3, logs={1: [1, 1, 1]})
     become_leader(cluster)
@@ -467,7 +467,7 @@ def test_inconsistency_moves_next_back_and_retries() -> None:
     assert (sent.prev_log_index, [new.index for new in sent.entries]) == (1, [2, 3, 4])
 
 
-def test_a_majority_of_match_indexes_commits_an_entry_of_the_own_term() -> None:
+def test_majority_of_match_indexes_commits_an_entry_of_the_current_term() -> None:
     """ "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and
     log[N].term == currentTerm: set commitIndex = N (5.3, 5.4)"."""
     cluster = Cluster(5, logs={1: [1, 1]})
@@ -482,7 +482,7 @@ def test_a_majority_of_match_indexes_commits_an_entry_of_the_own_term() -> None:
     assert NodeId(1) in leader.raft.configuration.voters
 
 
-def test_an_applied_entry_is_the_one_that_was_sent() -> None:
+def test_applied_entry_is_the_one_that_was_sent() -> None:
     """Entries travel unchanged: kind, data, index and term."""
     cluster = Cluster(3)
     sent = entry(1, 1, b"\x00\xff")

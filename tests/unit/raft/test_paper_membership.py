@@ -71,7 +71,7 @@ def configuration_entry(index: int, term: int, configuration: Configuration) -> 
 # --- 4.1, safety --------------------------------------------------------------------------
 
 
-def test_a_change_is_an_entry_of_the_log() -> None:
+def test_change_is_an_entry_of_the_log() -> None:
     """ "Cluster configurations are stored and communicated using special entries in the replicated log."""
     cluster = led()
     made = cluster.change(1, learner(), ticket=7)
@@ -85,7 +85,7 @@ def test_a_change_is_an_entry_of_the_log() -> None:
         )
 
 
-def test_it_takes_effect_as_soon_as_it_is_in_the_log() -> None:
+def test_configuration_takes_effect_when_appended() -> None:
     """ "The new configuration takes effect on each server as soon as it is added to that server's log [...]
     servers do not wait for configuration entries to be committed." """
     cluster = led()
@@ -96,7 +96,7 @@ def test_it_takes_effect_as_soon_as_it_is_in_the_log() -> None:
     assert cluster[2].raft.commit_index < cluster[2].raft.last_log_index
 
 
-def test_a_majority_of_the_new_configuration_commits_it() -> None:
+def test_change_commits_with_a_majority_of_the_new_configuration() -> None:
     """ "The Cnew entry is replicated to the Cnew servers, and a majority of the new configuration is used to
     determine the Cnew entry's commitment." """
     cluster = led()
@@ -115,7 +115,7 @@ def test_a_majority_of_the_new_configuration_commits_it() -> None:
         assert (cluster[1].raft.commit_index >= made.index) is committed
 
 
-def test_a_removed_server_is_sent_nothing_more() -> None:
+def test_removed_server_is_sent_nothing_more() -> None:
     """ "The Cnew entry is replicated to the Cnew servers" and to nobody else."""
     cluster = led()
     cluster.change(1, remove(3))
@@ -124,7 +124,7 @@ def test_a_removed_server_is_sent_nothing_more() -> None:
     assert list(cluster[1].raft.followers) == [2]
 
 
-def test_one_change_at_a_time() -> None:
+def test_second_change_is_rejected_while_one_is_pending() -> None:
     """Leaders "avoid overlapping configuration changes by not beginning a new change until the previous
     change's entry has committed." """
     cluster = led()
@@ -136,7 +136,7 @@ def test_one_change_at_a_time() -> None:
     assert cluster[1].raft.configuration.learners == (4, 5, 6)
 
 
-def test_no_change_before_an_entry_of_the_own_term_is_committed() -> None:
+def test_no_change_before_an_entry_of_the_current_term_is_committed() -> None:
     """raft-dev, July 2015, "bug in single-server membership changes": "a leader may not append a new
     configuration entry until it has committed an entry from its current term." """
     cluster = Cluster(3)
@@ -148,7 +148,7 @@ def test_no_change_before_an_entry_of_the_own_term_is_committed() -> None:
     assert isinstance(cluster.change(1, learner()), Proposed)
 
 
-def test_the_history_that_led_to_that_correction() -> None:
+def test_concurrent_changes_of_two_leaders_cannot_both_commit() -> None:
     """The same: 1 makes 5 a voter, which only 5 hears; 2 is elected by 3 and 4, and would remove 1. It could
     commit that with 3 alone, while 1 is elected again by 4 and 5, and goes on without knowing of it."""
     cluster = led(4)
@@ -176,7 +176,7 @@ def test_the_history_that_led_to_that_correction() -> None:
     assert cluster[4].raft.configuration.voters == (1, 2, 3, 4, 5)
 
 
-def test_a_server_falls_back_when_the_entry_is_removed() -> None:
+def test_truncation_restores_the_previous_configuration() -> None:
     """ "A log entry for a configuration change can be removed (if leadership changes); in this case, a server
     must be prepared to fall back to the previous configuration in its log." """
     cluster = led()
@@ -190,7 +190,7 @@ def test_a_server_falls_back_when_the_entry_is_removed() -> None:
     assert cluster[1].raft.configuration == cluster.leader.raft.configuration == before
 
 
-def test_the_latest_in_the_log_counts_after_a_restart_too() -> None:
+def test_restart_uses_the_latest_configuration_in_the_log() -> None:
     """ "Each server always uses the latest configuration found in its log", of which the state may not yet
     know."""
     cluster = led()
@@ -203,7 +203,7 @@ def test_the_latest_in_the_log_counts_after_a_restart_too() -> None:
     assert cluster[2].raft.configuration.voters == (1, 2)
 
 
-def test_a_leader_outside_the_own_configuration_is_followed() -> None:
+def test_leader_outside_the_local_configuration_is_followed() -> None:
     """ "A server accepts AppendEntries requests from a leader that is not part of the server's latest
     configuration. Otherwise, a new server could never be added." """
     cluster = Cluster(3)
@@ -212,7 +212,7 @@ def test_a_leader_outside_the_own_configuration_is_followed() -> None:
     assert (cluster[9].raft.leader_id, cluster[9].raft.last_log_index) == (7, 2)
 
 
-def test_a_candidate_outside_the_own_configuration_is_heard() -> None:
+def test_candidate_outside_the_local_configuration_gets_votes() -> None:
     """ "A server also grants its vote to a candidate that is not part of the server's latest configuration
     [...] This vote may occasionally be needed to keep the cluster available." """
     cluster = led()
@@ -233,7 +233,7 @@ def test_a_candidate_outside_the_own_configuration_is_heard() -> None:
 # --- 4.2.1, catching up new servers -------------------------------------------------------
 
 
-def test_a_new_server_does_not_count_yet() -> None:
+def test_new_server_does_not_count_yet() -> None:
     """ "A new server joins the cluster as a non-voting member. The leader replicates log entries to it, but
     it is not yet counted towards majorities for voting or commitment purposes." """
     cluster = led()
@@ -247,7 +247,7 @@ def test_a_new_server_does_not_count_yet() -> None:
     assert cluster[1].raft.commit_index < cluster[1].raft.last_log_index
 
 
-def test_a_new_server_may_begin_with_a_snapshot_and_knows_the_members_from_it() -> None:
+def test_new_server_learns_the_configuration_from_a_snapshot() -> None:
     cluster = led()
     for _ in range(3):
         cluster.propose(1)
@@ -261,7 +261,7 @@ def test_a_new_server_may_begin_with_a_snapshot_and_knows_the_members_from_it() 
     assert cluster[4].disk.configuration == cluster[1].raft.configuration
 
 
-def test_a_snapshot_names_the_members_as_of_its_index() -> None:
+def test_snapshot_has_the_configuration_at_its_index() -> None:
     """Section 7: with the state goes "the latest configuration in the log as of last included index"."""
     cluster = led()
     cluster.isolate(3)
@@ -276,7 +276,7 @@ def test_a_snapshot_names_the_members_as_of_its_index() -> None:
     assert sent.snapshot.configuration == before != cluster[1].raft.configuration
 
 
-def test_a_learner_that_lags_is_not_promoted() -> None:
+def test_learner_that_lags_is_not_promoted() -> None:
     """ "Once the new server has caught up with the rest of the cluster, the reconfiguration can proceed";
     until then it would hold up commits."""
     cluster = led()
@@ -291,7 +291,7 @@ def test_a_learner_that_lags_is_not_promoted() -> None:
     assert isinstance(cluster.change(1, promote(4)), Proposed)
 
 
-def test_what_is_new_does_not_keep_a_learner_from_promotion() -> None:
+def test_recent_entries_do_not_delay_a_promotion() -> None:
     """It need only hold what was committed an election timeout ago: under load nobody has everything."""
     cluster = led()
     joined = join(cluster)
@@ -302,7 +302,7 @@ def test_what_is_new_does_not_keep_a_learner_from_promotion() -> None:
     assert isinstance(cluster.change(1, promote(joined)), Proposed)
 
 
-def test_a_learner_whose_state_diverged_is_not_promoted() -> None:
+def test_learner_whose_state_diverged_is_not_promoted() -> None:
     cluster = led()
     joined = join(cluster)
     cluster.step(joined, StateDiverged())
@@ -313,7 +313,7 @@ def test_a_learner_whose_state_diverged_is_not_promoted() -> None:
 # --- 4.2.2, removing the current leader ---------------------------------------------------
 
 
-def test_a_leader_that_removes_itself_does_not_count_itself() -> None:
+def test_leader_that_removes_itself_does_not_count_itself() -> None:
     """ "There will be a period of time (while it is committing Cnew) when a leader can manage a cluster that
     does not include itself; it replicates log entries but does not count itself in majorities." """
     cluster = led()
@@ -326,7 +326,7 @@ def test_a_leader_that_removes_itself_does_not_count_itself() -> None:
     assert cluster[1].raft.commit_index == made.index - 1  # of 2 and 3 both are necessary
 
 
-def test_it_hands_over_once_that_is_committed() -> None:
+def test_removed_leader_transfers_leadership_after_the_commit() -> None:
     """ "A leader that is removed from the configuration steps down once the Cnew entry is committed", and
     lets another one lead at once (3.10)."""
     cluster = led()
@@ -339,7 +339,7 @@ def test_it_hands_over_once_that_is_committed() -> None:
     assert (cluster[1].raft.role, cluster.leader.raft.term) == (Role.FOLLOWER, 2)
 
 
-def test_a_removed_leader_steps_down_though_nobody_takes_over() -> None:
+def test_removed_leader_steps_down_without_a_successor() -> None:
     cluster = led()
     cluster.change(1, remove(1))
     while cluster.network:
@@ -352,7 +352,7 @@ def test_a_removed_leader_steps_down_though_nobody_takes_over() -> None:
     assert cluster[1].raft.role is Role.FOLLOWER
 
 
-def test_a_server_outside_its_latest_configuration_may_have_to_lead_again() -> None:
+def test_server_outside_its_latest_configuration_may_have_to_lead_again() -> None:
     """Figure 4.6: "a server that is not part of its own latest configuration should still start new
     elections, as it might still be needed until the Cnew entry is committed".
     It "does not count its own vote"."""
@@ -381,7 +381,7 @@ def test_a_server_outside_its_latest_configuration_may_have_to_lead_again() -> N
 # --- 4.2.3, disruptive servers ------------------------------------------------------------
 
 
-def test_a_removed_server_disturbs_nobody() -> None:
+def test_removed_server_does_not_disrupt_the_cluster() -> None:
     """ "Once the cluster leader has created the Cnew entry, a server that is not in Cnew will no longer
     receive heartbeats, so it will time out and start new elections"; which nobody hears."""
     cluster = led()
@@ -397,7 +397,7 @@ def test_a_removed_server_disturbs_nobody() -> None:
     assert cluster.leader.node_id in (1, 2)
 
 
-def test_a_removed_server_that_knows_it_asks_for_no_votes() -> None:
+def test_server_that_knows_of_its_removal_does_not_campaign() -> None:
     cluster = led()
     make(cluster, remove(1))
     cluster.pass_ms(2_000)
@@ -409,7 +409,7 @@ def test_a_removed_server_that_knows_it_asks_for_no_votes() -> None:
 # --- what a leader refuses ----------------------------------------------------------------
 
 
-def test_only_a_leader_that_stays_takes_changes() -> None:
+def test_follower_and_transferring_leader_reject_changes() -> None:
     cluster = led()
     assert cluster.change(2, learner()) is Refusal.NOT_LEADER
     cluster.cut((1, 2), (1, 3))
@@ -418,7 +418,7 @@ def test_only_a_leader_that_stays_takes_changes() -> None:
     assert cluster.change(1, learner()) is Refusal.TRANSFERRING
 
 
-def test_who_is_unknown_votes_already_or_lives_there_already() -> None:
+def test_unknown_member_repeated_promotion_and_taken_address_are_rejected() -> None:
     cluster = led()
     make(cluster, learner("four"))
     for change, refusal in (
@@ -432,14 +432,14 @@ def test_who_is_unknown_votes_already_or_lives_there_already() -> None:
     assert cluster[1].raft.last_log_index == 2
 
 
-def test_somebody_always_votes() -> None:
+def test_last_voter_cannot_be_removed() -> None:
     cluster = led(1)
     assert cluster.change(1, remove(1)) is Refusal.NO_VOTERS
     join(cluster)
     assert cluster.change(1, remove(1)) is Refusal.NO_VOTERS
 
 
-def test_no_change_leaves_a_cluster_that_can_commit_nothing() -> None:
+def test_change_without_an_active_majority_is_rejected() -> None:
     """Of three with one dead, the dead one may go, and none of the others."""
     cluster = led()
     cluster.crash(3)
@@ -450,7 +450,7 @@ def test_no_change_leaves_a_cluster_that_can_commit_nothing() -> None:
     assert cluster[1].raft.configuration.voters == (1, 2)
 
 
-def test_who_died_just_now_does_not_count_where_that_is_asked() -> None:
+def test_voter_silent_since_the_request_counts_as_inactive() -> None:
     """Within an election timeout of its last answer nobody has missed it yet."""
     cluster = led()
     cluster.pass_ms(200)
@@ -464,7 +464,7 @@ def test_who_died_just_now_does_not_count_where_that_is_asked() -> None:
     assert cluster[1].proposed[-1].ticket == 8
 
 
-def test_an_id_is_never_given_again() -> None:
+def test_node_id_is_never_reused() -> None:
     """Neither after the removal of its node, nor by a later leader, nor after a restart from a snapshot."""
     cluster = led()
     for expected in (4, 5):
@@ -487,7 +487,7 @@ def test_an_id_is_never_given_again() -> None:
     ]
 
 
-def test_the_highest_id_has_no_successor() -> None:
+def test_learner_is_rejected_when_ids_are_exhausted() -> None:
     cluster = Cluster([NODE_ID_MAX])
     cluster.elect(NODE_ID_MAX)
     assert cluster.change(NODE_ID_MAX, learner()) is Refusal.NO_ID_LEFT
@@ -495,7 +495,7 @@ def test_the_highest_id_has_no_successor() -> None:
 
 @pytest.mark.parametrize(("voters", "down"), [(2, ()), (3, (3,)), (5, (4, 5))])
 @pytest.mark.parametrize("moved", [1, 2], ids=["leader", "follower"])
-def test_a_voter_needed_for_quorum_keeps_its_peer_address(
+def test_voter_needed_for_quorum_keeps_its_peer_address(
     voters: int, down: tuple[int, ...], moved: NodeId
 ) -> None:
     cluster = led(voters)
@@ -509,13 +509,13 @@ def test_a_voter_needed_for_quorum_keeps_its_peer_address(
         make(cluster, Describe(node_id=NodeId(node_id), client_address="", peer_address=f"new{node_id}:2"))
 
 
-def test_the_only_voter_can_change_its_peer_address() -> None:
+def test_only_voter_can_change_its_peer_address() -> None:
     cluster = led(1)
     make(cluster, Describe(node_id=NodeId(1), client_address="", peer_address="new:2"))
     assert cluster[1].raft.configuration.records[0].peer_address == "new:2"
 
 
-def test_a_member_moves_and_is_labelled() -> None:
+def test_member_addresses_and_labels_can_change() -> None:
     cluster = led()
     moved = Describe(
         node_id=NodeId(2), client_address="b:1", peer_address="b:2", labels={"zone": "b", "region": "eu"}
@@ -533,7 +533,7 @@ def test_a_member_moves_and_is_labelled() -> None:
 # --- and the rest of the algorithm --------------------------------------------------------
 
 
-def test_a_read_needs_the_majority_of_now() -> None:
+def test_read_needs_a_majority_of_the_latest_configuration() -> None:
     """6.4 under changing members: the last follower is gone, and with it the answer that was waited for."""
     cluster = led(2)
     cluster.cut((1, 2))
@@ -543,7 +543,7 @@ def test_a_read_needs_the_majority_of_now() -> None:
     assert [read.ticket for read in cluster[1].confirmed_reads] == [5]
 
 
-def test_every_member_is_replaced_while_commands_are_taken() -> None:
+def test_every_member_is_replaced_under_load() -> None:
     """Three become five, then three others, the leader among those who go."""
     cluster = led()
     for _ in range(3):
@@ -578,7 +578,7 @@ def recognise(build: Build, incarnation: int = 7) -> Recognise:
     return Recognise(node_id=NodeId(1), incarnation=incarnation, build=build)
 
 
-def test_a_cluster_begins_at_the_level_of_the_first_member_heard() -> None:
+def test_first_recorded_build_sets_the_feature_level() -> None:
     assert changed(Configuration.of([1]), recognise(NEW)) == builds(NEW, level=2)
 
 
@@ -598,7 +598,7 @@ def test_a_cluster_begins_at_the_level_of_the_first_member_heard() -> None:
         (builds(NEW, NEW, level=2), remove(2), builds(NEW, level=2)),
     ],
 )
-def test_a_level_is_one_that_every_member_can_do(
+def test_feature_level_needs_support_from_every_member(
     before: Configuration, change: MembershipChange, after: Configuration | Refusal
 ) -> None:
     outcome = changed(before, change)
@@ -626,20 +626,20 @@ def test_a_level_is_one_that_every_member_can_do(
         b"[" * 100_000,
     ],
 )
-def test_an_entry_that_names_no_members_is_not_believed(data: bytes) -> None:
+def test_invalid_configuration_entry_is_rejected(data: bytes) -> None:
     cluster = Cluster(3)
     cluster.receive(append(2, Entry(Index(1), Term(1), EntryKind.CONFIGURATION, data), term=1))
     assert "sent entry 1" in cluster[2].wrong_claims[0].claim
     assert cluster[2].raft.last_log_index == 0
 
 
-def test_a_snapshot_that_names_no_voters_is_not_believed() -> None:
+def test_snapshot_without_voters_is_rejected() -> None:
     cluster = Cluster(3)
     cluster.receive(install(2, 4, 1, term=1, configuration=Configuration.of([], [2])))
     assert "with no voters" in cluster[2].wrong_claims[0].claim
 
 
-def test_a_snapshot_that_forgets_a_member_is_not_believed() -> None:
+def test_snapshot_with_a_lower_last_id_is_rejected() -> None:
     cluster = Cluster(3)
     cluster.receive(install(2, 4, 1, term=1, configuration=Configuration.of([1, 2])))
     assert "node 3 was never a member" in cluster[2].wrong_claims[0].claim

@@ -44,7 +44,7 @@ FIGURE_7 = {
 
 
 @pytest.mark.parametrize("case", FIGURE_7)
-def test_figure_7_any_follower_is_made_equal_with_one_probe_per_term(case: str) -> None:
+def test_figure_7_logs_converge_with_one_probe_per_term(case: str) -> None:
     """5.3 and figure 7: "When the leader at the top comes to power, it is possible that any of
     scenarios (a-f) could occur in follower logs." "With this approach, one AppendEntries RPC will be
     required for each term with conflicting entries, rather than one RPC per entry"."""
@@ -99,7 +99,7 @@ def test_probes_are_bounded_by_terms_in_both_directions(leader: list[int], follo
     assert refusals <= min(len(set(leader)), len(set(follower))) + 1
 
 
-def test_a_leader_never_overwrites_its_own_log() -> None:
+def test_leader_never_overwrites_its_own_log() -> None:
     """5.3: "A leader never overwrites or deletes entries in its own log (the Leader Append-Only
     Property in Figure 3)": also where a follower's log differs and is longer."""
     cluster = Cluster(3, logs={1: [1, 3], 2: [1, 2, 2, 2, 2], 3: [1]})
@@ -122,7 +122,7 @@ def test_followers_learn_of_commits() -> None:
     assert [node.raft.commit_index for node in cluster.nodes.values()] == [2, 2, 2]
 
 
-def test_a_follower_that_waits_learns_of_the_commit_at_once() -> None:
+def test_follower_that_waits_learns_of_the_commit_at_once() -> None:
     """Its clients' commands wait: no heartbeat interval is added to them. The others are told with
     the next entries or heartbeat."""
     cluster = Cluster(3)
@@ -134,7 +134,7 @@ def test_a_follower_that_waits_learns_of_the_commit_at_once() -> None:
     assert [node.raft.commit_index for node in cluster.nodes.values()] == [2, 2, 1]
 
 
-def test_a_follower_that_is_followed_learns_of_each_commit_at_once() -> None:
+def test_follower_with_subscribers_learns_of_each_commit_at_once() -> None:
     """Whoever watches its state waits for no heartbeat, as long as its answers to them say so."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -152,7 +152,7 @@ def test_a_follower_that_is_followed_learns_of_each_commit_at_once() -> None:
     assert [node.raft.commit_index for node in cluster.nodes.values()] == [3, 2, 2]
 
 
-def test_a_slow_follower_does_not_stop_the_others() -> None:
+def test_slow_follower_does_not_stop_the_others() -> None:
     """5.3: "a minority of slow servers need not impact overall system performance", and "the leader
     retries AppendEntries RPCs indefinitely until all followers eventually store all entries"."""
     cluster = Cluster(3)
@@ -198,7 +198,7 @@ def test_entries_of_old_terms_never_commit_by_counting() -> None:
     assert leader.raft.commit_index == 4
 
 
-def test_learners_do_not_count() -> None:
+def test_learners_do_not_count_toward_a_commit() -> None:
     """Dissertation 4.2.1: a majority of the voters."""
     cluster = Cluster(3, learners=[4, 5])
     leader = become_leader(cluster)
@@ -212,7 +212,7 @@ def test_learners_do_not_count() -> None:
 # --- 10.2.1, the leader's own disk --------------------------------------------------------
 
 
-def test_the_leader_sends_before_its_own_disk_and_counts_itself_after() -> None:
+def test_leader_replicates_before_its_write_and_counts_itself_after() -> None:
     """10.2.1: "The leader may even commit an entry before it has been written to its own disk, if a
     majority of followers have written it to their disks"."""
     cluster = Cluster(3, writes_at_once=False)
@@ -230,7 +230,7 @@ def test_the_leader_sends_before_its_own_disk_and_counts_itself_after() -> None:
     assert leader.raft.commit_index == 2
 
 
-def test_a_single_voter_waits_for_its_disk() -> None:
+def test_single_voter_waits_for_its_disk() -> None:
     """10.2.1: there is nobody else to have it on disk."""
     cluster = Cluster(1, writes_at_once=False)
     cluster.time_out(1)
@@ -270,7 +270,7 @@ def sent_to(cluster: Cluster, target: int) -> list[AppendEntries]:
     ]
 
 
-def test_a_probe_waits_for_its_answer() -> None:
+def test_probe_waits_for_its_response() -> None:
     """10.2.2: "nextIndex ... one at a time until it finds where their logs diverge"."""
     cluster = Cluster(3)
     become_leader(cluster)
@@ -282,7 +282,7 @@ def test_a_probe_waits_for_its_answer() -> None:
     assert [new.index for new in sent.entries] == [2, 3]
 
 
-def test_the_window_is_bounded_in_messages() -> None:
+def test_window_is_bounded_in_messages() -> None:
     """10.2.2: "the leader can send the next without waiting for the previous", up to a limit."""
     cluster = replicating()
     for _ in range(5):
@@ -292,7 +292,7 @@ def test_the_window_is_bounded_in_messages() -> None:
     assert len(sent_to(cluster, 2)) == 1
 
 
-def test_the_window_is_bounded_in_bytes() -> None:
+def test_window_is_bounded_in_bytes() -> None:
     """The limit is passed by the last message at most."""
     cluster = replicating()
     for _ in range(5):
@@ -302,7 +302,7 @@ def test_the_window_is_bounded_in_bytes() -> None:
     assert [new.index for sent in sent_to(cluster, 2) for new in sent.entries] == [4]
 
 
-def test_a_message_is_bounded_in_bytes_but_holds_one_entry() -> None:
+def test_message_is_bounded_in_bytes_but_holds_one_entry() -> None:
     cluster = Cluster(3, settings=WINDOW)
     become_leader(cluster)
     for size in (200, 200, 200, 2_000):
@@ -312,7 +312,7 @@ def test_a_message_is_bounded_in_bytes_but_holds_one_entry() -> None:
     assert [[new.index for new in message.entries] for message in sent] == [[2, 3], [4], [5]]
 
 
-def test_a_full_window_that_was_lost_is_opened_by_a_heartbeat_answer() -> None:
+def test_heartbeat_response_recovers_a_lost_window() -> None:
     """Nothing else would ever be sent again: the one message tells, by its refusal, where to go on."""
     cluster = replicating()
     for _ in range(5):
@@ -328,7 +328,7 @@ def test_a_full_window_that_was_lost_is_opened_by_a_heartbeat_answer() -> None:
     assert cluster[1].progress(2).mode is ProgressMode.PROBE
 
 
-def test_a_window_full_of_bytes_that_was_lost_is_opened_without_passing_the_limit() -> None:
+def test_lost_window_is_recovered_within_the_byte_limit() -> None:
     """Where one small message fills no room, as many are given up as it takes."""
     cluster = replicating()
     for size in (10, 400, 900):
@@ -341,7 +341,7 @@ def test_a_window_full_of_bytes_that_was_lost_is_opened_without_passing_the_limi
         assert cluster[1].progress(2)._inflight_bytes < 1_000 + 932
 
 
-def test_a_heartbeat_answer_while_things_move_resends_nothing() -> None:
+def test_heartbeat_response_resends_nothing_while_the_window_advances() -> None:
     """What is merely on its way is not taken for lost."""
     cluster = replicating()
     cluster.propose(1, b"x")
@@ -351,7 +351,7 @@ def test_a_heartbeat_answer_while_things_move_resends_nothing() -> None:
     assert sent_to(cluster, 2) == []
 
 
-def test_a_broken_connection_means_probing() -> None:
+def test_broken_connection_starts_a_probe() -> None:
     """What was in flight may be lost."""
     cluster = replicating()
     cluster.propose(1, b"x")
@@ -363,14 +363,14 @@ def test_a_broken_connection_means_probing() -> None:
     cluster.step(1, Unreachable(peer=NodeId(9)))
 
 
-def test_a_lost_probe_is_sent_again_after_a_heartbeat_answer() -> None:
+def test_lost_probe_is_sent_again_after_a_heartbeat_response() -> None:
     cluster = Cluster(3)
     become_leader(cluster)
     cluster.receive(heartbeat_response(2, term=1, round=0))
     assert len(sent_to(cluster, 2)) == 1
 
 
-def test_a_late_refusal_is_ignored() -> None:
+def test_late_rejection_is_ignored() -> None:
     """An answer to an older message says nothing about the last one."""
     cluster = replicating()
     cluster.propose(1, b"x")
@@ -381,7 +381,7 @@ def test_a_late_refusal_is_ignored() -> None:
     assert cluster.take_sent() == []
 
 
-def test_a_refusal_that_comes_twice_moves_the_probe_once() -> None:
+def test_duplicate_rejection_moves_the_probe_once() -> None:
     """The second one answers a message that is no longer the last."""
     cluster = Cluster(3, logs={1: [1] * 5})
     leader = become_leader(cluster)
@@ -393,7 +393,7 @@ def test_a_refusal_that_comes_twice_moves_the_probe_once() -> None:
     assert leader.progress(2).next_index == 4
 
 
-def test_heartbeats_name_no_more_than_the_follower_holds() -> None:
+def test_heartbeat_commit_index_is_capped_at_the_match_index() -> None:
     """min(match index, commit index): the raw commit index would commit whatever the follower has
     there."""
     cluster = Cluster(3, logs={1: [1, 1]})
@@ -427,7 +427,7 @@ def test_uncommitted_bytes_are_bounded() -> None:
     assert cluster[1].proposed[-1].ticket == 9
 
 
-def test_what_is_handed_over_for_applying_is_bounded() -> None:
+def test_committed_bytes_of_one_ready_are_bounded() -> None:
     cluster = Cluster(3, settings=Settings(committed_bytes_max=100))
     handed: list[int] = []
     cluster.observer = lambda seen, ready: handed.append(len(ready.committed))
@@ -436,7 +436,7 @@ def test_what_is_handed_over_for_applying_is_bounded() -> None:
     assert max(handed) == 3
 
 
-def test_a_late_fsync_of_overwritten_entries_is_not_counted() -> None:
+def test_late_fsync_of_overwritten_entries_is_not_counted() -> None:
     """The completion names (index, term): it must not vouch for what replaced that entry since."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(append(2, *entries(1, 1, 1, 1), term=1))
@@ -450,7 +450,7 @@ def test_a_late_fsync_of_overwritten_entries_is_not_counted() -> None:
     assert [held.term for held in cluster[2].state] == [1, 2, 2]
 
 
-def test_a_late_fsync_after_a_new_election_is_counted_if_the_entry_is_still_there() -> None:
+def test_late_fsync_after_a_new_election_is_counted_if_the_entry_is_still_there() -> None:
     """A follower's write may complete when it already leads: those entries count then."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(append(1, *entries(1, 1, 1), term=1, sender=2))
@@ -466,7 +466,7 @@ def test_a_late_fsync_after_a_new_election_is_counted_if_the_entry_is_still_ther
     assert cluster[1].core.log.persisted_index == 2
 
 
-def test_a_follower_that_only_answers_heartbeats_is_sent_no_more_than_its_window() -> None:
+def test_follower_that_only_answers_heartbeats_is_sent_no_more_than_its_window() -> None:
     """Its disk stands still. What it was sent it keeps in memory."""
     settings = Settings(heartbeat_interval_ms=100, inflight_messages_max=2, append_bytes_max=1)
     cluster = Cluster(3, settings=settings)

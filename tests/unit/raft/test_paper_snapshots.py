@@ -46,7 +46,7 @@ def lagging() -> Cluster:
 # --- the leader ---------------------------------------------------------------------------
 
 
-def test_a_snapshot_is_sent_where_the_log_no_longer_reaches() -> None:
+def test_snapshot_is_sent_when_the_next_entry_is_compacted() -> None:
     """7: "This happens when the leader has already discarded the next log entry that it needs to send
     to a follower"."""
     cluster = lagging()
@@ -79,7 +79,7 @@ def test_nothing_is_sent_while_a_snapshot_is_in_flight() -> None:
     assert cluster[1].progress(3).mode is ProgressMode.SNAPSHOT
 
 
-def test_the_log_that_follows_a_snapshot_in_flight_is_kept() -> None:
+def test_log_that_follows_a_snapshot_in_flight_is_kept() -> None:
     """The receiver will need it next; otherwise it would need snapshots for ever."""
     cluster = lagging()
     cluster.step(1, Unreachable(peer=NodeId(3)))
@@ -94,7 +94,7 @@ def test_the_log_that_follows_a_snapshot_in_flight_is_kept() -> None:
     assert cluster[1].raft.compactable_index == 8
 
 
-def test_a_failed_transfer_is_tried_again_after_a_pause() -> None:
+def test_failed_transfer_is_retried_after_a_backoff() -> None:
     cluster = lagging()
     cluster.step(1, Unreachable(peer=NodeId(3)))
     cluster.take_sent()
@@ -107,7 +107,7 @@ def test_a_failed_transfer_is_tried_again_after_a_pause() -> None:
     assert cluster[3].state == cluster[1].state, "as it is now, not as it was then"
 
 
-def test_no_snapshot_is_sent_to_one_that_does_not_answer() -> None:
+def test_inactive_follower_gets_no_snapshot() -> None:
     """A transfer to a dead node is wasted."""
     cluster = lagging()
     cluster.crash(3)
@@ -120,7 +120,7 @@ def test_no_snapshot_is_sent_to_one_that_does_not_answer() -> None:
     assert cluster[3].state == cluster[1].state
 
 
-def test_the_snapshot_of_a_window_that_was_lost_is_of_the_applied_state() -> None:
+def test_snapshot_after_a_lost_window_has_the_applied_index() -> None:
     """The answer to a heartbeat finds what was in flight lost and compacted. The snapshot that is
     offered then is of the state after everything that is applied in the same turn."""
     cluster = Cluster(3, settings=Settings(heartbeat_interval_ms=100, inflight_messages_max=1))
@@ -141,7 +141,7 @@ def test_the_snapshot_of_a_window_that_was_lost_is_of_the_applied_state() -> Non
     assert sent.snapshot.index == node.raft.applied_index == 5
 
 
-def test_an_answer_from_before_the_snapshot_does_not_bring_another() -> None:
+def test_stale_response_causes_no_second_snapshot() -> None:
     """A late acceptance of early entries arrives while the follower is probed after its snapshot: it
     must not lead back before the log's beginning, and to one more transfer."""
     cluster = lagging()
@@ -158,7 +158,7 @@ def test_an_answer_from_before_the_snapshot_does_not_bring_another() -> None:
 # --- the receiver -------------------------------------------------------------------------
 
 
-def test_install_1_an_old_term_is_refused() -> None:
+def test_install_1_a_stale_term_is_rejected() -> None:
     """Figure 13, 1. "Reply immediately if term < currentTerm"."""
     cluster = Cluster(3, terms={2: 5})
     with_snapshot(cluster, 4, 1)
@@ -177,7 +177,7 @@ def test_install_5_an_older_snapshot_changes_nothing() -> None:
     assert cluster.take_sent() == [accepted(2, term=1, match=3)]
 
 
-def test_install_6_a_matching_entry_keeps_what_follows_it() -> None:
+def test_install_6_matching_entry_retains_the_log() -> None:
     """Figure 13, 6. "If existing log entry has same index and term as snapshot's last included entry,
     retain log entries following it and reply"."""
     cluster = Cluster(3, logs={2: [1, 1, 1, 1]})
@@ -197,7 +197,7 @@ def test_install_7_a_conflicting_log_is_discarded() -> None:
     assert cluster[2].disk.log == []
 
 
-def test_install_8_the_state_and_configuration_are_the_snapshots() -> None:
+def test_install_8_replaces_the_state_and_configuration() -> None:
     """Figure 13, 8. "Reset state machine using snapshot contents (and load snapshot's cluster
     configuration)"."""
     cluster = Cluster(3)
@@ -211,7 +211,7 @@ def test_install_8_the_state_and_configuration_are_the_snapshots() -> None:
     assert len(cluster[2].state) == 5
 
 
-def test_the_answer_waits_for_the_installation() -> None:
+def test_response_waits_for_the_installation() -> None:
     """ "Updated on stable storage before responding to RPCs" holds for a state too, and nothing is
     applied before."""
     cluster = Cluster(3, writes_at_once=False)
@@ -228,7 +228,7 @@ def test_the_answer_waits_for_the_installation() -> None:
     assert len(cluster[2].state) == 5
 
 
-def test_a_crash_leaves_the_old_state_or_the_new_one() -> None:
+def test_crash_leaves_the_old_state_or_the_new_one() -> None:
     """A node that dies while it installs starts from one or the other, never from a mixture."""
     for survives in (False, True):
         cluster = Cluster(3, logs={2: [1, 1]}, writes_at_once=False)
@@ -245,7 +245,7 @@ def test_a_crash_leaves_the_old_state_or_the_new_one() -> None:
 # --- races --------------------------------------------------------------------------------
 
 
-def test_a_newer_snapshot_overtakes_one_being_installed() -> None:
+def test_newer_snapshot_supersedes_one_being_installed() -> None:
     """The first one completes when the second is already in force: nothing is applied in between."""
     cluster = Cluster(3, writes_at_once=False)
     with_snapshot(cluster, 4, 1)
@@ -258,7 +258,7 @@ def test_a_newer_snapshot_overtakes_one_being_installed() -> None:
     assert (cluster[2].raft.applied_index, len(cluster[2].state)) == (9, 9)
 
 
-def test_an_older_snapshot_during_an_installation_is_covered_already() -> None:
+def test_older_snapshot_is_ignored_during_an_installation() -> None:
     cluster = Cluster(3, writes_at_once=False)
     with_snapshot(cluster, 9, 1)
     cluster.receive(install(2, 9, 1, term=1, configuration=cluster.configuration))
@@ -267,7 +267,7 @@ def test_an_older_snapshot_during_an_installation_is_covered_already() -> None:
     assert cluster[2].raft.applied_index == 9
 
 
-def test_old_entries_arrive_during_an_installation() -> None:
+def test_old_entries_are_harmless_during_an_installation() -> None:
     """They are committed, so they match; nothing is appended before the log's new beginning."""
     cluster = Cluster(3, writes_at_once=False)
     with_snapshot(cluster, 9, 1)
@@ -280,7 +280,7 @@ def test_old_entries_arrive_during_an_installation() -> None:
     assert cluster.take_sent()[-1] == accepted(2, term=1, match=10)
 
 
-def test_a_compaction_that_ends_after_an_installation_changes_nothing() -> None:
+def test_compaction_that_ends_after_an_installation_changes_nothing() -> None:
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(append(2, *entries(1, 1, 1), term=1, commit=2))
     cluster.complete_writes(2)
@@ -292,7 +292,7 @@ def test_a_compaction_that_ends_after_an_installation_changes_nothing() -> None:
     assert cluster[2].raft.applied_index == 9
 
 
-def test_a_write_of_the_old_log_completes_during_an_installation() -> None:
+def test_old_log_write_is_harmless_during_an_installation() -> None:
     """It vouches for entries that are no more."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(append(2, *entries(1, *[1] * 12), term=1))
@@ -305,7 +305,7 @@ def test_a_write_of_the_old_log_completes_during_an_installation() -> None:
     assert cluster[2].raft.applied_index == 9
 
 
-def test_a_compaction_under_a_probe_leads_to_a_snapshot() -> None:
+def test_compaction_under_a_probe_leads_to_a_snapshot() -> None:
     """The leader compacts while it still looks for where the logs meet."""
     cluster = Cluster(3, logs={1: [1] * 5, 2: [1] * 5})
     leader = become_leader(cluster)
@@ -319,7 +319,7 @@ def test_a_compaction_under_a_probe_leads_to_a_snapshot() -> None:
     assert leader.raft.role is Role.LEADER
 
 
-def test_a_follower_that_meets_the_base_needs_no_snapshot() -> None:
+def test_follower_at_the_base_index_needs_no_snapshot() -> None:
     """The term of the entry before the log is remembered, so a log that ends there can be continued."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -336,7 +336,7 @@ def test_a_follower_that_meets_the_base_needs_no_snapshot() -> None:
     assert cluster[3].raft.last_log_index == 2
 
 
-def test_reports_of_others_or_of_no_transfer_change_nothing() -> None:
+def test_unrelated_snapshot_report_is_ignored() -> None:
     cluster = lagging()
     cluster.step(1, SnapshotReported(target=NodeId(2), succeeded=False))
     cluster.step(2, SnapshotReported(target=NodeId(1), succeeded=True))

@@ -22,7 +22,7 @@ from tests.unit.raft.harness import (
 # --- disks --------------------------------------------------------------------------------
 
 
-def test_a_heartbeat_is_answered_without_waiting_for_the_disk() -> None:
+def test_heartbeat_is_answered_without_waiting_for_the_disk() -> None:
     """The term is durable already; entries under way do not matter to it."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(heartbeat(2, term=1))
@@ -33,7 +33,7 @@ def test_a_heartbeat_is_answered_without_waiting_for_the_disk() -> None:
     assert cluster.take_sent() == [heartbeat_response(2, term=1, round=2)]
 
 
-def test_the_first_heartbeat_of_a_term_is_answered_after_the_term_is_durable() -> None:
+def test_first_heartbeat_of_a_term_is_answered_after_the_term_is_durable() -> None:
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(heartbeat(2, term=1))
     assert cluster.take_sent() == []
@@ -41,7 +41,7 @@ def test_the_first_heartbeat_of_a_term_is_answered_after_the_term_is_durable() -
     assert cluster.take_sent() == [heartbeat_response(2, term=1, round=1)]
 
 
-def test_an_answer_without_anything_to_write_waits_for_the_write_in_flight() -> None:
+def test_response_without_anything_to_write_waits_for_the_write_in_flight() -> None:
     """A repeated message brings nothing new, but what it repeats is not durable yet."""
     cluster = Cluster(3, writes_at_once=False)
     message = append(2, *entries(1, 1), term=1)
@@ -52,7 +52,7 @@ def test_an_answer_without_anything_to_write_waits_for_the_write_in_flight() -> 
     assert cluster.take_sent() == [accepted(2, term=1, match=1)] * 2
 
 
-def test_a_vote_that_becomes_durable_after_the_election_was_given_up_elects_nobody() -> None:
+def test_vote_persisted_after_an_abandoned_election_is_ignored() -> None:
     cluster = Cluster(3, writes_at_once=False)
     cluster.time_out(1)
     cluster.receive(vote(2, term=1, pre_vote=True))
@@ -62,7 +62,7 @@ def test_a_vote_that_becomes_durable_after_the_election_was_given_up_elects_nobo
     assert cluster[1].disk.hard_state == hard_state(2, None)
 
 
-def test_a_single_voters_late_vote_does_not_elect_it_twice() -> None:
+def test_single_voters_late_vote_does_not_elect_it_twice() -> None:
     cluster = Cluster(1, writes_at_once=False)
     cluster.time_out(1)
     cluster.time_out(1)
@@ -73,7 +73,7 @@ def test_a_single_voters_late_vote_does_not_elect_it_twice() -> None:
     assert (cluster[1].raft.role, cluster[1].raft.term) == (Role.LEADER, 2)
 
 
-def test_a_write_that_completes_after_a_leader_was_deposed_commits_nothing() -> None:
+def test_write_that_completes_after_a_leader_was_deposed_commits_nothing() -> None:
     cluster = Cluster(3, writes_at_once=False)
     become_leader(cluster)
     cluster.receive(heartbeat(1, term=2, sender=2))
@@ -81,7 +81,7 @@ def test_a_write_that_completes_after_a_leader_was_deposed_commits_nothing() -> 
     assert cluster[1].raft.commit_index == 0
 
 
-def test_a_leader_whose_disk_hangs_continues_with_heartbeats_and_hands_over() -> None:
+def test_leader_with_a_stalled_disk_sends_heartbeats_and_transfers_leadership() -> None:
     """Timers never wait for storage."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -103,7 +103,7 @@ def test_a_leader_whose_disk_hangs_continues_with_heartbeats_and_hands_over() ->
     assert cluster.leader.node_id in (2, 3)
 
 
-def test_a_leader_whose_disk_hangs_in_the_middle_hands_over() -> None:
+def test_leader_whose_disk_stalls_between_writes_transfers_leadership() -> None:
     """One write completes, the next one never: the time counts from the last completion."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -119,7 +119,7 @@ def test_a_leader_whose_disk_hangs_in_the_middle_hands_over() -> None:
     assert cluster.leader.node_id in (2, 3)
 
 
-def test_a_leader_whose_disk_hangs_and_has_no_majority_steps_down() -> None:
+def test_leader_whose_disk_hangs_and_has_no_majority_steps_down() -> None:
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.writes_at_once = False
@@ -129,7 +129,7 @@ def test_a_leader_whose_disk_hangs_and_has_no_majority_steps_down() -> None:
     assert cluster[1].raft.role is not Role.LEADER
 
 
-def test_a_leader_whose_disk_keeps_up_does_not_hand_over() -> None:
+def test_leader_with_a_healthy_disk_keeps_leadership() -> None:
     """Writes that complete are progress, however long the queue behind them."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -145,7 +145,7 @@ def test_a_leader_whose_disk_keeps_up_does_not_hand_over() -> None:
     assert cluster[1].refused == []
 
 
-def test_a_candidate_whose_disk_hangs_asks_nobody() -> None:
+def test_candidate_with_a_stalled_disk_requests_no_votes() -> None:
     """The vote for itself is not durable, so nobody may hear of that election."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(heartbeat(2, term=1))
@@ -162,7 +162,7 @@ def test_a_candidate_whose_disk_hangs_asks_nobody() -> None:
 # --- restarts -----------------------------------------------------------------------------
 
 
-def test_a_follower_restarted_with_an_old_log_is_repaired() -> None:
+def test_follower_restarted_with_an_old_log_is_repaired() -> None:
     """What it had not acknowledged is gone; the leader finds out and sends it again."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -182,7 +182,7 @@ def test_a_follower_restarted_with_an_old_log_is_repaired() -> None:
     assert cluster[2].raft.last_log_index == 4
 
 
-def test_a_whole_cluster_restarts_with_everything_that_was_committed() -> None:
+def test_cluster_restart_keeps_all_committed_entries() -> None:
     cluster = Cluster(3)
     cluster.elect(1)
     for number in range(5):
@@ -199,7 +199,7 @@ def test_a_whole_cluster_restarts_with_everything_that_was_committed() -> None:
     assert all(node.state[:6] == before for node in cluster.nodes.values())
 
 
-def test_a_restarted_leader_does_not_lead() -> None:
+def test_restarted_leader_does_not_lead() -> None:
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.crash(1)
@@ -212,7 +212,7 @@ def test_a_restarted_leader_does_not_lead() -> None:
 # --- roles --------------------------------------------------------------------------------
 
 
-def test_a_node_with_an_unapplied_change_of_members_does_not_campaign() -> None:
+def test_node_with_an_unapplied_change_of_members_does_not_campaign() -> None:
     """Which voters it must ask may be about to change. Once it has applied that, it may."""
     cluster = Cluster(3, writes_at_once=False)
     change = Entry(Index(1), Term(1), EntryKind.CONFIGURATION, cluster.configuration.encode())
@@ -224,7 +224,7 @@ def test_a_node_with_an_unapplied_change_of_members_does_not_campaign() -> None:
     assert cluster[2].raft.role is Role.PRE_CANDIDATE
 
 
-def test_a_pre_candidate_obeys_a_timeout_now() -> None:
+def test_pre_candidate_obeys_a_timeout_now() -> None:
     cluster = Cluster(3)
     cluster.receive(heartbeat(2, term=1))
     cluster.time_out(2)
@@ -233,7 +233,7 @@ def test_a_pre_candidate_obeys_a_timeout_now() -> None:
     assert (cluster[2].raft.role, cluster[2].raft.term) == (Role.CANDIDATE, 2)
 
 
-def test_a_second_timeout_now_starts_no_second_election() -> None:
+def test_second_timeout_now_starts_no_second_election() -> None:
     cluster = Cluster(3)
     message = TimeoutNow(sender=NodeId(1), target=NodeId(2), term=Term(1))
     cluster.receive(message)
@@ -241,7 +241,7 @@ def test_a_second_timeout_now_starts_no_second_election() -> None:
     assert cluster[2].raft.term == 2
 
 
-def test_events_of_a_leader_mean_nothing_to_others() -> None:
+def test_leader_events_are_ignored_in_other_roles() -> None:
     """They come late, when leadership is lost already."""
     cluster = Cluster(3)
     for event in (
@@ -255,7 +255,7 @@ def test_events_of_a_leader_mean_nothing_to_others() -> None:
     assert cluster[1].raft.role is Role.FOLLOWER
 
 
-def test_an_old_leader_learns_of_the_newer_term_from_any_answer() -> None:
+def test_old_leader_learns_of_the_newer_term_from_any_response() -> None:
     """A node that has seen a newer term answers an old leader, so that it steps down and the node can
     rejoin: otherwise both would wait for each other for ever."""
     cluster = Cluster(3)
@@ -271,7 +271,7 @@ def test_an_old_leader_learns_of_the_newer_term_from_any_answer() -> None:
     assert {node.raft.term for node in cluster.nodes.values()} == {cluster.leader.raft.term}
 
 
-def test_a_term_is_durable_before_any_entry_of_it() -> None:
+def test_term_is_durable_before_any_entry_of_it() -> None:
     """One write, one order: the disk of the harness refuses an entry that is ahead of its term."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(append(2, *entries(1, 1, 4), term=5))
@@ -281,7 +281,7 @@ def test_a_term_is_durable_before_any_entry_of_it() -> None:
     assert len(under_way.entries) == 2
 
 
-def test_time_never_goes_back() -> None:
+def test_time_is_monotonic() -> None:
     cluster = Cluster(3)
     cluster.elect(1)
     now_ms = cluster[1].core.now_ms
@@ -290,7 +290,7 @@ def test_time_never_goes_back() -> None:
     assert cluster[1].core.now_ms == now_ms
 
 
-def test_a_node_that_slept_steps_down_before_it_says_anything() -> None:
+def test_paused_leader_steps_down_before_sending() -> None:
     """After a pause longer than the election timeout, the first thing a leader does is to give up."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -301,7 +301,7 @@ def test_a_node_that_slept_steps_down_before_it_says_anything() -> None:
     assert not any(isinstance(sent, Heartbeat) for sent in cluster.take_sent())
 
 
-def test_every_turn_answers_every_proposal() -> None:
+def test_every_proposal_gets_an_outcome_in_its_turn() -> None:
     """Many events, one turn: one write and one message per follower."""
     cluster = Cluster(3)
     cluster.elect(1)
@@ -311,7 +311,7 @@ def test_every_turn_answers_every_proposal() -> None:
     assert len(cluster.network) == 2
 
 
-def test_followers_who_lose_their_leader_together_stand_one_after_the_other() -> None:
+def test_disconnected_followers_campaign_in_turn() -> None:
     """Whatever chance says: two who stand at once split the vote, and wait a whole timeout more."""
     for seed in range(30):
         cluster = Cluster(5, seed=seed)

@@ -15,7 +15,7 @@ SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
 
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
-def test_script(path: Path, request: pytest.FixtureRequest) -> None:
+def test_script_prints_its_expected_output(path: Path, request: pytest.FixtureRequest) -> None:
     recorded = path.read_text()
     printed = run_script(recorded)
     if request.config.getoption("--rewrite-scripts"):
@@ -24,5 +24,5 @@ def test_script(path: Path, request: pytest.FixtureRequest) -> None:
         assert printed == recorded
 
 
-def test_a_script_that_prints_something_else_fails() -> None:
+def test_script_with_different_output_fails() -> None:
     assert run_script("> cluster 1\n> status\n1: leader\n") != "> cluster 1\n> status\n1: leader\n"

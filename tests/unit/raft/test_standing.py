@@ -7,7 +7,7 @@ from kvraft.raft.types import Standing
 from tests.unit.raft.harness import Cluster
 
 
-def test_a_leader_whose_state_diverged_hands_over_and_does_not_lead_again() -> None:
+def test_diverged_leader_transfers_leadership_and_does_not_lead_again() -> None:
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.step(1, StateDiverged())
@@ -20,7 +20,7 @@ def test_a_leader_whose_state_diverged_hands_over_and_does_not_lead_again() -> N
     assert cluster.leader.node_id != 1
 
 
-def test_a_leader_that_nobody_can_follow_at_once_steps_down() -> None:
+def test_diverged_leader_without_a_successor_steps_down() -> None:
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.isolate(1)
@@ -29,7 +29,7 @@ def test_a_leader_that_nobody_can_follow_at_once_steps_down() -> None:
     assert 1 not in {leader.node_id for leader in cluster.leaders}
 
 
-def test_it_votes_and_its_acknowledgements_count() -> None:
+def test_diverged_node_votes_and_counts_toward_commits() -> None:
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.step(2, StateDiverged())
@@ -45,7 +45,7 @@ def test_it_votes_and_its_acknowledgements_count() -> None:
     assert cluster.leader.node_id == 3, "with the vote of node 2"
 
 
-def test_leadership_is_not_handed_to_it() -> None:
+def test_diverged_node_is_not_a_transfer_target() -> None:
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.step(2, StateDiverged())
@@ -59,7 +59,7 @@ def test_leadership_is_not_handed_to_it() -> None:
     assert cluster.leader.node_id == 3
 
 
-def test_it_is_remembered() -> None:
+def test_divergence_survives_a_restart() -> None:
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.step(2, StateDiverged())

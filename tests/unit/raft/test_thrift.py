@@ -38,7 +38,7 @@ def confirmed(cluster: Cluster) -> list[int]:
 
 
 @pytest.mark.parametrize(("nodes", "majority"), [(3, [2]), (5, [2, 3])])
-def test_what_follows_closely_goes_to_a_majority(nodes: int, majority: list[int]) -> None:
+def test_request_soon_after_a_broadcast_goes_only_to_a_majority(nodes: int, majority: list[int]) -> None:
     cluster = busy(nodes)
     cluster.propose(1)
     assert asked(cluster) == majority
@@ -48,7 +48,7 @@ def test_what_follows_closely_goes_to_a_majority(nodes: int, majority: list[int]
     assert confirmed(cluster) == [1, 2]
 
 
-def test_after_a_pause_everybody_is_asked() -> None:
+def test_request_after_an_idle_period_is_broadcast() -> None:
     cluster = busy()
     cluster.pass_ms(THRIFT_MS)
     cluster.propose(1)
@@ -57,13 +57,13 @@ def test_after_a_pause_everybody_is_asked() -> None:
     assert asked(cluster) == [2, 3]
 
 
-def test_what_is_large_goes_to_everybody() -> None:
+def test_large_entry_is_broadcast() -> None:
     cluster = busy()
     cluster.propose(1, bytes(BYTES_MAX + 1))
     assert asked(cluster) == [2, 3]
 
 
-def test_who_was_spared_gets_all_in_one_message_in_time() -> None:
+def test_deferred_follower_gets_one_batch_within_the_interval() -> None:
     cluster = busy()
     for _ in range(3):
         cluster.propose(1)
@@ -75,7 +75,7 @@ def test_who_was_spared_gets_all_in_one_message_in_time() -> None:
     assert (message.target, len(message.entries)) == (3, 3)
 
 
-def test_the_death_of_the_quickest_delays_once() -> None:
+def test_crash_of_the_fastest_follower_causes_one_delay() -> None:
     cluster = busy()
     cluster.crash(2)
     cluster.propose(1)
@@ -91,7 +91,7 @@ def test_the_death_of_the_quickest_delays_once() -> None:
         assert (cluster[1].raft.commit_index, confirmed(cluster)[-1]) == (number + 1, number)
 
 
-def test_a_follower_whose_clients_wait_is_not_spared() -> None:
+def test_follower_with_waiting_clients_is_not_deferred() -> None:
     cluster = busy()
     cluster.step(1, Propose(ticket=0, data=b"x"), CommitWanted(peer=NodeId(3)))
     assert asked(cluster) == [2, 3]
