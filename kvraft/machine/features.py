@@ -145,3 +145,5 @@ ABSENT_DEVICES = 6
 """Queue entries record whether history can replace them, and a cluster can omit those for absent devices."""
 LEASE_READS = 6
 """A node with `lease_reads` stores the duration of its promises in its log (`kvraft.raft.lease`)."""
+PUSH_PER_CONVERSATION = 6
+"""A push worker can have each conversation announced, and muted ones omitted from the badge."""

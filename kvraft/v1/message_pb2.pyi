@@ -1044,20 +1044,22 @@ class DeletePushTokenResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
 
 class PushEntry(_message.Message):
-    __slots__ = ("user_id", "device_id", "token", "lease_revision", "waiting_messages", "attempt", "create_time", "alert", "unread_count", "voip_token", "approximate")
+    __slots__ = ("user_id", "device_id", "token", "lease_revision", "waiting_messages", "attempt", "create_time", "alert", "unread_count", "voip_token", "approximate", "retracts")
     class Alert(_message.Message):
-        __slots__ = ("sender_id", "group_id", "content_type", "message_id", "revision")
+        __slots__ = ("sender_id", "group_id", "content_type", "message_id", "revision", "unlisted")
         SENDER_ID_FIELD_NUMBER: _ClassVar[int]
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]
         CONTENT_TYPE_FIELD_NUMBER: _ClassVar[int]
         MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
         REVISION_FIELD_NUMBER: _ClassVar[int]
+        UNLISTED_FIELD_NUMBER: _ClassVar[int]
         sender_id: str
         group_id: str
         content_type: ContentType
         message_id: str
         revision: int
-        def __init__(self, sender_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ..., message_id: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
+        unlisted: bool
+        def __init__(self, sender_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ..., message_id: _Optional[str] = ..., revision: _Optional[int] = ..., unlisted: _Optional[bool] = ...) -> None: ...
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -1069,6 +1071,7 @@ class PushEntry(_message.Message):
     UNREAD_COUNT_FIELD_NUMBER: _ClassVar[int]
     VOIP_TOKEN_FIELD_NUMBER: _ClassVar[int]
     APPROXIMATE_FIELD_NUMBER: _ClassVar[int]
+    RETRACTS_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     device_id: str
     token: PushToken
@@ -1080,19 +1083,24 @@ class PushEntry(_message.Message):
     unread_count: int
     voip_token: PushToken
     approximate: bool
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., lease_revision: _Optional[int] = ..., waiting_messages: _Optional[int] = ..., attempt: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., alert: _Optional[_Union[PushEntry.Alert, _Mapping]] = ..., unread_count: _Optional[int] = ..., voip_token: _Optional[_Union[PushToken, _Mapping]] = ..., approximate: _Optional[bool] = ...) -> None: ...
+    retracts: bool
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., lease_revision: _Optional[int] = ..., waiting_messages: _Optional[int] = ..., attempt: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., alert: _Optional[_Union[PushEntry.Alert, _Mapping]] = ..., unread_count: _Optional[int] = ..., voip_token: _Optional[_Union[PushToken, _Mapping]] = ..., approximate: _Optional[bool] = ..., retracts: _Optional[bool] = ...) -> None: ...
 
 class LeasePushEntriesRequest(_message.Message):
-    __slots__ = ("max_entries", "lease_duration", "wait", "request_id")
+    __slots__ = ("max_entries", "lease_duration", "wait", "request_id", "per_conversation", "badge_excludes_muted")
     MAX_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     LEASE_DURATION_FIELD_NUMBER: _ClassVar[int]
     WAIT_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    PER_CONVERSATION_FIELD_NUMBER: _ClassVar[int]
+    BADGE_EXCLUDES_MUTED_FIELD_NUMBER: _ClassVar[int]
     max_entries: int
     lease_duration: _duration_pb2.Duration
     wait: _duration_pb2.Duration
     request_id: _common_pb2.RequestId
-    def __init__(self, max_entries: _Optional[int] = ..., lease_duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    per_conversation: bool
+    badge_excludes_muted: bool
+    def __init__(self, max_entries: _Optional[int] = ..., lease_duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., per_conversation: _Optional[bool] = ..., badge_excludes_muted: _Optional[bool] = ...) -> None: ...
 
 class LeasePushEntriesResponse(_message.Message):
     __slots__ = ("header", "entries")

@@ -128,6 +128,8 @@ class PushAlert:
     message_id: str = field(default="", compare=False)
     revision: int = field(default=0, compare=False)
     """Revision of the message. It and `message_id` need feature level 3."""
+    unlisted: bool = field(default=False, compare=False)
+    """With `per_conversation`, whether the message has no history or was scheduled."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,6 +160,8 @@ class PushEntry:
     """The VoIP token; empty if the device has none."""
     approximate: bool = False
     """Whether `unread_count` may be too high, because the cell of one of the user's groups is unavailable."""
+    retracts: bool = False
+    """With `per_conversation`, whether a notification may show text that has been edited or removed."""
 
     def result(
         self,
@@ -179,6 +183,7 @@ class PushEntry:
             content_type_of(entry.alert.content_type),
             entry.alert.message_id,
             entry.alert.revision,
+            entry.alert.unlisted,
         )
         return cls(
             entry.user_id,
@@ -194,6 +199,7 @@ class PushEntry:
             entry.voip_token.provider,
             entry.voip_token.token,
             entry.approximate,
+            entry.retracts,
         )
 
 
@@ -356,16 +362,30 @@ class Push:
         return PushTokenList(Header.of(response.header), tuple(tokens), tuple(lost))
 
     async def lease(
-        self, *, max_entries: int = 100, lease_s: float = 30.0, wait_s: float = 0.0
+        self,
+        *,
+        max_entries: int = 100,
+        lease_s: float = 30.0,
+        wait_s: float = 0.0,
+        per_conversation: bool = False,
+        badge_excludes_muted: bool = False,
     ) -> LeasePushResult:
         """Leases the oldest entries (at most 256) for `lease_s` (1 s to 1 hour), waiting up to `wait_s` if
         there are none. No other worker receives them until the lease expires. Raises ValueError.
+
+        With `per_conversation`, each unread conversation gets an alert, and an entry without one is leased
+        only if the device's badge or notifications are outdated. It and `badge_excludes_muted` take effect at
+        feature level 6.
 
         If a response is lost, the call is retried, and the entries in the lost response return to the feed
         when their lease expires.
         """
         check_number("lease_s", lease_s, 1, PUSH_LEASE_S_MAX)
-        request = push_pb2.LeasePushEntriesRequest(max_entries=max_entries)
+        request = push_pb2.LeasePushEntriesRequest(
+            max_entries=max_entries,
+            per_conversation=per_conversation,
+            badge_excludes_muted=badge_excludes_muted,
+        )
         request.lease_duration.FromMilliseconds(round(lease_s * 1000))
         response = await long_polls.lease(
             self._failover, _LEASE, request, wait_s=wait_s, leased=lambda each: each.entries

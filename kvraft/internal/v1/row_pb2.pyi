@@ -84,7 +84,59 @@ class UserRow(_message.Message):
     def __init__(self, devices: _Optional[_Iterable[_Union[_session_pb2.Device, _Mapping]]] = ..., device_set_revision: _Optional[int] = ..., revoke_time_ms: _Optional[int] = ..., last_seen_day_ms: _Optional[int] = ..., contacts: _Optional[int] = ..., deleted_contacts: _Optional[int] = ..., contacts_floor_revision: _Optional[int] = ..., blocked: _Optional[int] = ..., groups: _Optional[int] = ..., settings: _Optional[_Union[_common_pb2.UserSettings, _Mapping]] = ..., create_ms: _Optional[int] = ..., unqueued_receipt_device_ids: _Optional[_Iterable[str]] = ..., keys_revision: _Optional[int] = ...) -> None: ...
 
 class PushRow(_message.Message):
-    __slots__ = ("token", "create_ms", "ready_ms", "return_ms", "lease_revision", "leased_seq", "notified_seq", "attempts", "voip_token", "registration", "voip_registration", "last_attempt_ms", "last_outcome", "last_alerted", "notified_revision", "is_unreachable", "last_dropped")
+    __slots__ = ("token", "create_ms", "ready_ms", "return_ms", "lease_revision", "leased_seq", "notified_seq", "attempts", "voip_token", "registration", "voip_registration", "last_attempt_ms", "last_outcome", "last_alerted", "notified_revision", "is_unreachable", "last_dropped", "notifications")
+    class Notifications(_message.Message):
+        __slots__ = ("scanned_seq", "chats", "badge", "update_ms", "retracts", "last_update_ms", "wake_ms", "is_leased", "leased_name", "is_behind", "excludes_muted")
+        SCANNED_SEQ_FIELD_NUMBER: _ClassVar[int]
+        CHATS_FIELD_NUMBER: _ClassVar[int]
+        BADGE_FIELD_NUMBER: _ClassVar[int]
+        UPDATE_MS_FIELD_NUMBER: _ClassVar[int]
+        RETRACTS_FIELD_NUMBER: _ClassVar[int]
+        LAST_UPDATE_MS_FIELD_NUMBER: _ClassVar[int]
+        WAKE_MS_FIELD_NUMBER: _ClassVar[int]
+        IS_LEASED_FIELD_NUMBER: _ClassVar[int]
+        LEASED_NAME_FIELD_NUMBER: _ClassVar[int]
+        IS_BEHIND_FIELD_NUMBER: _ClassVar[int]
+        EXCLUDES_MUTED_FIELD_NUMBER: _ClassVar[int]
+        scanned_seq: int
+        chats: _containers.RepeatedCompositeFieldContainer[PushRow.Chat]
+        badge: int
+        update_ms: int
+        retracts: bool
+        last_update_ms: int
+        wake_ms: int
+        is_leased: bool
+        leased_name: bytes
+        is_behind: bool
+        excludes_muted: bool
+        def __init__(self, scanned_seq: _Optional[int] = ..., chats: _Optional[_Iterable[_Union[PushRow.Chat, _Mapping]]] = ..., badge: _Optional[int] = ..., update_ms: _Optional[int] = ..., retracts: _Optional[bool] = ..., last_update_ms: _Optional[int] = ..., wake_ms: _Optional[int] = ..., is_leased: _Optional[bool] = ..., leased_name: _Optional[bytes] = ..., is_behind: _Optional[bool] = ..., excludes_muted: _Optional[bool] = ...) -> None: ...
+    class Chat(_message.Message):
+        __slots__ = ("name", "is_due", "first_seq", "last_seq", "shown_revision", "announced_revision", "seen_number", "read_revision", "disappear_ms", "is_edited", "is_closing", "was_muted")
+        NAME_FIELD_NUMBER: _ClassVar[int]
+        IS_DUE_FIELD_NUMBER: _ClassVar[int]
+        FIRST_SEQ_FIELD_NUMBER: _ClassVar[int]
+        LAST_SEQ_FIELD_NUMBER: _ClassVar[int]
+        SHOWN_REVISION_FIELD_NUMBER: _ClassVar[int]
+        ANNOUNCED_REVISION_FIELD_NUMBER: _ClassVar[int]
+        SEEN_NUMBER_FIELD_NUMBER: _ClassVar[int]
+        READ_REVISION_FIELD_NUMBER: _ClassVar[int]
+        DISAPPEAR_MS_FIELD_NUMBER: _ClassVar[int]
+        IS_EDITED_FIELD_NUMBER: _ClassVar[int]
+        IS_CLOSING_FIELD_NUMBER: _ClassVar[int]
+        WAS_MUTED_FIELD_NUMBER: _ClassVar[int]
+        name: bytes
+        is_due: bool
+        first_seq: int
+        last_seq: int
+        shown_revision: int
+        announced_revision: int
+        seen_number: int
+        read_revision: int
+        disappear_ms: _containers.RepeatedScalarFieldContainer[int]
+        is_edited: bool
+        is_closing: bool
+        was_muted: bool
+        def __init__(self, name: _Optional[bytes] = ..., is_due: _Optional[bool] = ..., first_seq: _Optional[int] = ..., last_seq: _Optional[int] = ..., shown_revision: _Optional[int] = ..., announced_revision: _Optional[int] = ..., seen_number: _Optional[int] = ..., read_revision: _Optional[int] = ..., disappear_ms: _Optional[_Iterable[int]] = ..., is_edited: _Optional[bool] = ..., is_closing: _Optional[bool] = ..., was_muted: _Optional[bool] = ...) -> None: ...
     class Registration(_message.Message):
         __slots__ = ("version", "is_renewed", "previous_shard", "lose_ms", "is_taken_over")
         VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -115,6 +167,7 @@ class PushRow(_message.Message):
     NOTIFIED_REVISION_FIELD_NUMBER: _ClassVar[int]
     IS_UNREACHABLE_FIELD_NUMBER: _ClassVar[int]
     LAST_DROPPED_FIELD_NUMBER: _ClassVar[int]
+    NOTIFICATIONS_FIELD_NUMBER: _ClassVar[int]
     token: _message_pb2.PushToken
     create_ms: int
     ready_ms: int
@@ -132,7 +185,8 @@ class PushRow(_message.Message):
     notified_revision: int
     is_unreachable: bool
     last_dropped: bool
-    def __init__(self, token: _Optional[_Union[_message_pb2.PushToken, _Mapping]] = ..., create_ms: _Optional[int] = ..., ready_ms: _Optional[int] = ..., return_ms: _Optional[int] = ..., lease_revision: _Optional[int] = ..., leased_seq: _Optional[int] = ..., notified_seq: _Optional[int] = ..., attempts: _Optional[int] = ..., voip_token: _Optional[_Union[_message_pb2.PushToken, _Mapping]] = ..., registration: _Optional[_Union[PushRow.Registration, _Mapping]] = ..., voip_registration: _Optional[_Union[PushRow.Registration, _Mapping]] = ..., last_attempt_ms: _Optional[int] = ..., last_outcome: _Optional[_Union[_message_pb2.PushOutcome, str]] = ..., last_alerted: _Optional[bool] = ..., notified_revision: _Optional[int] = ..., is_unreachable: _Optional[bool] = ..., last_dropped: _Optional[bool] = ...) -> None: ...
+    notifications: PushRow.Notifications
+    def __init__(self, token: _Optional[_Union[_message_pb2.PushToken, _Mapping]] = ..., create_ms: _Optional[int] = ..., ready_ms: _Optional[int] = ..., return_ms: _Optional[int] = ..., lease_revision: _Optional[int] = ..., leased_seq: _Optional[int] = ..., notified_seq: _Optional[int] = ..., attempts: _Optional[int] = ..., voip_token: _Optional[_Union[_message_pb2.PushToken, _Mapping]] = ..., registration: _Optional[_Union[PushRow.Registration, _Mapping]] = ..., voip_registration: _Optional[_Union[PushRow.Registration, _Mapping]] = ..., last_attempt_ms: _Optional[int] = ..., last_outcome: _Optional[_Union[_message_pb2.PushOutcome, str]] = ..., last_alerted: _Optional[bool] = ..., notified_revision: _Optional[int] = ..., is_unreachable: _Optional[bool] = ..., last_dropped: _Optional[bool] = ..., notifications: _Optional[_Union[PushRow.Notifications, _Mapping]] = ...) -> None: ...
 
 class SubscriptionsRow(_message.Message):
     __slots__ = ("items", "revision")

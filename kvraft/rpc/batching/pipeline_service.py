@@ -173,7 +173,7 @@ class PipelineServicer:
             await wait_for_reissue(self._node, result.answers)
             if self._node.cells.is_sharded and (leases := _push_leases(result, freeing)):
                 entries = (
-                    each
+                    (each, batch.commands[at].user_data.lease_push_entries)
                     for at in leases
                     for each in response.results[at].user_data.lease_push_entries.entries
                 )

@@ -5632,13 +5632,16 @@ type PushEntry struct {
 	// notification.
 	Alert *PushEntry_Alert `protobuf:"bytes,8,opt,name=alert,proto3" json:"alert,omitempty"`
 	// The badge count: the user's unread messages in all conversations with history, including muted
-	// ones, as in GetUnreadTotal.
+	// ones, as in GetUnreadTotal. See also `badge_excludes_muted`.
 	UnreadCount uint64 `protobuf:"varint,9,opt,name=unread_count,json=unreadCount,proto3" json:"unread_count,omitempty"`
 	// The device's VoIP token, if it has one.
 	VoipToken *PushToken `protobuf:"bytes,10,opt,name=voip_token,json=voipToken,proto3" json:"voip_token,omitempty"`
 	// Whether `unread_count` may include events and deleted messages of groups in other cells. This
 	// happens while a cell is slow or unavailable.
-	Approximate   bool `protobuf:"varint,11,opt,name=approximate,proto3" json:"approximate,omitempty"`
+	Approximate bool `protobuf:"varint,11,opt,name=approximate,proto3" json:"approximate,omitempty"`
+	// With `per_conversation`, whether a notification may show a message that has since been edited or
+	// deleted, or has disappeared. Such an entry is leased even for a token with `alerts_only`.
+	Retracts      bool `protobuf:"varint,12,opt,name=retracts,proto3" json:"retracts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5750,6 +5753,13 @@ func (x *PushEntry) GetApproximate() bool {
 	return false
 }
 
+func (x *PushEntry) GetRetracts() bool {
+	if x != nil {
+		return x.Retracts
+	}
+	return false
+}
+
 // Request for LeasePushEntries.
 type LeasePushEntriesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5760,9 +5770,16 @@ type LeasePushEntriesRequest struct {
 	// Time to wait if no entry is available, at most 60 s (default: no wait). Ignored in a pipeline.
 	Wait *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RequestId *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Whether to announce each unread conversation with an entry of its own, one after another. A muted
+	// one is announced when its mute ends. An entry without an alert is then leased only if the device's
+	// badge or notifications are outdated, at most once a minute, and even if its queue is empty. All
+	// workers should use the same value.
+	PerConversation bool `protobuf:"varint,5,opt,name=per_conversation,json=perConversation,proto3" json:"per_conversation,omitempty"`
+	// Whether `unread_count` omits muted conversations.
+	BadgeExcludesMuted bool `protobuf:"varint,6,opt,name=badge_excludes_muted,json=badgeExcludesMuted,proto3" json:"badge_excludes_muted,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *LeasePushEntriesRequest) Reset() {
@@ -5821,6 +5838,20 @@ func (x *LeasePushEntriesRequest) GetRequestId() *RequestId {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *LeasePushEntriesRequest) GetPerConversation() bool {
+	if x != nil {
+		return x.PerConversation
+	}
+	return false
+}
+
+func (x *LeasePushEntriesRequest) GetBadgeExcludesMuted() bool {
+	if x != nil {
+		return x.BadgeExcludesMuted
+	}
+	return false
 }
 
 // Response from LeasePushEntries.
@@ -8959,7 +8990,10 @@ type PushEntry_Alert struct {
 	// a group message that the device's queue had no space for.
 	MessageId string `protobuf:"bytes,4,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
 	// Revision of the message.
-	Revision      uint64 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
+	Revision uint64 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
+	// With `per_conversation`, whether the conversation's unread count may not cover the message,
+	// because it has no history or was scheduled.
+	Unlisted      bool `protobuf:"varint,6,opt,name=unlisted,proto3" json:"unlisted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9027,6 +9061,13 @@ func (x *PushEntry_Alert) GetRevision() uint64 {
 		return x.Revision
 	}
 	return 0
+}
+
+func (x *PushEntry_Alert) GetUnlisted() bool {
+	if x != nil {
+		return x.Unlisted
+	}
+	return false
 }
 
 var File_kvraft_v1_message_proto protoreflect.FileDescriptor
@@ -9498,7 +9539,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x04kind\x18\x04 \x01(\x0e2\x18.kvraft.v1.PushTokenKindB\x04л\x18\x03R\x04kind\"f\n" +
 	"\x17DeletePushTokenResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xfa\x04\n" +
+	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xb2\x05\n" +
 	"\tPushEntry\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12*\n" +
@@ -9513,21 +9554,25 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"voip_token\x18\n" +
 	" \x01(\v2\x14.kvraft.v1.PushTokenR\tvoipToken\x12 \n" +
-	"\vapproximate\x18\v \x01(\bR\vapproximate\x1a\xb5\x01\n" +
+	"\vapproximate\x18\v \x01(\bR\vapproximate\x12\x1a\n" +
+	"\bretracts\x18\f \x01(\bR\bretracts\x1a\xd1\x01\n" +
 	"\x05Alert\x12\x1b\n" +
 	"\tsender_id\x18\x01 \x01(\tR\bsenderId\x12\x19\n" +
 	"\bgroup_id\x18\x02 \x01(\tR\agroupId\x129\n" +
 	"\fcontent_type\x18\x03 \x01(\x0e2\x16.kvraft.v1.ContentTypeR\vcontentType\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x04 \x01(\tR\tmessageId\x12\x1a\n" +
-	"\brevision\x18\x05 \x01(\x04R\brevision\"\xe0\x01\n" +
+	"\brevision\x18\x05 \x01(\x04R\brevision\x12\x1a\n" +
+	"\bunlisted\x18\x06 \x01(\bR\bunlisted\"\xc9\x02\n" +
 	"\x17LeasePushEntriesRequest\x12\x1f\n" +
 	"\vmax_entries\x18\x01 \x01(\rR\n" +
 	"maxEntries\x12@\n" +
 	"\x0elease_duration\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\rleaseDuration\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x123\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"}\n" +
+	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12/\n" +
+	"\x10per_conversation\x18\x05 \x01(\bB\x04ػ\x18\x06R\x0fperConversation\x126\n" +
+	"\x14badge_excludes_muted\x18\x06 \x01(\bB\x04ػ\x18\x06R\x12badgeExcludesMuted\"}\n" +
 	"\x18LeasePushEntriesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12.\n" +
 	"\aentries\x18\x02 \x03(\v2\x14.kvraft.v1.PushEntryR\aentries\"\xb6\x02\n" +

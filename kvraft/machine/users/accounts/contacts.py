@@ -23,6 +23,7 @@ from kvraft.machine.users.core.row_kinds import USER, Kind
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversation_rows, journal
+from kvraft.machine.users.queues import push_feed
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2
 
@@ -209,6 +210,7 @@ def _note_muting(space: UserSpace, user_id: str, contact: contact_pb2.Contact) -
     """Records a change of `mute_until` in the journal, because it is also a setting of the conversation."""
     name = conversation_rows.name_of(contact.contact_id, "")
     journal.add(space, keys.user_key(user_id), name, journal.SUMMARY)
+    push_feed.note_muting(space, user_id)
 
 
 def _set_fields(contact: contact_pb2.Contact, update: contact_pb2.ContactUpdate) -> None:

@@ -16,6 +16,7 @@ from enum import IntEnum
 from kvraft.machine.users.core import calendar_time, keys, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import journal
+from kvraft.machine.users.queues import push_feed
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.contact_pb2 import Contact
 from kvraft.v1.message_pb2 import ConversationSettings
@@ -142,6 +143,8 @@ def store(space: UserSpace, user_id: str, name: bytes, row: Row | None) -> None:
     space.write(row_key, None if row is None else row.encode())
     if before.settings != after.settings:
         journal.add(space, keys.user_key(user_id), name, journal.SUMMARY)
+    if before.settings.mute_until != after.settings.mute_until:
+        push_feed.note_muting(space, user_id)
     if before.origin != after.origin:
         totals = [
             count + (origin == after.origin) - (origin == before.origin)

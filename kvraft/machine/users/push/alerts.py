@@ -1,9 +1,8 @@
-"""What a leased entry shows: the message to announce, and the badge count."""
+"""The message that a leased entry announces."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator
-from functools import partial
+from collections.abc import Generator, Iterator
 from itertools import islice, takewhile
 
 from kvraft.internal.v1 import row_pb2
@@ -11,10 +10,9 @@ from kvraft.machine import features, plain, work
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys, placement, policy
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversation_rows, conversations, entries, history_rows, unread
-from kvraft.machine.users.history.conversations import Conversation
-from kvraft.machine.users.history.history_rows import Thread
-from kvraft.machine.users.queues import missed, queues
+from kvraft.machine.users.history import conversation_rows, conversations, entries, history_rows
+from kvraft.machine.users.push import badges
+from kvraft.machine.users.queues import missed, push_feed, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2, push_pb2
@@ -24,21 +22,15 @@ from kvraft.v1.message_pb2 import Message
 Alert = push_pb2.PushEntry.Alert
 SEARCH_MAX = 100
 """Entries at the end of a conversation's history, or below feature level 3 of a queue, that are searched."""
-_CONVERSATIONS_MAX = 2_000
-"""Conversations that one entry examines for its badge count, or for missed messages."""
-_CONVERSATION_WORK = 5
 _SILENT = (message_pb2.CONTENT_TYPE_RECEIPT, message_pb2.CONTENT_TYPE_EVENT)
 
 
 def fill(space: UserSpace, entry: push_pb2.PushEntry, row: row_pb2.PushRow) -> Iterator[int]:
-    """Sets the alert and the badge count of an entry, in steps."""
+    """Sets the alert of an entry that stands for all conversations, in steps."""
     if space.level < features.PUSH_OWNERSHIP:
         alert = _newest(space, entry, row)
     else:
         alert = yield from _newest_unread(space, entry, row)
-        for step in _count_unread(space.state, entry, partial(placement.serves, space)):
-            space.looked_at += step
-            yield 0
     if alert is not None:
         entry.alert.CopyFrom(alert)
 
@@ -89,7 +81,7 @@ def _newest_unread(
             continue
         message = Message.FromString(encoded)
         if message.event.HasField("synchronize"):
-            for each in _missed_conversations(space, user_id, message.event.synchronize, row):
+            for each in missed_conversations(space, user_id, message.event.synchronize, row):
                 after = message.event.synchronize.after_revision
                 if not is_muted(each) and (alert := _from_history(space, user_id, each, after, row)):
                     return alert
@@ -99,12 +91,12 @@ def _newest_unread(
             each = missed.conversation_of(message, user_id)
             if not is_muted(each) and (alert := _from_history(space, user_id, each, 0, row)):
                 return alert
-        elif queued.expire_ms > space.clock_ms and _may_alert(space, user_id, message):
+        elif queued.expire_ms > space.clock_ms and may_alert(space.state, space.clock_ms, user_id, message):
             conversation = missed.conversation_of(message, user_id)
             if not is_muted(conversation) and (
-                is_legacy or not _is_read(space, user_id, conversation, queued)
+                is_legacy or not is_read(space, user_id, conversation, queued)
             ):
-                return _alert_of(message, queued.revision)
+                return alert_of(message, queued.revision)
         yield 0
     return None
 
@@ -116,15 +108,15 @@ def _is_muted(space: UserSpace, user_id: str, conversation: missed.Conversation,
     return conversation_rows.is_muted(space.state, user_id, *conversation, space.clock_ms)
 
 
-def _may_alert(space: UserSpace, user_id: str, message: Message) -> bool:
+def may_alert(state: StateReader, clock_ms: int, user_id: str, message: Message) -> bool:
     """Excludes events, receipts, silent and disappeared messages, the user's own, and those of blocked
     senders."""
     is_own = message.sender_id == user_id and not message.system
     if message.content_type in _SILENT or message.silent or is_own:
         return False
-    if message.HasField("disappear_time") and 0 < message.disappear_time.ToMilliseconds() <= space.clock_ms:
+    if message.HasField("disappear_time") and 0 < message.disappear_time.ToMilliseconds() <= clock_ms:
         return False
-    return not _is_blocked(space.state, user_id, message)
+    return not _is_blocked(state, user_id, message)
 
 
 def _is_blocked(state: StateReader, user_id: str, message: Message) -> bool:
@@ -135,7 +127,7 @@ def _is_blocked(state: StateReader, user_id: str, message: Message) -> bool:
     return not message.group_id or BlockedUser.FromString(row).scope == BLOCK_SCOPE_DIRECT_AND_GROUPS
 
 
-def _alert_of(message: Message, revision: int) -> Alert:
+def alert_of(message: Message, revision: int) -> Alert:
     """Returns the alert for a message."""
     return Alert(
         sender_id=message.sender_id,
@@ -146,7 +138,7 @@ def _alert_of(message: Message, revision: int) -> Alert:
     )
 
 
-def _is_read(space: UserSpace, user_id: str, conversation: missed.Conversation, queued: EntryRow) -> bool:
+def is_read(space: UserSpace, user_id: str, conversation: missed.Conversation, queued: EntryRow) -> bool:
     """Returns whether the user has marked as read, or replied to, this message or a later one."""
     if queued.was_scheduled:  # its revision precedes its delivery
         return False
@@ -161,14 +153,14 @@ def _is_read(space: UserSpace, user_id: str, conversation: missed.Conversation, 
     return logged is not None and logged.number <= view.seen_number
 
 
-def _missed_conversations(
+def missed_conversations(
     space: UserSpace, user_id: str, event: message_pb2.MessageEvent.Synchronize, row: row_pb2.PushRow
 ) -> list[missed.Conversation]:
     """Returns the conversation that a `synchronize` event names or, if it names none, those active since the
     last notification."""
     if event.WhichOneof("conversation"):
         return [(event.peer_id, event.group_id)]
-    listed = islice(conversations.by_activity(space.state, user_id), _CONVERSATIONS_MAX)
+    listed = islice(conversations.by_activity(space.state, user_id), badges.CONVERSATIONS_MAX)
     active = takewhile(lambda each: int.from_bytes(each[0][:8]) > row.notified_revision, listed)
     return [conversation_rows.ids_of(place.name) for _, place in active]
 
@@ -177,7 +169,7 @@ def _from_history(
     space: UserSpace, user_id: str, conversation: missed.Conversation, after: int, row: row_pb2.PushRow
 ) -> Alert | None:
     """Returns the alert for the newest unread message after a revision, unless it has been announced."""
-    space.looked_at += _CONVERSATION_WORK
+    space.looked_at += badges.CONVERSATION_WORK
     place, group_id = history_rows.view_of(user_id, *conversation), conversation[1]
     view = history_rows.decode_thread(space.get(place.thread()) or b"")
     if view.listed_revision() <= row.notified_revision or view.seen_number >= view.last_number:
@@ -193,44 +185,51 @@ def _from_history(
         if each.number <= view.seen_number:
             break
         message = Message.FromString(each.message)
-        if each.kind == history_rows.MESSAGE and _may_alert(space, user_id, message):
-            return _alert_of(message, each.revision)
+        if each.kind == history_rows.MESSAGE and may_alert(space.state, space.clock_ms, user_id, message):
+            return alert_of(message, each.revision)
     return None
 
 
-def _count_unread(
-    state: StateReader, entry: push_pb2.PushEntry, is_readable: Callable[[str], bool]
-) -> Iterator[int]:
-    """Sets the badge count from the rows of the owners that are readable. Yields the work of each step."""
-    user_id = entry.user_id
-    entry.unread_count, uncounted = unread.find(state, keys.user_key(user_id))
-    found = conversations.without_stored_counts(state, user_id, history_rows.GROUP, uncounted)
-    views = list(islice(found, _CONVERSATIONS_MAX))
-    entry.approximate = len(views) == _CONVERSATIONS_MAX
-    yield len(views)
-    for place, view in views:
-        if view.last_number <= view.seen_number:
-            continue
-        if is_readable(conversation_rows.ids_of(place.name)[1] or user_id):
-            conversation = conversations.find(state, place)
-        else:
-            conversation, entry.approximate = Conversation(state, place, view, place.log(), Thread()), True
-        entry.unread_count += 0 if conversation is None else conversation.unread_count()
-        yield _CONVERSATION_WORK
+def newest_in_history(
+    state: StateReader, clock_ms: int, user_id: str, conversation: missed.Conversation, after: int
+) -> tuple[Message, int] | None:
+    """Returns the newest unread message after a revision that may cause an alert, and its revision."""
+    if (found := conversations.find(state, history_rows.view_of(user_id, *conversation))) is None:
+        return None
+    for each in islice(found.entries(after, reverse=True), SEARCH_MAX):
+        if each.number <= found.view.seen_number:
+            break
+        message = Message.FromString(each.message)
+        if each.kind == history_rows.MESSAGE and may_alert(state, clock_ms, user_id, message):
+            return message, each.revision
+    return None
 
 
-def completed(state: StateReader, entry: push_pb2.PushEntry) -> push_pb2.PushEntry:
+def completed(
+    state: StateReader, entry: push_pb2.PushEntry, request: push_pb2.LeasePushEntriesRequest
+) -> push_pb2.PushEntry:
     """Returns an approximate entry as it is with the rows of all cells."""
-    exact = push_pb2.PushEntry()
+    exact, row = push_pb2.PushEntry(), row_pb2.PushRow()
     exact.CopyFrom(entry)
-    for _ in _count_unread(state, exact, lambda _: True):
+    if request.per_conversation or request.badge_excludes_muted:
+        row = push_feed.find(state, entry.user_id, entry.device_id) or row
+    clock_ms = max(row.last_attempt_ms, entry.create_time.ToMilliseconds())
+    for _ in badges.count(state, exact, lambda _: True, clock_ms if request.badge_excludes_muted else None):
         pass
-    if entry.alert.group_id and not entry.alert.message_id:
+    if not entry.alert.group_id or entry.alert.message_id:
+        return exact
+    exact.ClearField("alert")
+    if request.per_conversation:
+        group = "", entry.alert.group_id
+        chats = (each for each in row.notifications.chats if each.name == conversation_rows.name_of(*group))
+        after = next((each.announced_revision for each in chats), 0)
+        if newest := newest_in_history(state, clock_ms, entry.user_id, group, after):
+            exact.alert.CopyFrom(alert_of(*newest))
+    else:
         log = history_rows.group_log(entry.alert.group_id)
         found = entries.find(state, log, entry.alert.revision)
-        exact.ClearField("alert")
         if found is not None and found.kind == history_rows.MESSAGE:
             message = Message.FromString(found.message)
             if not _is_blocked(state, entry.user_id, message):
-                exact.alert.CopyFrom(_alert_of(message, found.revision))
+                exact.alert.CopyFrom(alert_of(message, found.revision))
     return exact

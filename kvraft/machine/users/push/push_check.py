@@ -35,7 +35,7 @@ def check_token(report: Report, row_key: bytes, encoded: bytes) -> None:
             report.found(MISPLACED_INDEX, subject, "has a push token that is not claimed for it")
     is_online = push_feed.is_reachable(state, user_id, device_id, row)
     newest_seq = push_feed.newest_seq(state, user_id, device_id)
-    if row.create_ms and (is_online or not newest_seq):
+    if row.create_ms and (is_online or not (newest_seq or row.HasField("notifications"))):
         report.found(MISPLACED_INDEX, subject, "has a push entry, but is online or has no messages")
     if not row.create_ms and not is_online and newest_seq > row.notified_seq:
         report.found(MISPLACED_INDEX, subject, f"is offline with message {newest_seq}, but has no push entry")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Generator
+from functools import partial
 from itertools import islice
 
 from kvraft.api.limits import PUSH_ENTRIES_MAX
@@ -9,7 +11,8 @@ from kvraft.machine import features, work
 from kvraft.machine.users.core import placement
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.push import alerts, old_tokens, push_tokens
+from kvraft.machine.users.push import alerts, badges, old_tokens, push_tokens
+from kvraft.machine.users.push.notifications import Notifications
 from kvraft.machine.users.queues import push_feed, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.push_feed import OpenPush
@@ -57,18 +60,41 @@ def lease(space: UserSpace, request: push_pb2.LeasePushEntriesRequest) -> Steps:
             attempt=row.attempts,
         )
         entry.create_time.FromMilliseconds(row.create_ms)
-        yield from alerts.fill(space, entry, row)
+        is_needed = yield from _fill(space, push, entry, request)
         if has_claims:
             row.last_attempt_ms, row.last_alerted = space.clock_ms, entry.HasField("alert")
             row.ClearField("last_outcome")
         if space.level >= features.DROPPED_PUSH_ENTRIES:
-            row.last_dropped = row.token.alerts_only and not row.last_alerted
+            row.last_dropped = not is_needed
             if row.last_dropped:
                 del response.entries[-1]
                 _complete(space, push, user_id, device_id)
         push.close()
         yield 0
     return response
+
+
+def _fill(
+    space: UserSpace, push: OpenPush, entry: push_pb2.PushEntry, request: push_pb2.LeasePushEntriesRequest
+) -> Generator[int, None, bool]:
+    """Sets the badge count and the alert of an entry, in steps. Returns whether it is to be sent."""
+    row, has_options = push.row, space.level >= features.PUSH_PER_CONVERSATION
+    if space.level >= features.PUSH_OWNERSHIP:
+        muted_at_ms = space.clock_ms if has_options and request.badge_excludes_muted else None
+        for step in badges.count(space.state, entry, partial(placement.serves, space), muted_at_ms):
+            space.looked_at += step
+            yield 0
+    if has_options and request.per_conversation:
+        return (
+            yield from Notifications(space, push).lease(entry, excludes_muted=request.badge_excludes_muted)
+        )
+    yield from alerts.fill(space, entry, row)
+    is_needed = entry.HasField("alert") or not row.token.alerts_only
+    if not is_needed:
+        row.ClearField("notifications")
+    elif row.HasField("notifications"):
+        row.notifications.is_leased = False
+    return is_needed
 
 
 def _delay(push: OpenPush) -> None:
@@ -101,6 +127,10 @@ def acknowledge(
             _handle_invalid_token(space, push, kind)
             continue
         if result.outcome != push_pb2.PUSH_OUTCOME_RETRY:
+            if push.row.notifications.is_leased:
+                Notifications(space, push).acknowledge()
+            else:
+                push.row.ClearField("notifications")
             _complete(space, push, result.user_id, result.device_id)
         elif delay_ms := result.retry_delay.ToMilliseconds():
             push.hide(delay_ms)
@@ -123,15 +153,22 @@ def _handle_invalid_token(space: UserSpace, push: OpenPush, kind: int) -> None:
 
 
 def _complete(space: UserSpace, push: OpenPush, user_id: str, device_id: str) -> None:
-    """Completes a lease. The entry returns to the feed if messages have arrived since it was leased."""
+    """Completes a lease. The entry returns to the feed if messages have arrived since it was leased,
+    or when the next notification is due."""
     push.row.notified_seq = push.row.leased_seq
-    if space.level >= features.PUSH_OWNERSHIP:
+    # A `synchronize` event that is not scanned yet needs the earlier revision.
+    is_scanned = not push.row.notifications.is_behind
+    if space.level >= features.PUSH_OWNERSHIP and is_scanned:
         push.row.notified_revision = push.row.lease_revision
     push.remove_entry()
     queue = OpenQueue(space, user_id, device_id)
     first_new = push.row.notified_seq + 1
-    if queues.first_from(space.state, queue.key, first_new, queue.row.next_seq) is not None:
+    next_ms = Notifications(space, push).next_ms() if push.row.HasField("notifications") else 0
+    if 0 < next_ms <= space.clock_ms or queues.first_from(
+        space.state, queue.key, first_new, queue.row.next_seq
+    ):
         push.make_ready()
     else:
+        push.wake_at(next_ms)
         queue.row.push = push_feed.IDLE
         queue.close()

@@ -15,6 +15,7 @@ from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.push import old_tokens, push_check, token_claims
+from kvraft.machine.users.push.notifications import Notifications
 from kvraft.machine.users.push.token_claims import Claim
 from kvraft.machine.users.queues import push_feed, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
@@ -148,6 +149,7 @@ def _close(space: UserSpace, push: OpenPush) -> None:
         push.close()
         return
     push.row.is_unreachable = False
+    push.row.ClearField("notifications")
     if any(registration_of(push.row, kind).lose_ms for kind in KINDS):
         push.remove_entry()
         push.close()
@@ -179,6 +181,10 @@ def _reset(space: UserSpace, push: OpenPush) -> None:
     queue = OpenQueue(space, push.user_id, push.device_id)
     push.remove_entry()
     push.row.notified_seq = push.row.notified_revision = 0
+    next_ms = 0
+    if push.row.HasField("notifications"):
+        (notifications := Notifications(space, push)).restart()
+        next_ms = notifications.next_ms()
     if push_feed.is_reachable(space.state, push.user_id, push.device_id, push.row):
         queue.row.push = push_feed.ONLINE
     elif queue.row.live:
@@ -186,8 +192,23 @@ def _reset(space: UserSpace, push: OpenPush) -> None:
         push.make_ready()
     else:
         queue.row.push = push_feed.IDLE
+        push.wake_at(next_ms)
     push.close()
     queue.close()
+
+
+def _return_entry(space: UserSpace, row_key: bytes) -> None:
+    """Handles the timer of a leased or delayed entry, or of an IDLE device's next notification."""
+    push = OpenPush(space, *push_feed.ids_of(row_key))
+    is_new = not push.row.create_ms
+    # The timer that fired is gone, and must not be deleted again.
+    push.row.return_ms = 0
+    push.make_ready()
+    push.close()
+    if is_new:
+        queue = OpenQueue(space, push.user_id, push.device_id)
+        queue.row.push = push_feed.PENDING
+        queue.close()
 
 
 def _ready_key(row_key: bytes, row: bytes) -> bytes | None:
@@ -204,9 +225,7 @@ def _export(subject: exports.Subject) -> exports.Items:
             yield "voip_token", exports.fields_of(row.voip_token, device_id=device_id)
 
 
-_TIMER = Timer(
-    push_feed.TIMER, lambda row: row_pb2.PushRow.FromString(row).return_ms or None, push_feed.return_entry
-)
+_TIMER = Timer(push_feed.TIMER, lambda row: row_pb2.PushRow.FromString(row).return_ms or None, _return_entry)
 Kind(
     USER,
     push_feed.TAG,

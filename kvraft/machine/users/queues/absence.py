@@ -12,7 +12,7 @@ from enum import Enum, auto
 from kvraft.machine import features
 from kvraft.machine.users.core import calendar_time, keys, quotas, rows
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import collapse_keys, missed, queues
+from kvraft.machine.users.queues import collapse_keys, missed, push_feed, queues
 from kvraft.machine.users.queues.queue_rows import QueueRow
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.message_pb2 import CONTENT_TYPE_RECEIPT, Message
@@ -70,6 +70,14 @@ def need(space: UserSpace, device: rows.Device, queue: QueueRow, message: Messag
     awaits_receipt = message.request_receipt and message.sender_id != device[0]
     others = (queues.find(space.state, *each) for each in rows.devices_of(space.state, *device))
     return Need.LATEST if awaits_receipt and all(each.absent_seq for each in others) else Need.NONE
+
+
+def omits(space: UserSpace, device: rows.Device, queue: QueueRow, message: Message) -> bool:
+    """Returns whether a redundant message bypasses the queue. An edit still updates its notification."""
+    is_omitted = need(space, device, queue, message) is Need.NONE
+    if is_omitted and queue.push and message.event.HasField("edited"):
+        push_feed.note_edit(space, *device, message)
+    return is_omitted
 
 
 def latest_key(message: Message, user_id: str) -> str:

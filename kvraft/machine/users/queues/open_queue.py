@@ -261,9 +261,7 @@ class OpenQueue:
         if not self.row.absent_seq:
             return False
         parsed = Message.FromString(message.encoded)
-        return (
-            absence.need(self._space, (self.user_id, self.device_id), self.row, parsed) is absence.Need.NONE
-        )
+        return absence.omits(self._space, (self.user_id, self.device_id), self.row, parsed)
 
     def prune(self, seq: int, encoded: bytes) -> None:
         """Removes an entry that the absent device does not need, or the one that it supersedes."""
@@ -383,11 +381,11 @@ class OpenQueue:
         is empty."""
         row = self.row
         if row.push == push_feed.IDLE and self._appended and row.live:
-            push_feed.add_entry(self._space, self.user_id, self.device_id)
-            row.push = push_feed.PENDING
+            is_added = push_feed.add_entry(self._space, self.user_id, self.device_id, row.next_seq - 1)
+            row.push = push_feed.PENDING if is_added else push_feed.IDLE
         elif row.push == push_feed.PENDING and not row.live:
-            push_feed.remove_entry(self._space, self.user_id, self.device_id)
-            row.push = push_feed.IDLE
+            is_removed = push_feed.remove_entry(self._space, self.user_id, self.device_id)
+            row.push = push_feed.IDLE if is_removed else push_feed.PENDING
 
 
 def new_entry(

@@ -12,11 +12,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvraft.internal.v1 import row_pb2
+from kvraft.machine import features
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import keys, placement, timers
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.queues import missed, queues
+from kvraft.machine.users.queues.queue_rows import decode_entry
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import push_pb2
+from kvraft.v1.message_pb2 import Message
 
 NO_TOKEN, IDLE, ONLINE, PENDING = range(4)
 """Values of `QueueRow.push`. IDLE: the device is unreachable and has no entry. PENDING: it has one."""
@@ -129,6 +133,11 @@ class OpenPush:
         self.row.return_ms = self._space.clock_ms + duration_ms
         timers.put(self._space, self.row.return_ms, TIMER, self._key)
 
+    def wake_at(self, time_ms: int) -> None:
+        """Sets when an IDLE device gets an entry, unless it is 0. A message creates it sooner."""
+        if time_ms:
+            self.hide(max(0, time_ms - self._space.clock_ms))
+
     def remove_entry(self) -> None:
         """Deletes the entry, if there is one."""
         self._unlist()
@@ -162,24 +171,72 @@ class OpenPush:
         self._space.delete(self._key, self._previous)
 
 
-def add_entry(space: UserSpace, user_id: str, device_id: str) -> None:
-    """Creates the entry of an IDLE device."""
+def add_entry(space: UserSpace, user_id: str, device_id: str, seq: int) -> bool:
+    """Creates the entry of an IDLE device whose queue now ends at `seq`, unless that message changes nothing
+    for it. Returns whether it did."""
     push = OpenPush(space, user_id, device_id)
-    push.make_ready()
+    is_needed = not (push.row.HasField("notifications") and _absorb_muted(space, push, seq))
+    if is_needed:
+        push.make_ready()
     push.close()
+    return is_needed
 
 
-def remove_entry(space: UserSpace, user_id: str, device_id: str) -> None:
-    """Deletes the entry of a PENDING device."""
+def _absorb_muted(space: UserSpace, push: OpenPush, seq: int) -> bool:
+    """Does the work of a lease for a further message of a muted conversation. Returns False for any other.
+    The end of the mute creates an entry, through the row's timer or `note_muting`."""
+    tracked = push.row.notifications
+    muted = {each.name: each for each in tracked.chats if each.was_muted}
+    if not muted or not tracked.excludes_muted or seq != tracked.scanned_seq + 1:
+        return False
+    if (row := space.get(keys.entry_key(keys.queue_key(push.user_id, push.device_id), seq))) is None:
+        return False
+    message = queues.message_of(space.state, decode_entry(row))
+    chat = muted.get(_name_of(message, push.user_id))
+    if chat is None or message.HasField("event") or message.HasField("disappear_time"):
+        return False
+    chat.last_seq = tracked.scanned_seq = push.row.notified_seq = seq
+    return True
+
+
+def _name_of(message: Message, user_id: str) -> bytes:
+    """Like `conversation_rows.name_of`, which is in a higher layer."""
+    peer_id, group_id = missed.conversation_of(message, user_id)
+    return (f"g{group_id}" if group_id else f"u{peer_id}").encode()
+
+
+def remove_entry(space: UserSpace, user_id: str, device_id: str) -> bool:
+    """Deletes the entry of a PENDING device whose queue is empty, unless its notifications may need an
+    update. Returns whether it did."""
     push = OpenPush(space, user_id, device_id)
+    if push.row.HasField("notifications"):
+        return False
     push.remove_entry()
     push.close()
+    return True
 
 
-def return_entry(space: UserSpace, row_key: bytes) -> None:
-    """Handles the timer of a leased or delayed entry."""
-    push = OpenPush(space, *ids_of(row_key))
-    # The timer that fired is gone, and must not be deleted again.
-    push.row.return_ms = 0
-    push.make_ready()
-    push.close()
+def note_muting(space: UserSpace, user_id: str) -> None:
+    """Has a user's notifications examined, because not every change of a mute is queued for each device."""
+    if space.level >= features.PUSH_PER_CONVERSATION:
+        for device_id, _ in list(of_user(space.state, user_id)):
+            _wake(space, OpenPush(space, user_id, device_id))
+
+
+def note_edit(space: UserSpace, user_id: str, device_id: str, event: Message) -> None:
+    """Has a notification updated after an edit that bypasses the queue."""
+    push, name = OpenPush(space, user_id, device_id), _name_of(event, user_id)
+    for chat in push.row.notifications.chats:
+        if chat.name == name and event.event.edited.revision > chat.read_revision:
+            chat.is_edited = True
+            _wake(space, push)
+
+
+def _wake(space: UserSpace, push: OpenPush) -> None:
+    """Uses the timer, because the device's queue may be open."""
+    row = push.row
+    if row.HasField("notifications") and not is_reachable(space.state, push.user_id, push.device_id, row):
+        row.notifications.wake_ms = space.clock_ms
+        if not row.create_ms:
+            push.wake_at(space.clock_ms)
+        push.close()

@@ -50,6 +50,8 @@ def check_lease(request: push_pb2.LeasePushEntriesRequest) -> None:
     if request.HasField("lease_duration"):
         check_duration("lease_duration", request.lease_duration, 1, PUSH_LEASE_S_MAX)
     check_duration("wait", request.wait, 0, PULL_WAIT_S_MAX)
+    if not feature_level.has(features.PUSH_PER_CONVERSATION):
+        request.per_conversation = request.badge_excludes_muted = False
 
 
 @validator(push_pb2.AcknowledgePushEntriesRequest)

@@ -55,7 +55,9 @@ class PushServicer(UserService):
 
         async def lease() -> push_pb2.LeasePushEntriesResponse | None:
             response: push_pb2.LeasePushEntriesResponse = await self._write(request)
-            await push_completion.complete(self._read_available, response.entries)
+            await push_completion.complete(
+                self._read_available, [(each, request) for each in response.entries]
+            )
             # A request ID can be used once, even if another worker was faster.
             return response if response.entries or has_request_id else None
 
@@ -103,6 +105,6 @@ def _describe(
 def _offline_state(row: row_pb2.PushRow) -> push_pb2.PushState:
     if row.lease_revision:
         return push_pb2.PUSH_STATE_LEASED
-    if row.return_ms:
+    if row.return_ms and row.create_ms:
         return push_pb2.PUSH_STATE_DELAYED
     return push_pb2.PUSH_STATE_WAITING if row.create_ms else push_pb2.PUSH_STATE_IDLE
