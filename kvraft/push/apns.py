@@ -34,8 +34,10 @@ def message_of(notification: Notification) -> tuple[dict[str, str], dict[str, An
     headers |= {
         "apns-priority": "10",
         "apns-expiration": str(int(time.time()) + notification.ttl_s),
-        "apns-collapse-id": notification.message_tag(),
+        "apns-collapse-id": notification.collapse_tag(),
     }
+    if notification.policy.per_conversation:
+        aps["content-available"] = 1  # React Native's background handler does not run without it
     return headers, aps | {
         "alert": {"body": ALERT_TEXT, "loc-key": ALERT_TEXT},
         "sound": "default",
@@ -65,15 +67,15 @@ class Apns(Provider):
         response = await post(bearer := await self._credential.get())
         if response.field("reason") == "ExpiredProviderToken" and self._credential.discard(bearer):
             response = await post(await self._credential.get())
-        return _outcome(response, notification.attempt)
+        return _outcome(response, notification)
 
-    async def _sign(self) -> tuple[str, float]:
+    async def _sign(self) -> tuple[str, float, float]:
         config = self._config
         claims = {"iss": config.team_id, "iat": int(time.time())}
-        return jwt.encode(claims, config.key, "ES256", {"kid": config.key_id}), _TOKEN_USE_S
+        return jwt.encode(claims, config.key, "ES256", {"kid": config.key_id}), _TOKEN_USE_S, _TOKEN_USE_S
 
 
-def _outcome(response: Response, attempt: int) -> Outcome:
+def _outcome(response: Response, notification: Notification) -> Outcome:
     status, reason = response.status, response.field("reason")
     if status == 200:
         return Outcome.of(Result.SENT, response, None)
@@ -81,7 +83,7 @@ def _outcome(response: Response, attempt: int) -> Outcome:
         return Outcome.of(Result.UNREGISTERED, response, reason)
     if reason in _NEVER_RETRIED:
         return Outcome.of(Result.REJECTED, response, reason)
-    if status >= 500 and attempt > _QUICK_RETRIES:
+    if status >= 500 and notification.attempt > _QUICK_RETRIES and not notification.policy.fast_recovery:
         return Outcome.of(Result.FAILED, response, reason, _SERVER_ERROR_DELAY_S)
     is_transient = status == 429 or status >= 500 or reason == "IdleTimeout"
     return Outcome.of(Result.FAILED if is_transient else Result.MISCONFIGURED, response, reason)

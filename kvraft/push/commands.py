@@ -34,6 +34,8 @@ def _load(file: Path | None, token_file: Path | None = None) -> tuple[Config, Cl
     try:
         settings = config.read(file)
         https.check_authorities()
+        for warning in settings.warnings():
+            click.echo(f"warning: {warning}", err=True)
         return settings, process.client_of(replace(settings, token_file=token_file or settings.token_file))
     except (ValueError, OSError, TlsError) as error:
         refuse(str(error))
@@ -54,6 +56,9 @@ def push(context: click.Context, file: Path | None) -> None:
     token_file = "token"                # reloaded when it changes
     metrics_address = "127.0.0.1:9601"  # /metrics, /livez, /readyz; default: none
     ttl = "1d"                          # how long providers store an alert
+    per_conversation = false            # one notification for each unread chat
+    badge_excludes_muted = false
+    fast_recovery = false               # in an outage, retry every 15 s
     log_level = "info"
     log_format = "text"
 

@@ -6,7 +6,7 @@ import json
 import re
 import tomllib
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar, cast, get_args
 
@@ -31,6 +31,10 @@ TTL_S_MAX = 28 * 86_400
 HOST = r"[a-z0-9-]+(?:\.[a-z0-9-]+)*(?::[0-9]{1,5})?"
 _ORIGIN = f"https://{HOST}", "an origin such as https://push.example.org"
 _APPLE_ID = "[A-Z0-9]{10}", "10 capital letters and digits"
+_PRIVATE_SUBJECT = re.compile(
+    r"(mailto:.*@|https://)([^./]+|[0-9.]+|[^/]*\.(localhost|local|internal|invalid))(:\d+)?(/|$)",
+    re.IGNORECASE,
+)
 
 T = TypeVar("T")
 
@@ -70,6 +74,15 @@ class WebPushConfig:
 ProviderConfig = ApnsConfig | FcmConfig | WebPushConfig
 
 
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """When to push. The defaults are the behavior of 0.6.0."""
+
+    per_conversation: bool = False
+    badge_excludes_muted: bool = False
+    fast_recovery: bool = False
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
     """The settings of a worker."""
@@ -82,8 +95,17 @@ class Config:
     log_level: LogLevel
     log_format: LogFormat
     ttl_s: int
+    policy: Policy = Policy()
     providers: Mapping[str, ProviderConfig]
     """By the name with which devices set their tokens."""
+
+    def warnings(self) -> list[str]:
+        """Describes the settings that work with only some devices."""
+        return [
+            f"Safari gets no notifications unless providers.{name}.subject has a public domain"
+            for name, each in self.providers.items()
+            if isinstance(each, WebPushConfig) and _PRIVATE_SUBJECT.match(each.subject)
+        ]
 
 
 @dataclass(slots=True)
@@ -154,6 +176,7 @@ def _config(table: _Table) -> Config:
         log_level=table.choice("log_level", get_args(LogLevel), "info"),
         log_format=table.choice("log_format", get_args(LogFormat), "text"),
         ttl_s=table.parsed("ttl", _ttl_s, "1d"),
+        policy=Policy(**{key: table.get(key, bool, default) for key, default in asdict(Policy()).items()}),
         providers={name: _provider(providers, name) for name in providers.values},
     )
     table.check_unknown()

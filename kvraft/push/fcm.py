@@ -46,7 +46,7 @@ class Fcm(Provider):
             return error.outcome
         return _outcome(response)
 
-    async def _authorize(self) -> tuple[str, float]:
+    async def _authorize(self) -> tuple[str, float, float]:
         """Exchanges a signed JWT for an access token (RFC 7523). Raises CredentialError, NoResponse."""
         config, now = self._config, int(time.time())
         claims = {
@@ -64,7 +64,7 @@ class Fcm(Provider):
         )
         token, lifetime_s = response.field("access_token"), response.field("expires_in")
         if isinstance(token, str) and re.fullmatch(r"[!-~]+", token) and isinstance(lifetime_s, int):
-            return token, lifetime_s * 0.9
+            return token, lifetime_s * 0.9, lifetime_s * 0.995
         result = Result.MISCONFIGURED if response.status in (400, 401, 403) else Result.FAILED
         failure = Outcome.of(result, response, response.field("error"), _DELAY_S)
         raise CredentialError(Outcome(result, f"no access token: {failure.reason}", failure.delay_s))

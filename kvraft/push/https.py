@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
+import math
 import time
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, timedelta
 from email.utils import parsedate_to_datetime
 from typing import Any
 
-from pyreqwest.client import ClientBuilder
+from pyreqwest.client import Client, ClientBuilder
 from pyreqwest.exceptions import BuilderError, DetailedPyreqwestError, PyreqwestError
 
 from kvraft.version import __version__
@@ -19,6 +21,9 @@ TIMEOUT_S = 10.0
 """The least that FCM asks for."""
 PING_S = 4.0
 """After this silence during a request, a connection gets a ping, which has the same timeout."""
+REPLACE_INTERVAL_S = 20.0
+"""The least time between replacements of the pool, since an outage looks like a broken connection."""
+_FAILURES_MAX = 2
 _BODY_BYTES_MAX = 16 << 10
 
 
@@ -47,15 +52,21 @@ class Response:
 
 
 class Https:
-    """A pool of connections, which are kept open."""
+    """A pool of connections, which are kept open until a host keeps failing."""
 
     def __init__(self, *, requires_http2: bool = False) -> None:
+        self._requires_http2 = requires_http2
+        self._client = self._new_client()
+        self._failures = Counter[str]()
+        """Consecutive failures in the current pool, by host."""
+        self._replaced_s = -math.inf
+
+    def _new_client(self) -> Client:
         builder = (
             ClientBuilder()
             .https_only(True)
             .follow_redirects(False)
             .user_agent(f"kvraft/{__version__}")
-            .timeout(timedelta(seconds=TIMEOUT_S))
             # APNs treats frequent reconnections as an attack.
             .pool_idle_timeout(timedelta(hours=1))
             .tcp_keepalive(timedelta(seconds=30))
@@ -64,7 +75,7 @@ class Https:
             .http2_keep_alive_timeout(timedelta(seconds=PING_S))
             .http2(True)
         )
-        self._client = (builder.http2_prior_knowledge() if requires_http2 else builder).build()
+        return (builder.http2_prior_knowledge() if self._requires_http2 else builder).build()
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> Response:
         """Retries once at once, because providers close connections at any time. Raises NoResponse."""
@@ -81,12 +92,28 @@ class Https:
             raise NoResponse(cause if cause and "/" not in cause else type(error).__name__) from None
 
     async def _post(self, url: str, headers: Mapping[str, str], body: bytes) -> Response:
-        request = self._client.post(url).headers(headers).body_bytes(body)
-        async with request.streamed_read_buffer_limit(_BODY_BYTES_MAX).build_streamed() as response:
-            start = await response.body_reader.read(_BODY_BYTES_MAX)
-            return Response(
-                response.status, bytes(start or b""), _delay_s(response.get_header("retry-after"))
-            )
+        host = url.split("/")[2]
+        if (
+            self._failures[host] >= _FAILURES_MAX
+            and abs(time.time() - self._replaced_s) >= REPLACE_INTERVAL_S
+        ):
+            # A connection can answer pings but no request. The old pool closes after its last request.
+            self._client, self._failures, self._replaced_s = self._new_client(), Counter(), time.time()
+        client, failures = self._client, self._failures
+        request = client.post(url).headers(headers).body_bytes(body).timeout(timedelta(seconds=TIMEOUT_S))
+        try:
+            async with request.streamed_read_buffer_limit(_BODY_BYTES_MAX).build_streamed() as response:
+                start = await response.body_reader.read(_BODY_BYTES_MAX)
+                if response.status >= 500:
+                    failures[host] += 1
+                else:
+                    del failures[host]
+                return Response(
+                    response.status, bytes(start or b""), _delay_s(response.get_header("retry-after"))
+                )
+        except PyreqwestError as error:
+            failures[host] += _FAILURES_MAX if isinstance(error, TimeoutError) else 1
+            raise
 
     async def close(self) -> None:
         """Closes the connections."""

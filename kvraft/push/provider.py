@@ -16,6 +16,7 @@ from enum import StrEnum
 
 from kvraft.api.copyable import Copyable
 from kvraft.client import PushEntry
+from kvraft.push.config import Policy
 from kvraft.push.https import Https, Response
 
 
@@ -26,28 +27,34 @@ class Notification:
     data: Mapping[str, str]
     """The fields that the app receives. FCM allows only strings."""
     is_alert: bool
-    """Otherwise it only updates the badge."""
+    """Otherwise it updates the badge and the notifications."""
     badge: int | None
     ttl_s: int
     attempt: int = 1
+    policy: Policy = field(default_factory=Policy)
+    retracts: bool = False
+    """Whether the device may show text that has been edited or removed."""
 
     @classmethod
-    def of(cls, entry: PushEntry, ttl_s: int) -> Notification:
+    def of(cls, entry: PushEntry, ttl_s: int, policy: Policy) -> Notification:
         """Returns the notification for an entry."""
         data = {"userId": entry.user_id, "unreadCount": str(entry.unread_count)}
         if alert := entry.alert:
             data |= {"senderId": alert.sender_id, "groupId": alert.group_id, "messageId": alert.message_id}
             data["revision"] = str(alert.revision)
+            data["unlisted"] = "true" if alert.unlisted else ""
         data = {key: value for key, value in data.items() if value}
-        return cls(data, bool(alert), entry.unread_count, ttl_s, entry.attempt)
+        return cls(data, bool(alert), entry.unread_count, ttl_s, entry.attempt, policy, entry.retracts)
 
     def conversation_tag(self, salt: bytes = b"") -> str:
         """Returns 32 URL-safe characters that identify the conversation."""
         group_id = self.data.get("groupId")
         return _tag(salt, self.data["userId"], group_id, None if group_id else self.data.get("senderId"))
 
-    def message_tag(self) -> str:
-        """Like `conversation_tag`, for the message."""
+    def collapse_tag(self) -> str:
+        """Returns a tag that is the same for the notifications that replace each other."""
+        if self.policy.per_conversation:
+            return self.conversation_tag()
         return _tag(b"", self.conversation_tag(), self.data.get("messageId"), self.data.get("revision"))
 
 
@@ -79,6 +86,8 @@ class Result(StrEnum):
 
 
 REASON_PATTERN = re.compile(r"[A-Za-z_]{1,40}")
+_BAD_TOKEN = ("BadDeviceToken", "DeviceTokenNotForTopic", "INVALID_ARGUMENT", "SENDER_ID_MISMATCH")
+_RENEWAL_INTERVAL_S = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,13 +101,19 @@ class Outcome:
     """The least delay before a retry."""
     body: bytes = field(default=b"", repr=False)
     """The provider's response. It can quote the token."""
+    is_token_bad: bool = False
+    """Whether the provider would reject any notification to this token."""
 
     @classmethod
     def of(cls, result: Result, response: Response, code: object, delay_s: float = 0.0) -> Outcome:
         """`code` is the provider's name for the error."""
         reason = f" {code}" if isinstance(code, str) and REASON_PATTERN.fullmatch(code) else ""
         return cls(
-            result, f"HTTP {response.status}{reason}", max(delay_s, response.retry_after_s), response.body
+            result,
+            f"HTTP {response.status}{reason}",
+            max(delay_s, response.retry_after_s),
+            response.body,
+            result is Result.REJECTED and code in _BAD_TOKEN,
         )
 
     @classmethod
@@ -134,23 +149,30 @@ class Credential:
     """A bearer token that all requests share."""
 
     def __init__(
-        self, issue: Callable[[], Awaitable[tuple[str, float]]], *, discard_interval_s: float
+        self, issue: Callable[[], Awaitable[tuple[str, float, float]]], *, discard_interval_s: float
     ) -> None:
-        """`issue` returns a token, and for how many seconds to use it."""
+        """`issue` returns a token, the seconds until its renewal, and the seconds until its expiry."""
         self._issue, self._discard_interval_s = issue, discard_interval_s
         self._issuing: asyncio.Task[str] | None = None
         self._token = ""
-        self._issued_s = self._use_s = 0.0
-        self._discarded_s = -math.inf
+        self._issued_s = self._use_s = self._valid_s = 0.0
+        self._discarded_s = self._tried_s = -math.inf
 
     async def get(self) -> str:
-        """Concurrent calls share one renewal, and its failure. Raises what `issue` does."""
-        if self._token and abs(time.time() - self._issued_s) < self._use_s:  # the clock can be set back
-            return self._token
+        """Concurrent calls share one renewal. They wait for it, and raise what `issue` does, only if the old
+        token has expired."""
+        age_s = abs(time.time() - self._issued_s) if self._token else math.inf  # the clock can be set back
+        if age_s >= self._valid_s:
+            return await asyncio.shield(self._renewal())
+        if age_s >= self._use_s and abs(time.time() - self._tried_s) >= _RENEWAL_INTERVAL_S:
+            self._renewal()
+        return self._token
+
+    def _renewal(self) -> asyncio.Task[str]:
         if self._issuing is None or self._issuing.done():
-            self._issuing = asyncio.create_task(self._renew())
+            self._issuing, self._tried_s = asyncio.create_task(self._renew()), time.time()
             self._issuing.add_done_callback(lambda task: task.cancelled() or task.exception())
-        return await asyncio.shield(self._issuing)
+        return self._issuing
 
     def discard(self, token: str) -> bool:
         """Reports that a token was refused as expired. Returns whether `get` now returns another."""
@@ -159,6 +181,6 @@ class Credential:
         return token != self._token
 
     async def _renew(self) -> str:
-        self._token, self._use_s = await self._issue()
+        self._token, self._use_s, self._valid_s = await self._issue()
         self._issued_s = time.time()
         return self._token

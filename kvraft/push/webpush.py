@@ -59,7 +59,8 @@ class WebPush(Provider):
         return self._allowed_host(_Subscription.parse(token))
 
     async def send(self, token: str, notification: Notification) -> Outcome:
-        if not notification.is_alert:  # browsers revoke a subscription whose notifications show nothing
+        # Browsers revoke a subscription whose pushes show nothing.
+        if not notification.is_alert and not notification.retracts:
             return Outcome(Result.SKIPPED)
         if (subscription := _Subscription.parse(token)) is None:
             return Outcome(

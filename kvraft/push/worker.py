@@ -9,16 +9,17 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections import defaultdict
+from collections import OrderedDict, defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import structlog
 
 from kvraft.api.limits import PUSH_ENTRIES_MAX, PUSH_LEASE_S_MAX
 from kvraft.client import KvraftError, PushEntry, PushOutcome, PushResult
 from kvraft.client.messaging.push import Push
+from kvraft.push.config import Policy
 from kvraft.push.https import NoResponse
 from kvraft.push.metrics import Meters
 from kvraft.push.provider import Notification, Outcome, Provider, Result
@@ -40,6 +41,8 @@ FAILURES_MAX = 20
 """After this many in a row, a server gets one retry at a time until an attempt succeeds."""
 OUTAGE_BACKOFF_S_MAX = 60
 """A delayed entry also holds back the device's newer messages."""
+FAST_BACKOFF_S_MAX = 15
+"""Replaces it with `fast_recovery`."""
 BACKOFF_S_MAX = 900
 ATTEMPTS_MANY = 120
 """After this many, the token is a likelier cause than an outage."""
@@ -47,6 +50,9 @@ MISCONFIGURED_S_MAX = 86_400
 """Tokens of an old key or an unknown provider would otherwise be retried forever."""
 RETRIES_PER_S = 300
 """For each server, so that its backlog does not crowd the others out of the feed."""
+BAD_TOKEN_S = 3_600
+"""How long a token that its provider has rejected is not tried again."""
+_BAD_TOKENS_MAX = 50_000
 _ACKNOWLEDGE_INTERVAL_S = 0.02
 
 _FINAL = {
@@ -69,6 +75,7 @@ class _Server:
     progress_s: float = 0.0
     """When a fast attempt last ended, or the first began."""
     last_retry_s: float = 0.0
+    has_succeeded: bool = False
 
     def begin(self, now_s: float) -> None:
         if not self.in_flight:
@@ -82,7 +89,10 @@ class _Server:
         if result in (Result.FAILED, Result.MISCONFIGURED):
             self.failures += 1
         elif result in (Result.SENT, Result.UNREGISTERED):
-            self.failures = 0
+            self.failures, self.has_succeeded = 0, True
+
+    def is_working(self) -> bool:
+        return self.has_succeeded and self.failures < FAILURES_MAX
 
     def is_failing(self, now_s: float) -> bool:
         if self.failures >= FAILURES_MAX:
@@ -106,7 +116,12 @@ class _Server:
 class Worker:
     """Serves the feed. `run` may be called once."""
 
-    def __init__(self, feed: Push, providers: Mapping[str, Provider], ttl_s: int) -> None:
+    def __init__(
+        self, feed: Push, providers: Mapping[str, Provider], ttl_s: int, policy: Policy | None = None
+    ) -> None:
+        self._policy = policy or Policy()
+        self._bad_tokens = OrderedDict[int, tuple[float, Outcome]]()
+        """The time and outcome of each rejection, by the hash of the provider and the token."""
         self._feed, self._providers, self._ttl_s = feed, providers, ttl_s
         self._now_s = asyncio.get_running_loop().time
         self._servers: defaultdict[tuple[str, str], _Server] = defaultdict(_Server)
@@ -134,7 +149,13 @@ class Worker:
 
     async def _lease(self) -> tuple[PushEntry, ...]:
         try:
-            leased = await self._feed.lease(max_entries=BATCH, lease_s=LEASE_S, wait_s=POLL_S)
+            leased = await self._feed.lease(
+                max_entries=BATCH,
+                lease_s=LEASE_S,
+                wait_s=POLL_S,
+                per_conversation=self._policy.per_conversation,
+                badge_excludes_muted=self._policy.badge_excludes_muted,
+            )
         except KvraftError as error:  # also a refusal: the token file may be replaced, or the role granted
             self.meters.is_ready = False
             log.warning("cannot lease entries", error=str(error))
@@ -148,10 +169,13 @@ class Worker:
     def _start(self, entry: PushEntry) -> None:
         provider = self._providers.get(entry.provider)
         server = self._servers[(entry.provider, provider.server_of(entry.token)) if provider else ("", "")]
+        rejection = self._bad_tokens.get(hash((entry.provider, entry.token)))
         if not entry.token:  # iOS allows only calls on a VoIP token
             self._finish(entry, server, Outcome(Result.SKIPPED))
         elif provider is None:
             self._finish(entry, server, Outcome.of_unknown(entry.provider))
+        elif rejection and abs(time.time() - rejection[0]) < BAD_TOKEN_S:
+            self._finish(entry, server, rejection[1])
         elif server.admits(entry, self._now_s()):
             server.begin(self._now_s())
             self._tasks.create_task(self._send(entry, provider, server))
@@ -163,13 +187,17 @@ class Worker:
         try:
             async with deadline:
                 self._deadlines.add(deadline)
-                outcome = await provider.send(entry.token, Notification.of(entry, self._ttl_s))
+                outcome = await provider.send(entry.token, Notification.of(entry, self._ttl_s, self._policy))
         except (NoResponse, TimeoutError) as error:
             outcome = Outcome(Result.FAILED, f"no response: {str(error) or 'timed out'}")
         except Exception as error:  # noqa: BLE001 - one token must not stop all workers, or be quoted in a log
             outcome = Outcome(Result.MISCONFIGURED, f"unexpected {type(error).__name__}")
         finally:
             self._deadlines.discard(deadline)
+        if outcome.is_token_bad:
+            self._bad_tokens[hash((entry.provider, entry.token))] = time.time(), replace(outcome, body=b"")
+            if len(self._bad_tokens) > _BAD_TOKENS_MAX:
+                self._bad_tokens.popitem(last=False)
         server.end(outcome.result, began_s, self._now_s())
         self.meters.seconds[entry.provider,].note(self._now_s() - began_s)
         self._finish(entry, server, outcome)
@@ -183,7 +211,7 @@ class Worker:
             log.warning(f"{name or 'unknown provider'}: notification {outcome.result}", reason=outcome.reason)
         if not self._results:
             self._tasks.create_task(self._flush())
-        self._results.append(_result(entry, server, outcome))
+        self._results.append(_result(entry, server, outcome, self._policy))
 
     async def _flush(self) -> None:
         await asyncio.sleep(_ACKNOWLEDGE_INTERVAL_S)
@@ -201,7 +229,7 @@ class Worker:
             log.warning("cannot acknowledge entries; they will be sent again", error=str(error))
 
 
-def _result(entry: PushEntry, server: _Server, outcome: Outcome) -> PushResult:
+def _result(entry: PushEntry, server: _Server, outcome: Outcome, policy: Policy) -> PushResult:
     if outcome.result in _FINAL:
         return entry.result(_FINAL[outcome.result])
     is_misconfigured, is_persistent = outcome.result is Result.MISCONFIGURED, entry.attempt >= ATTEMPTS_MANY
@@ -209,6 +237,10 @@ def _result(entry: PushEntry, server: _Server, outcome: Outcome) -> PushResult:
     if is_misconfigured and is_persistent and age_s >= MISCONFIGURED_S_MAX:
         return entry.result(PushOutcome.DROPPED)
     limit_s = BACKOFF_S_MAX if is_misconfigured or is_persistent else OUTAGE_BACKOFF_S_MAX
+    # The token is the likelier cause only while the server accepts others.
+    blames_token = is_persistent and outcome.result is Result.FAILED and server.is_working()
+    if policy.fast_recovery and not is_misconfigured and not blames_token:
+        limit_s = FAST_BACKOFF_S_MAX
     backoff_s = min(limit_s, 2 ** min(entry.attempt, 10)) * random.uniform(0.5, 1)
     delay_s = max(backoff_s, outcome.delay_s * random.uniform(1, 1.1), server.reserve_retry())
     return entry.result(PushOutcome.RETRY, retry_delay_s=min(delay_s, PUSH_LEASE_S_MAX))

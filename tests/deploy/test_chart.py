@@ -234,6 +234,7 @@ def test_a_push_worker_finds_its_files_and_reaches_the_nodes(tmp_path: Path) -> 
         "push.replicas=2,push.keysSecret=keys,push.tokenSecret=pusher,push.providers.web.type=webpush",
         "push.providers.web.key_file=vapid.pem,push.providers.web.subject=mailto:ops@example.org",
         "push.providers.web.allowed_hosts[0]=push.example.org",
+        "push.settings.per_conversation=true,push.env[0].name=HTTPS_PROXY,push.env[0].value=http://proxy.test",
     )
     pod = found["Deployment/chat-push"]["spec"]["template"]
     (container,), volumes = pod["spec"]["containers"], {each["name"]: each for each in pod["spec"]["volumes"]}
@@ -243,6 +244,8 @@ def test_a_push_worker_finds_its_files_and_reaches_the_nodes(tmp_path: Path) -> 
     keys.create_p256(mounts["config"] / "vapid.pem")
     config = push_config.read(tmp_path / container["args"][1].removeprefix("--config=/"))
     assert config.providers["web"].allowed_hosts == ("push.example.org",)
+    assert config.policy.per_conversation
+    assert container["env"] == [{"name": "HTTPS_PROXY", "value": "http://proxy.test"}]
     assert config.endpoints.split(",")[2] == "chat-3.chat-nodes.messages.svc:7001"
     assert config.metrics_address.endswith(f":{container['ports'][0]['containerPort']}")
     assert config.tls.key_file.resolve() == mounts["clients"].resolve() / "tls.key"

@@ -132,6 +132,9 @@ push:
   # With RBAC: a Secret whose `token` entry has write:push-feed. With mTLS, the principal RELEASE-push needs none.
   tokenSecret: ""
   ttl: 1d # how long the providers store an alert
+  # Further keys of `kvraft push --help`. Recommended for apps that call `planNotifications`:
+  settings: {} # {per_conversation: true, badge_excludes_muted: true, fast_recovery: true}
+  env: [] # such as [{name: HTTPS_PROXY, value: "http://proxy.example.org:3128"}]
   resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 256Mi}}
 
 podAnnotations: {}

@@ -42,7 +42,11 @@ streams_max = 100
 # requests_per_second = 500
 # methods = ["SendMessage", "PullMessages", "AcknowledgeMessages"]
 """
-_PROVIDERS = """
+_PROVIDERS = """\
+per_conversation = true
+badge_excludes_muted = true
+fast_recovery = true
+
 [providers.webpush]
 key_file = "vapid.pem"
 subject = "{contact}" # your contact, mailto: or https:. Safari needs a public domain.

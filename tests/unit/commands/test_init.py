@@ -321,6 +321,7 @@ def test_push_workers_share_their_keys_and_can_be_installed(tmp_path: Path, monk
     directory, hosts = tmp_path / "chat", Hosts(tmp_path / "hosts")
     init(directory, "10.0.0.1", "--gateway=chat.example.org")
     init(directory, "--add=push", "10.0.3.1")
+    assert tomllib.loads((directory / "push" / "push.toml").read_text())["per_conversation"]
     edit(directory / "push/push.toml", "\n# ", "\n")
     edit(directory / "push/push.toml", '[providers.fcm]\nkey_file = "service-account.json"', "# my note")
     keys.create_p256(directory / "push/AuthKey.p8")

@@ -100,6 +100,8 @@ class Mock:
         self.faults: list[Response | str] = []
         """What the next requests get instead: a response, "goaway" or "break"."""
         self.outage: Response | None = None
+        self.broken: dict[object, Response | None] = {}
+        """By connection: what all its requests get. With None, it answers only pings."""
         self.is_responding = asyncio.Event()
         self.is_responding.set()
         self.secrets: set[str] = set()
@@ -108,6 +110,8 @@ class Mock:
     async def __call__(self, request: Request) -> Response:
         self.requests.append(request)
         await self.is_responding.wait()
+        if request.connection in self.broken:
+            return self.broken[request.connection] or await asyncio.Future()
         fault = self.faults.pop(0) if self.faults else self.outage
         if isinstance(fault, str):
             request.connection.close(goaway=b'{"reason":"Shutdown"}' if fault == "goaway" else None)

@@ -22,7 +22,7 @@ from kvraft.metrics import exposition
 from kvraft.push import config, https, worker
 from kvraft.push.metrics import METRICS
 from kvraft.push.process import providers_of
-from kvraft.v1 import history_pb2, push_pb2
+from kvraft.v1 import history_pb2, message_pb2, push_pb2
 from tests.unit.machine.users.message_store import MessageStore
 from tests.unit.push import mocks
 from tests.unit.push.mocks import Mocks, error, fcm_error
@@ -47,20 +47,23 @@ class World(MessageStore):
         self.leased = self.acknowledged = self.failing_calls = 0
         self.delays_s: list[float] = []
 
-    async def start(self) -> None:
-        settings = config.read(self.mocks.config())
+    async def start(self, options: str = "") -> None:
+        settings = config.read(self.mocks.config(options))
         self.providers = await self.stack.enter_async_context(providers_of(settings))
-        self.worker, self.stop = worker.Worker(self, self.providers, settings.ttl_s), asyncio.Event()
+        self.worker, self.stop = (
+            worker.Worker(self, self.providers, settings.ttl_s, settings.policy),
+            asyncio.Event(),
+        )
         self.running = asyncio.create_task(self.worker.run(self.stop))
         self.stack.push_async_callback(kill, self.running)
 
-    async def lease(self, *, max_entries, lease_s, wait_s):
+    async def lease(self, *, max_entries, lease_s, wait_s, **options):
         self._fail_if_asked()
         await asyncio.sleep(0.002)
         if not self.is_ready():
             return LeasePushResult(None, ())
         request = push_pb2.LeasePushEntriesRequest(
-            max_entries=max_entries, lease_duration={"seconds": int(lease_s)}
+            max_entries=max_entries, lease_duration={"seconds": int(lease_s)}, **options
         )
         entries = self.do("lease_push_entries", request).entries
         self.leased += len(entries)
@@ -207,6 +210,49 @@ async def test_each_device_gets_an_alert_and_then_the_badge(world: World) -> Non
     }
     assert len(web.requests) == 1
     assert world.reasons() == []
+
+
+@in_world
+async def test_each_conversation_gets_a_banner_and_every_platform_a_retraction(world: World) -> None:
+    apns, fcm, web = world.mocks.apns, world.mocks.fcm, world.mocks.webpush
+    iphone, android, browser = (world.add(name, device_id=name) for name in ("apns", "fcm", "webpush"))
+    world.say(), world.send(sender_id="cy")
+    await world.start("per_conversation = true")
+    await world.settle()
+    world.say(message_id="oops")
+    await world.settle()
+    world.do(
+        "delete_message", message_pb2.DeleteMessageRequest(sender_id="ada", user_id="bob", message_id="oops")
+    )
+    await world.settle()
+    for pushes in (
+        apns.delivered[iphone],
+        [each["data"] for each in fcm.delivered[android]],
+        web.delivered[browser],
+    ):
+        assert [each.get("senderId") for each in pushes] == ["ada", "cy", "ada", None]
+        assert [each.get("unlisted") for each in pushes] == [None, "true", None, None]
+    first, other, second = (each.headers["apns-collapse-id"] for each in apns.requests[:3])
+    assert first == second != other
+    assert all(each["aps"]["content-available"] for each in apns.delivered[iphone])
+
+
+@pytest.mark.parametrize(
+    ("subject", "warns"),
+    [
+        ("https://localhost:8000/", True),
+        ("mailto:a@localhost", True),
+        ("https://10.0.0.1", True),
+        ("mailto:a@example.org", False),
+        ("https://example.org/a", False),
+    ],
+)
+def test_a_subject_without_a_public_domain_causes_a_warning(tmp_path, subject: str, warns: bool) -> None:
+    (tmp_path / "key").write_text(mocks.pem(ec.generate_private_key(mocks.P256)))
+    (file := tmp_path / "push.toml").write_text(
+        f'[providers.webpush]\nkey_file = "key"\nsubject = "{subject}"'
+    )
+    assert bool(config.read(file).warnings()) == warns
 
 
 @in_world

@@ -38,6 +38,9 @@ spec:
         - name: push
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           args: [push, --config=/etc/kvraft/push/push.toml]
+          {{- with .Values.push.env }}
+          env: {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports: [{name: metrics, containerPort: 9601}]
           livenessProbe: {httpGet: {path: /livez, port: metrics}, timeoutSeconds: 5}
           readinessProbe: {httpGet: {path: /readyz, port: metrics}, timeoutSeconds: 5}
@@ -85,6 +88,9 @@ endpoints = {{ include "kvraft.endpoints" . | toJson }}
 metrics_address = "[::]:9601"
 log_format = "json"
 ttl = {{ .Values.push.ttl | default "1d" | toJson }}
+{{- range $key, $value := .Values.push.settings }}
+{{ $key }} = {{ toJson $value }}
+{{- end }}
 {{- if .Values.tls.enabled }}
 ca_file = "../clients/ca.crt"
 {{- if .Values.tls.clients.callersNeedCertificate }}
