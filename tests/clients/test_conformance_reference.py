@@ -1,4 +1,4 @@
-"""The reference client passes the conformance kit, and fails it with each of 15 bugs."""
+"""The reference client passes the conformance kit, and fails it with each of 16 bugs."""
 
 from __future__ import annotations
 
@@ -76,6 +76,11 @@ BUGS = {
         "deliveries.edit_and_delete",
         "ToNanoseconds(), self.message.edit_time.ToNanoseconds()",
         "seconds, self.message.edit_time.seconds",
+    ),
+    "conversation_is_found_by_id_alone": (
+        "deliveries.group_and_user_with_one_id",
+        'else ("peer_id", peer)',
+        'else ("peer_id", peer); key = next((k for k in self.store.conversations if k[1] == key[1]), key)',
     ),
     "own_reaction_is_never_removed": ("deliveries.own_reaction", "if own is not None and", "if own and"),
 }

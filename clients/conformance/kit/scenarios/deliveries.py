@@ -39,6 +39,27 @@ def conversations(run: Run) -> None:
     run.expect(rule, "cid", texts=["c"], conversations=listed, announced=["a", "b"], acknowledged="3")
 
 
+def group_and_user_with_one_id(run: Run) -> None:
+    run.set_group("#bob")
+    run.start()
+    rule = "A group and a user with the same ID are different conversations."
+    for name, text in ("bob", "a"), ("#bob", "b"), ("#bob", "c"):
+        run.post(name, text)
+        run.wait(0.5)
+    run.expect(
+        rule, conversations=[{"groupId": "bob", "unreadCount": 2}, {"peerId": "bob", "unreadCount": 1}]
+    )
+    run.send("bob", "d")
+    run.send("#bob", "e")
+    run.expect(rule, "bob", texts=["a", "d"])
+    run.expect(rule, "#bob", texts=["b", "c", "e"])
+    run.write("bob", "f")
+    run.write("#bob", "g")
+    run.start()
+    run.expect(rule, "bob", texts=["a", "d", "f"])
+    run.expect(rule, "#bob", texts=["b", "c", "e", "g"])
+
+
 def order_by_revision(run: Run) -> None:
     run.account.revision = 97
     run.start()
