@@ -40,6 +40,8 @@ ca_file = "certs/client/ca.pem"
 cert_file = "certs/client/client.pem"
 key_file = "certs/client/client-key.pem"
 token_file = "auth/service.token"
+per_conversation = true
+badge_excludes_muted = true
 
 [providers.webpush]
 key_file = "vapid.pem"

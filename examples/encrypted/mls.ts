@@ -27,9 +27,11 @@ export interface Options {
    * for every device of every message, so it must be fast.
    */
   isTrusted?(device: DeviceIdentity): boolean | Promise<boolean>;
+  /** Whether a reinstalled app gets the messages that none of its user's devices has received. Default: true. */
+  newDevices?: boolean;
 }
 
-export function mlsHooks({ isTrusted = () => true }: Options = {}): EncryptionHooks {
+export function mlsHooks({ isTrusted = () => true, newDevices = true }: Options = {}): EncryptionHooks {
   // A stored state may come from a backup and have been used since. Only an epoch from this run is safe to continue.
   const epochs = new Map<string, { id: string; time: number; messages: number }>();
   const restarts = new Map<string, { epoch: string; time: number }>();
@@ -47,7 +49,7 @@ export function mlsHooks({ isTrusted = () => true }: Options = {}): EncryptionHo
   return {
     ...attachmentHooks,
     publishKeys,
-    repair: { ...repairHooks, isTrusted },
+    repair: { ...repairHooks, isTrusted, newDevices },
 
     async encrypt(plaintext, context) {
       if (context.devices.length >= DEVICES_MAX)

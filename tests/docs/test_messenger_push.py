@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from kvraft.client import ContactUpdate
 from kvraft.push import config
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import eventually
 from tests.docs.messenger import SERVER, Device, WebApp, expect
-from tests.docs.web_push import PushService
+from tests.docs.web_push import SHOWN, PushService
 from tests.unit.push.mocks import Mocks
 
 MARKUP = "<img src=x onerror=alert(1)> Grüße"
@@ -22,6 +23,16 @@ MARKUP = "<img src=x onerror=alert(1)> Grüße"
 
 @pytest.mark.needs("chromium")
 def test_a_closed_messenger_shows_notifications(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    run(tmp_path, monkeypatch, messages=2)
+
+
+@pytest.mark.needs("chromium")
+@pytest.mark.release(covered_by="test_a_closed_messenger_shows_notifications")
+def test_110_messages_leave_one_notification(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    run(tmp_path, monkeypatch, messages=110)
+
+
+def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, messages: int) -> None:
     async def story(stack: AsyncExitStack) -> None:
         async def has_token(expected: bool = True) -> bool:
             return bool((await client.push.tokens("bob")).tokens) == expected
@@ -67,19 +78,31 @@ def test_a_closed_messenger_shows_notifications(tmp_path: Path, monkeypatch: pyt
         await page.goto(f"{site.url}icon.svg")
         await eventually(is_offline, "the page has disconnected")
         await client.sessions.register_device("ann", "phone")
-        await client.groups.create("team", "ann", member_ids=["bob"])
-        first, deleted = await say(MARKUP, 1, to="bob"), await say("oops", 2, to="bob")
-        await client.messages.delete("ann", "m2", to="bob")
-        in_group = await say("to all", 3, group="team")
-        for message in (deleted, first, first, in_group):
+        await client.groups.create("team", "ann", member_ids=["bob"], title="Team")
+        await client.contacts.update("bob", ContactUpdate(contact_id="ann", display_name="Ann Lee"))
+        await service.deliver(page, deleted := await say("oops", 1, to="bob"))
+        await service.shows(page, ["Ann Lee", "oops"])
+        await client.messages.delete("ann", "m1", to="bob")
+        await service.deliver(page, await service.received(""))
+        await service.shows(page, ["kvraft messenger", "No new messages"])
+        first = await say(MARKUP, 2, to="bob")
+        for message in (deleted, first, first):
             await service.deliver(page, message)
-        await service.shows(page, ["ann", MARKUP], ["ann", "to all"])
-        assert (await client.history.unread_total("bob")).unread_count == 2
+        for number in range(messages):
+            await service.deliver(page, await say("to all", 3 + number, group="team"))
+        chats = ["Ann Lee", MARKUP], [f"Team ({messages})", "Ann Lee: to all"]
+        await service.shows(page, *chats)
+        assert (await client.history.unread_total("bob")).unread_count == 1 + messages
+        await service.deliver(page, {"userId": "bob", "messageId": "test"})
+        await service.shows(page, *chats, ["kvraft messenger", "New message"])
+
+        async def shows_only_the_group() -> bool:
+            return await page.evaluate(SHOWN) == [chats[1]]
 
         await page.goto(address)
-        await (bob := Device(page)).has_unread("ann", 1)
-        await service.deliver(page, {"userId": "bob", "messageId": "test"})
-        await service.shows(page, ["ann", MARKUP], ["ann", "to all"], ["kvraft messenger", "New message"])
+        await (bob := Device(page)).has_unread("Ann Lee", 1)
+        await client.history.mark_read("bob", peer="ann", through_revision=int(first["revision"]))
+        await eventually(shows_only_the_group, "the open page closes the notification of a read chat")
         await bob.has_status("Connected")
         await bob.press("Settings")
         await expect(checkbox := bob.dialog.get_by_label("Notify me on this device")).to_be_checked()

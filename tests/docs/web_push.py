@@ -36,11 +36,14 @@ class PushService:
         return self
 
     async def received(self, message_id: str | None = None) -> dict:
-        """Waits until the mock has decrypted the notification of this message, or any, and returns it."""
+        """Waits until the mock has decrypted the notification of this message, or any, and returns it.
+        The ID of an update is empty."""
 
         def matching() -> list[dict]:
             return [
-                each for each in self._mock.delivered[self.token] if message_id in (None, each["messageId"])
+                each
+                for each in self._mock.delivered[self.token]
+                if message_id in (None, each.get("messageId", ""))
             ]
 
         async def has_arrived() -> bool:

@@ -27,6 +27,7 @@ import {
   ISSUER,
   keyOf,
   LOCAL_FILE,
+  PUSH,
   plaintextsOf,
   type Secret,
 } from "./records.js";
@@ -41,6 +42,8 @@ import { watchBackground } from "./visibility.js";
 
 /** A provider's name, or a subscription. */
 const WEB_PUSH = /^web.?push$|^https:|"endpoint"/i;
+/** Each open chat's function that takes its shared push token back. */
+const tokenReclaimers = new Set<() => void>();
 /** No tab leads while the storage cannot be read. A logout then goes over HTTP. */
 const LOGOUT_MS = 30_000;
 
@@ -100,6 +103,12 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
   /** The last status before `closed`. */
   let lastStatus = views.status.get();
   const unwatchBackground = watchBackground(options.appState, (isBackground) => views.setBackground(isBackground));
+  tokenReclaimers.add(reclaimPushToken);
+
+  function reclaimPushToken(): void {
+    const push = store.get(PUSH);
+    if (push?.isShared) tabs.run("setPushToken", push.token, true).catch(() => {}); // the next connection does too
+  }
 
   function conversation(key: string): Conversation {
     if (!conversations.has(key))
@@ -167,6 +176,8 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
     if (closed) return closed;
     announceDevice(isLogout ? "" : (knownDeviceId() ?? ""));
     unwatchBackground();
+    tokenReclaimers.delete(reclaimPushToken);
+    if (isLogout) for (const reclaim of tokenReclaimers) reclaim();
     tabs.stop();
     tokens.close();
     views.close();
@@ -271,7 +282,7 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
     async setPushToken(push) {
       check(!push || (isString(push.provider) && isString(push.token)), "Pass `{ provider, token }`.");
       const alertsOnly = push && (push.alertsOnly ?? (WEB_PUSH.test(push.provider) || WEB_PUSH.test(push.token)));
-      await tabs.run("setPushToken", push && { provider: push.provider, token: push.token, alertsOnly });
+      await tabs.run("setPushToken", push && { provider: push.provider, token: push.token, alertsOnly }, push?.shared);
     },
     setBackground: (isBackground) => views.setBackground(isBackground),
     async listDevices() {

@@ -149,8 +149,8 @@ export class Commands {
     return this.#online((link) => readDirectory(link, key));
   }
 
-  setPushToken(token: PushToken | undefined): void {
-    this.#engine.model.store.set(PUSH, "", { token });
+  setPushToken(token: PushToken | undefined, isShared?: boolean): void {
+    this.#engine.model.store.set(PUSH, "", { token, isShared });
   }
 
   async typing(key: string): Promise<void> {

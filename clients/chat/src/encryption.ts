@@ -67,7 +67,7 @@ export function endToEnd(hooks: EncryptionHooks): Encryption {
       return {
         started,
         receive: (delivery, apply) => receiver.receive(delivery, apply),
-        endBatch: () => receiver.endBatch(),
+        endBatch: (senderIds) => receiver.endBatch(senderIds),
         sendMessage: (row, send) => sender.sendMessage(row, send),
         sendRequest: (id) => sender.sendRequest(id),
         encryptReaction: (value, key) => runHook(() => hooks.encryptReaction(utf8(value), base64Decode(key))),

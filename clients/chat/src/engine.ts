@@ -8,7 +8,7 @@ import { type Expiry, expireMessages } from "./expiry.js";
 import { errorRow } from "./failures.js";
 import type { Files } from "./files.js";
 import type { ConnectDeviceResponse, ConnectDeviceResponse_Ready } from "./gen/kvraft/v1/device_pb.js";
-import { type Arrival, Inbox } from "./inbox.js";
+import { type Arrival, Inbox, type Pending } from "./inbox.js";
 import { Model } from "./model.js";
 import { Outbox } from "./outbox.js";
 import { PresenceWatch } from "./presence.js";
@@ -180,10 +180,13 @@ export class Engine {
       for (const [id] of earlier.splice(0)) this.#reportStored(id);
     };
     if (earlier.length) committed(session).then((isStored) => isStored && reportEarlier());
-    const inbox: Inbox = new Inbox(session, synchronizer, (seq, arrivals) => {
-      // After a takeover, the next leader gets these deliveries again.
-      if (notified !== this.#notified || !model.store.mayWrite(QUEUE_CURSOR)) return;
-      if (seq > connection.cursor.seq) connection.cursor = { deviceRevision, seq };
+    // After a takeover, the next leader gets these deliveries again.
+    const isLeading = () => notified === this.#notified && model.store.mayWrite(QUEUE_CURSOR);
+    const onAcknowledged = (seq: number) => {
+      if (isLeading() && seq > connection.cursor.seq) connection.cursor = { deviceRevision, seq };
+    };
+    const onStored = (seq: number, arrivals: Pending[]) => {
+      if (!isLeading()) return;
       const before = notified.seq;
       notified.seq = Math.max(before, seq);
       reportEarlier();
@@ -191,7 +194,8 @@ export class Engine {
         if (typeof arrival === "string") this.#reportStored(arrival);
         else if (arrival.seq > before) onMessage(arrival);
       }
-    });
+    };
+    const inbox: Inbox = new Inbox(session, synchronizer, onStored, onAcknowledged);
     this.#link = { ...session, synchronizer, inbox, presence: new PresenceWatch(session) };
     this.#setStatus("synchronizing");
     synchronizer.run();

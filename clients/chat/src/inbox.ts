@@ -17,22 +17,30 @@ export type Arrival = { key: string; seq: number } & ({ row: MessageRow } | { si
 /** An arrival, or the ID of its row in `UNREPORTED`. */
 export type Pending = Arrival | string;
 
-/** The deliveries of one frame that have been applied. */
-type Batch = { seq: number; arrivals: Pending[] };
+/** The deliveries of one frame that have been applied. Only their acknowledgement waits for `reported`. */
+type Batch = { seq: number; arrivals: Pending[]; reported?: Promise<void> };
 
 export class Inbox {
   readonly #session: Session;
   readonly #synchronizer: Synchronizer;
   readonly #onStored: (seq: number, arrivals: Pending[]) => void;
+  readonly #onAcknowledged: (seq: number) => void;
   readonly #typingTimers = new Map<string, Timer>();
   /** Set while deliveries wait for their conversations to be read from the database, or are being decrypted. */
   #backlog: Promise<void> | undefined;
   #lastCommit: Promise<void> | undefined;
+  #lastAcknowledgement: Promise<void> | undefined;
 
-  constructor(session: Session, synchronizer: Synchronizer, onStored: (seq: number, arrivals: Pending[]) => void) {
+  constructor(
+    session: Session,
+    synchronizer: Synchronizer,
+    onStored: (seq: number, arrivals: Pending[]) => void,
+    onAcknowledged: (seq: number) => void,
+  ) {
     this.#session = session;
     this.#synchronizer = synchronizer;
     this.#onStored = onStored;
+    this.#onAcknowledged = onAcknowledged;
     session.socket.closed.then(() => {
       for (const timer of this.#typingTimers.values()) clearTimeout(timer);
     });
@@ -77,7 +85,7 @@ export class Inbox {
     for (const delivery of deliveries) {
       if (session.socket.isOpen) await cipher.receive(delivery, (data) => this.#applyOne(delivery, batch, data));
     }
-    await cipher.endBatch();
+    batch.reported = cipher.endBatch(deliveries.flatMap(({ message }) => message?.senderId ?? []));
     this.#acknowledgeStored(batch);
   }
 
@@ -130,8 +138,13 @@ export class Inbox {
     }
   }
 
-  #acknowledge({ seq, arrivals }: Batch): void {
-    this.#session.socket.send({ acknowledgeThroughSeq: BigInt(seq) });
+  #acknowledge({ seq, arrivals, reported }: Batch): void {
+    const send = () => {
+      this.#session.socket.send({ acknowledgeThroughSeq: BigInt(seq) });
+      this.#onAcknowledged(seq);
+    };
+    if (reported) this.#lastAcknowledgement = Promise.all([this.#lastAcknowledgement, reported]).then(send);
+    else send();
     this.#onStored(seq, arrivals);
   }
 

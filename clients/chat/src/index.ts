@@ -11,5 +11,11 @@ export type * from "./encryption/hooks.js";
 export { ChatError } from "./errors.js";
 export type { Method, RequestOf, ResponseOf } from "./methods.js";
 export { fetchNotification, type NotificationContent } from "./notification.js";
+export {
+  type ChatNotification,
+  type NotificationOptions,
+  type NotificationPlan,
+  planNotifications,
+} from "./notification-plan.js";
 export { indexedDbStorage, memoryStorage } from "./storage.js";
 export type * from "./types.js";

@@ -49,6 +49,8 @@ export class Outbox {
 
   /** Sends until the connection ends. */
   start(): void {
+    const push = this.#store.get(PUSH);
+    if (push?.isShared) this.#store.set(PUSH, "", { ...push, sentTo: undefined });
     const unlisten = this.#store.listen((table, id) => this.#onChange(table, id));
     for (const table of [OUTBOX, UNSENT_REQUESTS, UNSENT_REACTIONS, UNSENT_READS, PUSH]) {
       for (const id of this.#store.rows<unknown>(table).keys()) this.#onChange(table, id);
@@ -266,7 +268,7 @@ export class Outbox {
       )
       .then((fault) => {
         this.#store.set(FAULTS, "push", fault);
-        if (this.#store.get(PUSH) === row) this.#store.set(PUSH, "", { token, sentTo: deviceRevision });
+        if (this.#store.get(PUSH) === row) this.#store.set(PUSH, "", { ...row, sentTo: deviceRevision });
       });
   }
 }

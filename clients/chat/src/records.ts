@@ -221,7 +221,7 @@ export const IS_LOADED: Table<true> = "isLoaded";
 export const TICKET: Table<string> = "ticket";
 export const CONTACTS_CURSOR: Table<number> = "contactsCursor";
 /** `sentTo` is the revision of the device's registration that has the token, or its deletion. */
-export const PUSH: Table<{ token?: PushToken; sentTo?: number }> = "push";
+export const PUSH: Table<{ token?: PushToken; isShared?: boolean; sentTo?: number }> = "push";
 export const PRIVACY: Table<Omit<Account, "contacts">> = "privacy";
 export const STATUS: Table<Omit<Status, "error"> & { error?: ErrorRow }> = "~status";
 

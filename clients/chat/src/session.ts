@@ -41,8 +41,8 @@ export interface Cipher {
    * does neither if the connection ends first.
    */
   receive(delivery: Delivery, apply: (data?: Uint8Array) => void): Promise<void>;
-  /** Follows a frame's deliveries. They must not be acknowledged before it resolves. */
-  endBatch(): Promise<void>;
+  /** Follows a frame's deliveries, which are from these users. They must not be acknowledged before it resolves. */
+  endBatch(senderIds: string[]): Promise<void>;
   /** Encrypts a message unless that is done, and calls `send`. It returns without doing so if it must be called again. */
   sendMessage(row: OutboxRow, send: (fields: SealedFields) => Promise<void>): Promise<void>;
   /** Makes one attempt at a row of `UNSENT_REQUESTS`. */

@@ -73,6 +73,11 @@ export interface PushToken {
   token: string;
   /** Whether the token gets no silent notifications. Default: true for the provider `webpush` and for subscriptions. */
   alertsOnly?: boolean;
+  /**
+   * Whether several accounts on this device use the token, which only one can hold. This chat then takes it back
+   * whenever it connects, and when another chat of this app logs out. Default: false.
+   */
+  shared?: boolean;
 }
 
 /** One of the user's devices. */

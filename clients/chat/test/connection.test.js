@@ -300,3 +300,17 @@ test("a failure to connect names the address", async (t) => {
   const chat = await gateway.open({ url: "http://gateway.test/v1" });
   assert.match(chat.status.get().error.message, /ws:\/\/gateway\.test\/v1\/v1\/device/);
 });
+
+test("a shared push token is taken back at each connection, and when another account logs out", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open();
+  await chat.setPushToken({ provider: "apns", token: "t", shared: true });
+  await settle();
+  await gateway.reconnect(chat);
+  await (await gateway.open({ userId: "cyd" })).logout();
+  await settle();
+  assert.deepEqual(
+    gateway.requests("SetPushToken").map(({ userId }) => userId),
+    ["ann", "ann", "ann"],
+  );
+});

@@ -42,9 +42,13 @@ function answer(texts, { refused = [], name = "bob/phone", header } = {}) {
   return silent(name, marked(ANSWER, framed(fields, Buffer.concat(parts))));
 }
 
-function report(messages, { name = "bob/phone", key = name, state = "waiting", peerId, ...fields } = {}) {
+function report(messages, { name = "bob/phone", key = name, state = "waiting", peerId, groupId, ...fields } = {}) {
   const items = messages.map(({ revision, id }) => ({ revision, id, state }));
-  return silent(name, marked(REPORT, framed({ identityKey: base64(key), peerId, messages: items }, "offer")), fields);
+  return silent(
+    name,
+    marked(REPORT, framed({ identityKey: base64(key), peerId, groupId, messages: items }, "offer")),
+    fields,
+  );
 }
 
 function setUp(t, overrides) {
@@ -422,3 +426,86 @@ for (const state of ["untrusted", "blocked"]) {
     assert.deepEqual([answers(), unreadable(bob)], [[], [`bob phone ${state}`]]);
   });
 }
+
+test("with newDevices, a new device asks for the messages that its user had not read", async (t) => {
+  const { gateway, open, reports, repair } = setUp(t);
+  repair.newDevices = true;
+  gateway.history = range(1, 2).map((revision) => ({ ...sealed(revision), acceptTime: timestamp(START - 1) }));
+  gateway.snapshot = [listed({ ...gateway.summary(), readRevision: 1n })];
+  const { bob } = await open();
+  assert.deepEqual(reports(), ["2 waiting"]);
+  await gateway.deliver(answer({ 1: "one", 2: "two" }));
+  assert.deepEqual(states(bob), ["undecryptable", "two"]);
+});
+
+test("with newDevices, a recipient's trusted new device gets only what none of theirs has received", async (t) => {
+  const { gateway, open, send, change, answers, repair, distrusted } = setUp(t);
+  repair.newDevices = true;
+  const team = (await open()).chat.conversation({ groupId: "team" });
+  team.timeline.subscribe(() => {});
+  const receipt = (name) =>
+    entry(99, "", { contentType: 6, receipt: { ...addressOf(name), acknowledgeTime: timestamp(Date.now()) } });
+  const received = await send(team, "received");
+  await gateway.deliver(receipt("bob/phone"));
+  const messages = [received, await send(team, "waiting")];
+  const ask = (name, fields) => gateway.deliver(report(messages, { name, scopeGroupId: "team", ...fields }));
+  change(...["ann/phone", "ann/new", "bob/new", "bob/third", "cyd/phone"].map((name) => device(name)));
+  distrusted.add("new");
+  await gateway.deliver(receipt("bob/new")); // of a later message
+  await ask("bob/new");
+  assert.deepEqual(answers(), ["bob/new: refused"]);
+  distrusted.clear();
+  await gateway.advance(2_000, 500);
+  assert.deepEqual(answers(), ["bob/new: waiting"]);
+  await ask("bob/new", { state: "read" });
+  for (const name of ["bob/third", "cyd/phone", "ann/new"]) {
+    await ask(name);
+    assert.deepEqual(answers(), [`${name}: refused,refused`]);
+  }
+  change(device("ann/phone"), device("bob/new", "other"));
+  await ask("bob/new", { key: "other" });
+  assert.deepEqual(answers(), ["bob/new: refused,refused"]);
+});
+
+for (const reason of ["NOT_MEMBER", "GROUP_NOT_FOUND"]) {
+  test(`after ${reason}, a group's unreadable message is reported directly`, async (t) => {
+    const { gateway, open, control } = setUp(t);
+    const accept = gateway.handlers.SendMessage;
+    gateway.handlers.SendMessage = (request) => {
+      if (request.message.scopeGroupId) throw refusal(reason);
+      return accept(request);
+    };
+    await open();
+    await gateway.deliver(sealed(1, { destination: { case: "groupId", value: "team" } }));
+    const [{ groupId, messages }] = parse(control[0].message.payload.subarray(7));
+    assert.deepEqual([groupId, messages], ["team", [{ revision: 1, id: "m1", state: "lost" }]]);
+  });
+}
+
+test("a direct report marks a group's message as lost if it knows the ID, and gets no answer", async (t) => {
+  const { gateway, open, send, answers } = setUp(t);
+  const team = (await open()).chat.conversation({ groupId: "team" });
+  team.timeline.subscribe(() => {});
+  const [one, two] = [await send(team, "one"), await send(team, "two")];
+  await gateway.deliver(
+    report([one, { ...two, id: "guess" }], { groupId: "team" }),
+    report([one], { groupId: "other" }),
+  );
+  assert.deepEqual([answers(), unreadable(team)], [[], ["bob phone lost", ""]]);
+});
+
+test("a request that hangs delays no message, even after a reconnection", async (t) => {
+  const { gateway, open } = setUp(t);
+  const { chat } = await open();
+  const texts = [];
+  chat.onMessage(({ text }) => text && texts.push(text));
+  const fromCyd = (revision, text) =>
+    sealed(revision, from("cyd/phone"), plaintextOf(revision, text, { senderId: "cyd" }));
+  gateway.hold("SendMessage");
+  await gateway.deliver(sealed(1));
+  await gateway.deliver(fromCyd(2, "before"));
+  assert.deepEqual([texts, gateway.acknowledged], [["before"], 0]);
+  await gateway.reconnect(chat);
+  await gateway.deliver(fromCyd(3, "after"));
+  assert.deepEqual([texts, gateway.acknowledged], [["before", "after"], 3]);
+});

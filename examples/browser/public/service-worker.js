@@ -1,25 +1,36 @@
-// Shows push notifications. They carry only IDs, so it fetches the text. Its URL names the user and the device.
+// Keeps one notification for each unread conversation. Its URL names the user and the device.
 
-import { fetchNotification, gateway } from "./sdk.js";
+import { gateway, planNotifications } from "./sdk.js";
 import { summaryText } from "./ui/text.js";
 
 // Replace this with a call to your login service.
 const getToken = async () => (await (await fetch(`token${location.search}`)).json()).token;
+const userId = new URLSearchParams(location.search).get("user");
 
-async function show(data) {
-  const content = await fetchNotification(data, { url: gateway, getToken });
-  if (!content) return;
-  const { tag, senderId, groupId, type, text } = content;
-  const conversation = new URLSearchParams(groupId ? { groupId } : senderId ? { peerId: senderId } : {});
-  await registration.showNotification(senderId ?? "kvraft messenger", {
-    tag,
-    body: text || (type && summaryText({ type, text, file: {} })) || "New message",
-    data: `./${location.search}#${conversation}`,
-  });
+function bodyOf({ count, groupId, senderName, type, text }) {
+  if (!count) return "No new messages";
+  const summary = text || (type && summaryText({ type, text, file: {} })) || "New message";
+  return groupId && senderName ? `${senderName}: ${summary}` : summary;
 }
 
-addEventListener("push", (event) => event.waitUntil(show(event.data.json())));
+async function update(push) {
+  const open = await registration.getNotifications();
+  const { show, close } = await planNotifications(push, { url: gateway, getToken, userId, shown: open.map(({ data }) => data) });
+  for (const each of open) if (close.includes(each.tag)) each.close();
+  for (const data of show) {
+    const { tag, title, count, silent } = data;
+    const heading = count > 1 ? `${title} (${count})` : title || "kvraft messenger";
+    await registration.showNotification(heading, { tag, data, silent, renotify: !silent, body: bodyOf(data) });
+  }
+}
+
+// One update runs at a time, so that an older one cannot overwrite a newer one.
+const enqueue = (event, push) => event.waitUntil(navigator.locks.request(registration.scope, () => update(push)));
+addEventListener("push", (event) => enqueue(event, event.data.json()));
+addEventListener("message", (event) => enqueue(event));
 addEventListener("notificationclick", (event) => {
+  const { peerId, groupId } = event.notification.data;
+  const conversation = new URLSearchParams(groupId ? { groupId } : peerId ? { peerId } : {});
   event.notification.close();
-  event.waitUntil(clients.openWindow(event.notification.data));
+  event.waitUntil(clients.openWindow(`./${location.search}#${conversation}`));
 });

@@ -9,7 +9,8 @@ import { decodeGroupState } from "../../../examples/encrypted/node_modules/ts-ml
 const digestOf = (bytes) => createHash("sha256").update(bytes).digest("hex");
 
 export function connect(options, { phone, directory }) {
-  const hooks = mlsHooks({ isTrusted: ({ userId, deviceId }) => !phone.distrusts?.includes(`${userId}/${deviceId}`) });
+  const isTrusted = ({ userId, deviceId }) => !phone.distrusts?.includes(`${userId}/${deviceId}`);
+  const hooks = mlsHooks({ isTrusted, newDevices: Boolean(phone.newDevices) });
   const unsent = new Map();
 
   async function encrypt(plaintext, context) {

@@ -69,6 +69,8 @@ class Written:
 
 
 class Story:
+    repairs_new_devices = False
+
     def __init__(self, seed: int, deployment: Deployment, directory: Path, stack: AsyncExitStack) -> None:
         self._random = Random(seed)
         self._deployment, self._directory, self._stack = deployment, directory, stack
@@ -345,6 +347,7 @@ class Story:
         deployment = self._deployment
         network = await self._stack.enter_async_context(Network(deployment.gateway.port))
         device = Device(user_id, device_id, self._directory, network, deployment.cells[0].user_token)
+        device.phone["newDevices"] = self.repairs_new_devices
         await device.start()
         self._stack.push_async_callback(device.kill)
         await device.has_status("online")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.chat import absence, build, encrypted, story
+from tests.clients.chat import absence, build, encrypted, reinstallation, story
 
 pytestmark = [
     pytest.mark.needs("node"),
@@ -25,6 +25,14 @@ def test_devices_converge_after_each_fault(tmp_path: Path) -> None:
 def test_encrypted_messages_are_read_or_their_senders_know(tmp_path: Path) -> None:
     build.example()
     asyncio.run(encrypted.run(1, tmp_path))
+
+
+@pytest.mark.release(
+    covered_by="clients/chat/test_package.py::test_lint_types_and_unit_tests_pass_and_the_bundle_is_current"
+)
+def test_a_reinstalled_app_reads_only_the_messages_that_were_waiting(tmp_path: Path) -> None:
+    build.example()
+    asyncio.run(reinstallation.run(tmp_path))
 
 
 def test_absent_devices_return_to_the_same_conversations(tmp_path: Path) -> None:

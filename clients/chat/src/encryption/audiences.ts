@@ -69,7 +69,11 @@ export class Audiences {
   }
 
   /** Returns how a device of the latest audience was a recipient of a message, or nothing if that is not known. */
-  relation(key: string, secret: Secret, device: DeviceIdentity): "same key" | "other key" | "none" | undefined {
+  relation(
+    key: string,
+    secret: Secret,
+    device: DeviceIdentity,
+  ): "same key" | "other key" | "new device" | "none" | undefined {
     const [first, last] = [secret.audience, secret.editAudience ?? secret.audience].map((each) =>
       this.#number(key, each),
     );
@@ -77,8 +81,8 @@ export class Audiences {
     const name = nameOf(device);
     const [, keyDigest, since] = this.#store.get(AUDIENCES, key)!.members.find(([each]) => each === name) ?? [];
     // An edit is encrypted for later members too, but the server does not give it to them.
-    if (!since || keyDigest !== digestOf(device.identityKey) || since.user > first || since.device > last)
-      return "none";
+    if (!since || keyDigest !== digestOf(device.identityKey) || since.user > first) return "none";
+    if (since.device > last) return "new device";
     return since.key <= last ? "same key" : "other key";
   }
 

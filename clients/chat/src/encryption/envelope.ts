@@ -34,6 +34,8 @@ export interface Report {
   identityKey: Uint8Array;
   /** Names the direct conversation in a report to the user's own devices. */
   peerId?: string;
+  /** Names the group in a direct report, which is sent if either user has left it. */
+  groupId?: string;
   messages: { revision: number; id: string; state: "waiting" | "read" | "lost" }[];
   offer: Uint8Array;
 }
@@ -113,13 +115,13 @@ const isList = <T>(value: T[], isValid: (item: T) => boolean) =>
 /** Like `decodeAnswer`, it returns nothing for bytes that are malformed. */
 export function decodeReport(bytes: Uint8Array): Report | undefined {
   return attempt(() => {
-    const [{ identityKey: key, peerId, messages }, offer] = splitHeader(bytes);
+    const [{ identityKey: key, peerId, groupId, messages }, offer] = splitHeader(bytes);
     const identityKey = base64Decode(key);
     const isItem = ({ revision, id, state }: Report["messages"][number]) =>
       isRevision(revision) && isString(id) && id.length <= ID_LENGTH_MAX && ["waiting", "read", "lost"].includes(state);
     const isSmall = Math.max(identityKey.length, offer.length) <= KEY_BYTES_MAX;
-    const isValid = isSmall && isString(peerId ?? "") && isList(messages, isItem);
-    return isValid ? { identityKey, peerId, messages, offer } : undefined;
+    const isValid = isSmall && isString(peerId ?? "") && isString(groupId ?? "") && isList(messages, isItem);
+    return isValid ? { identityKey, peerId, groupId, messages, offer } : undefined;
   });
 }
 

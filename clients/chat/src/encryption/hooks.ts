@@ -47,6 +47,11 @@ export interface EncryptionHooks {
  * which messages a device is entitled to.
  */
 export interface RepairHooks {
+  /**
+   * Whether a recipient's new, trusted device gets the unread messages that none of their devices has received. Set it on
+   * all devices, unless they keep their `deviceId` when the app is reinstalled. Default: false.
+   */
+  readonly newDevices?: boolean;
   /** Whether a device's key may be used. Nothing is repaired to or from another. It is polled while a repair waits. */
   isTrusted(device: DeviceIdentity): boolean | Promise<boolean>;
   /** Returns a signed public key of at most 4 KiB, for a request. It must work for several answers, and for 30 days. */

@@ -33,8 +33,8 @@ export class Lanes {
   readonly #lanes = new Map<string, Running>();
   readonly #touched = new Set<Running>();
   /** Each starts a new lane, and resolves after its first successful step. */
-  readonly #unstarted: (() => Promise<void>)[] = [];
-  #started: Promise<unknown> = Promise.resolve();
+  readonly #unstarted: [userId: string, start: () => Promise<void>][] = [];
+  readonly #started = new Map<string, Promise<unknown>>();
 
   constructor(socket: Socket, rate: { burst: number; intervalMs: number }, step: Step) {
     this.#socket = socket;
@@ -54,16 +54,18 @@ export class Lanes {
     return lane.revisions;
   }
 
-  /** Wakes the lanes that were touched. Resolves when all have made a first step, or have taken too long. */
-  async flush(): Promise<void> {
+  /** Wakes the lanes that were touched. Resolves when those of `userIds` have made a first step, or have taken too long. */
+  async flush(userIds: string[] = []): Promise<void> {
     for (const lane of this.#touched) {
       lane.isAwake = true;
       lane.alarm.ring();
     }
     this.#touched.clear();
-    const steps = this.#unstarted.splice(0).map((start) => within(FIRST_STEP_MS, start()).catch(() => {}));
-    if (steps.length) this.#started = Promise.all([this.#started, ...steps]).then(() => {});
-    await this.#started;
+    for (const [userId, start] of this.#unstarted.splice(0)) {
+      const step = within(FIRST_STEP_MS, start()).catch(() => {});
+      this.#started.set(userId, Promise.all([this.#started.get(userId), step]));
+    }
+    await Promise.all(userIds.map((userId) => this.#started.get(userId)));
   }
 
   #create(key: string, userId: string): Running {
@@ -93,7 +95,7 @@ export class Lanes {
       }
       onStep();
     };
-    this.#unstarted.push(() => new Promise(run));
+    this.#unstarted.push([userId, () => new Promise(run)]);
     return lane;
   }
 }

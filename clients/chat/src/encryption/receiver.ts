@@ -93,7 +93,17 @@ export class Receiver {
     if (message.silent && kind === REPORT) {
       const report = decodeReport(ciphertext);
       const peerId = key === `u${userId}` && report?.peerId;
-      if (report) this.#responder.report(peerId ? `u${peerId}` : key, sender, report);
+      if (report?.groupId) {
+        const groupKey = `g${report.groupId}`;
+        if (
+          !(await this.#readPlaintexts(
+            groupKey,
+            report.messages.map((each) => each.revision),
+          ))
+        )
+          return;
+        this.#responder.reportOutcome(groupKey, sender, report);
+      } else if (report) this.#responder.report(peerId ? `u${peerId}` : key, sender, report);
       return finish();
     }
     const decrypt = async (shared: MessageContext) => {
@@ -120,9 +130,9 @@ export class Receiver {
    * A sender repairs a message for a new key only if the device had not acknowledged it before it first asked, so that
    * request precedes the acknowledgement.
    */
-  async endBatch(): Promise<void> {
+  async endBatch(senderIds: string[]): Promise<void> {
     this.#responder.flush();
-    await this.#requester.flush();
+    await this.#requester.flush(senderIds);
   }
 
   /** Calls `commit` once unless the connection ends, and without a result if the hook fails. */

@@ -73,9 +73,9 @@ export class Requester {
     this.flush();
   }
 
-  /** Sends what has accumulated. Resolves after the first attempt for each sender that is new on this connection. */
-  flush(): Promise<void> {
-    return this.#lanes.flush();
+  /** Sends what has accumulated. Resolves after the first attempt of this connection for each of these senders. */
+  flush(senderIds?: string[]): Promise<void> {
+    return this.#lanes.flush(senderIds);
   }
 
   /** The queue has delivered a message or an edit that cannot be decrypted. */
@@ -191,8 +191,9 @@ export class Requester {
         const [row, [key, revision]] = [this.#store.get(UNDECRYPTED, id), parseEntryId(id)];
         if (row?.state !== "delivery") this.#expected.delete(id);
         else if (!this.#isEarlier(row)) this.#ask(key, revision, row);
-        else if (this.#wasUnread(key, revision, row)) this.#set(key, revision, { ...row, state: "lost", dueTime: 0 });
-        else this.#set(key, revision, undefined);
+        else if (!this.#wasUnread(key, revision, row)) this.#set(key, revision, undefined);
+        else if (this.#hooks?.newDevices) this.#ask(key, revision, row);
+        else this.#set(key, revision, { ...row, state: "lost", dueTime: 0 });
       }
       this.flush();
     }
@@ -275,12 +276,22 @@ export class Requester {
     await keyring.stored();
     const isOwnDirect = userId === senderId && key[0] === "u";
     const peerId = isOwnDirect ? key.slice(1) : undefined;
-    const payload = encodeReport({ identityKey: keyring.identityKey, peerId, messages, offer });
-    const address = key[0] === "g" ? silentTo(key, userId) : silentTo(`u${userId}`);
-    await socket.call("SendMessage", {
-      message: { messageId: randomId(), senderId, senderDeviceId, payload, ...address },
-    });
-    return true;
+    const send = (address: ReturnType<typeof silentTo>, fields: Partial<Report>) => {
+      const payload = encodeReport({ identityKey: keyring.identityKey, messages, offer, ...fields });
+      return socket.call("SendMessage", {
+        message: { messageId: randomId(), senderId, senderDeviceId, payload, ...address },
+      });
+    };
+    try {
+      await send(key[0] === "g" ? silentTo(key, userId) : silentTo(`u${userId}`), { peerId });
+      return true;
+    } catch (error) {
+      if (key[0] !== "g" || !NOT_A_MEMBER.includes(asChatError(error).reason)) throw error;
+      // No repair is possible outside the group, but the sender must learn the outcome.
+      const final = messages.map((each) => (each.state === "waiting" ? { ...each, state: "lost" as const } : each));
+      await send(silentTo(`u${userId}`), { groupId: key.slice(1), messages: final });
+      return false;
+    }
   }
 }
 

@@ -32,7 +32,7 @@ import { type Lane, Lanes, TRUST_POLL_MS } from "./lanes.js";
 /** The time of the last receipt. */
 const RECEIPTS: Table<number> = "receipts";
 /** The last report's key and offer, in base64, and the time of the last receipt before the first report with that key. */
-const REPORTERS: Table<{ key: string; offer: string; receiptTime: number }> = "reporters";
+const REPORTERS: Table<{ key: string; offer: string; receiptTime: number; hadOtherKey?: boolean }> = "reporters";
 
 /** For one message and device. */
 const ANSWERS_PER_DAY = 5;
@@ -91,6 +91,8 @@ export class Responder {
       const hasRoom = revisions.size < PENDING_MAX && this.#rowsOf(key, revision, device.userId).length < DEVICES_MAX;
       if (state === "read") {
         if (old) this.#set(key, revision, device, { ...old, state, due: undefined });
+        // An answer causes no receipt, and its messages must not go to a further new device.
+        if (old?.answers?.length && this.#hooks?.newDevices) this.receipt(device, serverNow(store));
       } else if (old || hasRoom) {
         // A device that has given up still takes an answer.
         const due = state === "waiting" || old?.due === "answer" ? "answer" : "check";
@@ -103,7 +105,23 @@ export class Responder {
     if (!isAccepted) return;
     const [known, reported] = [store.get(REPORTERS, name), base64Encode(identityKey)];
     const receiptTime = known?.key === reported ? known.receiptTime : (store.get(RECEIPTS, name) ?? 0);
-    store.set(REPORTERS, name, { key: reported, offer: base64Encode(offer), receiptTime });
+    const hadOtherKey = known && (known.hadOtherKey || known.key !== reported);
+    store.set(REPORTERS, name, { key: reported, offer: base64Encode(offer), receiptTime, hadOtherKey });
+  }
+
+  /**
+   * Records a report from outside its group, which gets no answer. The plaintexts must be loaded: only a recipient knows
+   * the random ID of a message.
+   */
+  reportOutcome(key: string, device: DeviceAddress, { messages }: Report): void {
+    for (const { revision, id, state } of messages) {
+      const plaintext = this.#store.get(plaintextsOf(key), String(revision));
+      if (plaintext?.id !== id || plaintext.senderId !== this.#session.userId) continue;
+      const row = { ...device, id, time: serverNow(this.#store), disappearTime: plaintext.disappearTime };
+      if (state === "read") this.#set(key, revision, device, undefined);
+      else if (this.#rowsOf(key, revision, device.userId).length < DEVICES_MAX)
+        this.#set(key, revision, device, { ...row, state: "lost" });
+    }
   }
 
   #rowsOf(key: string, revision: number, userId: string): ReportRow[] {
@@ -238,6 +256,16 @@ export class Responder {
     return Math.max(...times, millisOf(createTime) ?? Infinity, millisOf(revokeTime) ?? 0, millisOf(lastSeenTime) ?? 0);
   }
 
+  /** Returns the time of the last receipt from the other devices of a new device's user, and from its earlier keys. */
+  #lastReceiptBefore(device: DeviceAddress): number {
+    const [own, prefix] = [nameOf(device), `[${JSON.stringify(device.userId)},`];
+    const reporter = this.#store.get(REPORTERS, own);
+    let last = reporter?.hadOtherKey ? reporter.receiptTime : 0;
+    for (const [name, time] of this.#store.rows(RECEIPTS))
+      if (name !== own && name.startsWith(prefix)) last = Math.max(last, time);
+    return last;
+  }
+
   #judge(
     key: string,
     [revision, { id }]: Item,
@@ -257,6 +285,8 @@ export class Responder {
     // The server supplies the other times, and could otherwise obtain the whole history for a key of its own.
     const isRecent = (plaintext?.localTime ?? 0) > Date.now() - WAIT_MS;
     const isUnseen = isRecent && (entry.editTime ?? entry.time) > unseenSince;
+    if (relation === "new device" && this.#hooks?.newDevices && device.userId !== userId)
+      return isRecent && entry.time > this.#lastReceiptBefore(device) ? "send" : "refuse";
     if (relation) return relation === "other key" && isUnseen ? "send" : "refuse";
     const author = nameOf({ userId, deviceId: entry.deviceId });
     const canAuthorAnswer = author !== nameOf(device) && devices.some((each) => nameOf(each) === author);

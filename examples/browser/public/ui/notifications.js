@@ -46,6 +46,13 @@ export function setUpNotifications(chat, deviceId, applicationServerKey) {
     checkbox.disabled = false;
   };
   chat.status.subscribe(({ state }) => state === "closed" && unsubscribe().catch(toast));
+  // An open page gets no pushes, so it has the notifications updated itself. The delay lets a read marker reach the server.
+  let timer;
+  const update = async () => (await find())?.active?.postMessage("update");
+  chat.conversations.subscribe(() => {
+    clearTimeout(timer);
+    timer = setTimeout(() => update().catch(toast), 2_000);
+  });
   // Browsers can replace a subscription, so set it at every start.
   find()
     .then((registration) => {
