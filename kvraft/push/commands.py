@@ -34,8 +34,6 @@ def _load(file: Path | None, token_file: Path | None = None) -> tuple[Config, Cl
     try:
         settings = config.read(file)
         https.check_authorities()
-        for warning in settings.warnings():
-            click.echo(f"warning: {warning}", err=True)
         return settings, process.client_of(replace(settings, token_file=token_file or settings.token_file))
     except (ValueError, OSError, TlsError) as error:
         refuse(str(error))
@@ -101,7 +99,10 @@ def push(context: click.Context, file: Path | None) -> None:
 @_config_option
 def check(file: Path | None) -> None:
     """Validate the configuration and its keys, without connecting."""
-    click.echo(f"good: providers {', '.join(_load(file)[0].providers)}")
+    config, _ = _load(file)
+    for warning in config.warnings():
+        click.echo(f"warning: {warning}", err=True)
+    click.echo(f"good: providers {', '.join(config.providers)}")
 
 
 @push.command()

@@ -9,6 +9,8 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
+import structlog
+
 from kvraft.client import Client
 from kvraft.metrics import exposition
 from kvraft.metrics.http import HttpServer, Request, Response
@@ -53,6 +55,8 @@ async def serve(config: Config, client: Client, listening: socket.socket | None)
         worker = Worker(client.push, providers, config.ttl_s, config.policy)
         worker.meters.links = {"nodes": config.tls}
         expiry.log_warnings(worker.meters.links)
+        for warning in config.warnings():
+            structlog.get_logger(__name__).warning(warning)
         if listening is not None:
             tasks.create_task(HttpServer(partial(_respond, worker.meters)).serve(listening, stopped))
         await worker.run(stop)
