@@ -158,7 +158,7 @@ def test_workers_notify_every_device_through_crashes(tmp_path: Path, webhook: We
         for entry in webhook.notified():
             attempts[entry["user_id"]].append(entry["attempt"])
             alert = {"sender_id": "ann", "group_id": "", "content_type": "text", "message_id": "first"}
-            assert entry["alert"] == alert | {"revision": revisions[entry["user_id"]]}
+            assert entry["alert"] == alert | {"revision": revisions[entry["user_id"]], "unlisted": False}
             assert entry["unread_count"] == 1
         assert {user: len(each) for user, each in attempts.items()} == dict.fromkeys(users, 1) | {"flaky": 3}
         assert all(attempts[entry["user_id"]][0] > 1 for entry in webhook.requests["/stuck"])
