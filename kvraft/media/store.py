@@ -38,6 +38,9 @@ RETRY_S = 5.0
 """How long a request to a bucket is retried after connection errors, throttling and server errors."""
 TIMEOUT_S = 20.0
 """How long a request may take, or a download of the log archive may be without progress."""
+SLOW_TIMEOUT_S = 300.0
+"""For the content of a file, after a bucket that responds has been too slow for `TIMEOUT_S`."""
+_SMALL_BYTES, _PROBE_S = 64 << 10, 2.0
 NEEDS_CHECKSUM = re.compile("Content-MD5|x-amz-checksum", re.IGNORECASE)
 """In the error of a bucket with Object Lock. Checksums are sent only then: some stores reject them."""
 _ERROR_CHARACTERS_MAX = 1_000
@@ -60,7 +63,8 @@ class MediaStore:
         self._directory = None if settings.location.startswith(S3_SCHEME) else Path(settings.location)
         self._client: LocalStore | S3Store | None = None
         self._threads = DaemonThreads(_THREADS, "media")
-        self._is_probed = False
+        self._is_probed = self._sends_checksums = False
+        self._slow_client: S3Store | None = None
 
     def close(self) -> None:
         """Drops the requests that have not started. The process can exit during the others."""
@@ -134,27 +138,47 @@ class MediaStore:
         if self._client is None:
             from obstore.store import LocalStore
 
-            self._client = self._bucket() if self._directory is None else LocalStore(self._directory)
+            self._client = self._bucket(TIMEOUT_S) if self._directory is None else LocalStore(self._directory)
         return self._client
 
-    def _bucket(self, *, sends_checksums: bool = False) -> S3Store:
+    def _bucket(self, timeout_s: float) -> S3Store:
         settings = self._settings
         return open_bucket(
             *(settings.location, settings.s3_endpoint, settings.s3_region, "media_s3_endpoint"),
-            sends_checksums=sends_checksums,
+            timeout_s=timeout_s,
+            sends_checksums=self._sends_checksums,
         )
+
+    def _transfer(self, size_bytes: int, request: Callable[[LocalStore | S3Store], T]) -> T:
+        """obstore reports no progress, so a small request distinguishes a slow link from a hung bucket.
+        Transfers then have the longer timeout, until one fails."""
+        if self._directory is not None or size_bytes <= _SMALL_BYTES:
+            return request(self._opened())
+        slow, began_s = self._slow_client, time.monotonic()
+        try:
+            return request(slow or self._opened())
+        except _library_error():
+            if slow is not None or time.monotonic() - began_s < TIMEOUT_S:
+                self._slow_client = None
+                raise
+        with contextlib.suppress(FileNotFoundError):
+            self._bucket(_PROBE_S).head("PROBE/0")
+        self._slow_client = slow = self._bucket(SLOW_TIMEOUT_S)
+        return request(slow)
 
     def _put(self, path: str, data: bytes | memoryview) -> None:
         file = None if self._directory is None else self._directory / path
         if file is not None:
             create_directory(file.parent)  # durable and private, unlike obstore's
+        put = partial(self._transfer, len(data), lambda client: client.put(path, data, use_multipart=False))
         try:
-            self._opened().put(path, data, use_multipart=False)
+            put()
         except _library_error() as error:
             if file is not None or not NEEDS_CHECKSUM.search(_message_of(error)):
                 raise
-            self._client = client = self._bucket(sends_checksums=True)
-            client.put(path, data, use_multipart=False)
+            self._sends_checksums = True
+            self._client, self._slow_client = self._bucket(TIMEOUT_S), None
+            put()
         if file is not None:  # obstore does not sync
             with file.open("rb") as written:
                 os.fsync(written.fileno())
@@ -168,7 +192,10 @@ class MediaStore:
             if span is None:
                 return bytes(client.get(path).bytes())
             try:
-                return bytes(client.get_range(path, start=span[0], end=span[1]))
+                start, end = span
+                return bytes(
+                    self._transfer(end - start, lambda each: each.get_range(path, start=start, end=end))
+                )
             except _library_error():
                 # A failure that outlasted the retries is not about the range.
                 if time.monotonic() - began_s < RETRY_S and client.head(path)["size"] < span[1]:
