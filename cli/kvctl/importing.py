@@ -16,10 +16,12 @@ import itertools
 import json
 import time
 import zlib
+from bisect import bisect_left
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
+from itertools import accumulate
 from typing import TYPE_CHECKING
 
 from kvctl.json_lines import BadLineError, Fields, IgnoredFields
@@ -34,9 +36,10 @@ MARK_PREFIX = b"kvctl/import/"
 MARK_EVERY_S = 1.0
 LINES_AT_ONCE = 1_000
 """Read from the file in one go."""
-RETRY_S = 0.2
+RETRY_S, RETRY_S_MAX = 0.2, 2.0
 LANES = 16
 CALL_MESSAGES_MAX = 100
+CALL_BYTES_MIN = 8 << 10
 CALL_BYTES_MAX = 2 << 20
 """A call ends with the message that reaches it."""
 _OTHER_INPUT = (
@@ -153,6 +156,8 @@ class Importer:
         self._tell = tell
         self.counts = Counts()
         self._ignored = IgnoredFields(warn)
+        self._call_bytes = CALL_BYTES_MAX
+        """Shrinks after a timeout, because the link may be slow, and grows with each success."""
         self._level = 0
         """The cluster's feature level, once a line depends on it."""
         self._checksums: dict[int, int] = {}
@@ -245,21 +250,23 @@ class Importer:
         """What comes on a lane, in order, as much at a time as has come."""
         while waiting := await lane.take():
             try:
+                backoff_s = RETRY_S
                 while waiting and not self._is_over:
-                    waiting = await self._send(waiting)
+                    before, waiting = len(waiting), await self._send(waiting, backoff_s)
+                    backoff_s = min(2 * backoff_s, RETRY_S_MAX) if len(waiting) == before else RETRY_S
             except Exception as error:  # noqa: BLE001 - whatever it is, it ends the import
                 self._stopped, self._is_over = self._stopped or error, True
             finally:
                 for _ in range(lane.taken):
                     self._room.release()
 
-    async def _send(self, waiting: Waiting) -> Waiting:
-        """Sends what waits; what has to be sent again, because a queue before it was full."""
+    async def _send(self, waiting: Waiting, backoff_s: float) -> Waiting:
+        """Makes one call. Returns the messages that did not fit in it, after those for full queues."""
         from kvraft.client import KvraftError
 
         results = await self._patiently([message for _, message in waiting])
         full: Waiting = []
-        for (number, message), result in zip(waiting, results, strict=True):
+        for (number, message), result in zip(waiting, results, strict=False):
             if isinstance(result, KvraftError):
                 is_full = result.reason == "QUEUE_FULL"
                 if is_full and self._plan.full_queues is Policy.WAIT:
@@ -275,26 +282,36 @@ class Importer:
             self._finish(number)
         if full:
             self.counts.waiting += len(full)
-            await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(backoff_s)
             self.counts.waiting -= len(full)
-        return full
+        return full + waiting[len(results) :]
 
     async def _patiently(self, messages: list[OutgoingMessage]) -> list[SendResult | KvraftError]:
-        """Until they are sent: a cluster that is unavailable is waited for."""
+        """Sends the first messages, and returns their results. Retries while the cluster is unavailable."""
         from kvraft.client import DeadlineExceeded, OutcomeUnknown, ResourceExhausted, Unavailable
 
         gives_up_s = time.monotonic() + self._plan.patience_s
+        backoff_s = RETRY_S
         while True:
+            sizes = list(accumulate(len(each.payload) for each in messages))
+            messages = messages[: bisect_left(sizes, self._call_bytes) + 1]
+            size_bytes = sizes[len(messages) - 1]
             try:
                 if self._plan.register:
                     users = {user for each in messages for user in (each.sender_id, each.to) if user}
                     await asyncio.gather(*map(self._known, users))
-                return await self._client.messages.send_in_order(messages)
-            except (Unavailable, DeadlineExceeded, OutcomeUnknown, ResourceExhausted):
+                results = await self._client.messages.send_in_order(messages)
+            except (Unavailable, DeadlineExceeded, OutcomeUnknown, ResourceExhausted) as error:
                 # Sent again, those that were accepted are found to be duplicates.
                 if self._is_over or time.monotonic() >= gives_up_s:
                     raise
-            await asyncio.sleep(RETRY_S)
+                if isinstance(error, DeadlineExceeded | OutcomeUnknown):
+                    self._call_bytes = min(self._call_bytes, max(size_bytes // 4, CALL_BYTES_MIN))
+            else:
+                self._call_bytes += size_bytes // (8 * LANES)
+                return results
+            await asyncio.sleep(max(0.0, min(backoff_s, gives_up_s - time.monotonic())))
+            backoff_s = min(2 * backoff_s, RETRY_S_MAX)
 
     async def _known(self, user_id: str) -> None:
         """Every user has a device from now on."""

@@ -61,6 +61,7 @@ REPLAY_BYTES_MAX = 512 << 20
 """Of the log files after a base, unless that is larger. It bounds the time of a restore."""
 LOG_FILE_BYTES_MAX = 512 << 20
 """A larger backlog is replaced by a base, because a restore holds the entries of one file in memory."""
+BASE_BACKOFF_S_MAX = 60.0
 STALL_S = 600.0
 """A base is abandoned if the store takes no data for this long, because its read snapshot grows meanwhile."""
 STOP_S = 2.0
@@ -124,7 +125,7 @@ class Archiver:
         self._recent = RecentEntries()
         self._cycling = asyncio.Lock()
         self._position: _Position | None = None
-        self._survey_due_s = 0.0
+        self._survey_due_s = self._backoff_s = 0.0
         self._led_s = 0.0
         """The monotonic time at which this node began to lead."""
         self._basing: asyncio.Task[File] | None = None
@@ -226,7 +227,7 @@ class Archiver:
             if at.base is not None:
                 self._restorable_s = began_s
         if self._basing is None and self._needs_base(at, file.time_ms):
-            self._basing = asyncio.create_task(self._write_base(at.key))
+            self._basing = asyncio.create_task(self._attempt_base(at.key))
         if at.base is not None:
             while at.erasures.unreadable:
                 await self._threads.run(partial(self.upkeep.discard, at.erasures.unreadable.pop().name))
@@ -406,6 +407,19 @@ class Archiver:
             basing, self._basing = self._basing, None
             if (base := basing.result()).last >= at.start:
                 at.base, at.replay_bytes = base, 0
+
+    async def _attempt_base(self, key: bytes) -> File:
+        """Each retry uploads the whole state, so it waits for as long as the earlier failures took."""
+        await asyncio.sleep(self._backoff_s)
+        clock = asyncio.get_running_loop().time
+        began_s = clock()
+        try:
+            base = await self._write_base(key)
+        except Exception:
+            self._backoff_s = min(self._backoff_s + clock() - began_s, BASE_BACKOFF_S_MAX)
+            raise
+        self._backoff_s = 0.0
+        return base
 
     async def _write_base(self, key: bytes) -> File:
         """Runs beside the cycles, because a large state takes many of them."""

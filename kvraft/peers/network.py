@@ -52,16 +52,19 @@ ForwardStream = OutboundStream[raft_pb2.ForwardRequest, raft_pb2.ForwardResponse
 
 RECONNECT_TIMEOUT_S = 5.0
 """A peer that does not answer for so long is down, and its connection is given up."""
+SNAPSHOT_BACKOFF_S_MAX = 60.0
 
 
 class _Link:
     """One peer: its channels and the streams this node may keep open to it."""
 
-    __slots__ = ("address", "append", "channel", "forward", "peer", "snapshot_channel", "stub")
+    __slots__ = ("address", "append", "channel", "forward", "peer", "snapshot_channel", "stub", "wasted_s")
 
     def __init__(self, network: PeerNetwork, peer: NodeId, address: str) -> None:
         self.peer = peer
         self.address = address
+        self.wasted_s = 0.0
+        """The time spent on failed snapshots since the last success."""
         self.channel = channel(address, network.credentials, network.transport)
         self.snapshot_channel = channel(address, network.credentials, network.transport)
         self.stub: Any = raft_pb2_grpc.RaftServiceStub(self.channel)
@@ -361,15 +364,23 @@ class PeerNetwork:
 
     async def _send_snapshot(self, order: SendSnapshot, view: StateView) -> None:
         link = self._links.get(order.target)
-        succeeded = False
+        succeeded, clock = False, asyncio.get_running_loop().time
+        started_s = clock()
         try:
-            if link is not None:
+            with contextlib.closing(view):
+                if link is None:
+                    return
                 stub: Any = raft_pb2_grpc.RaftServiceStub(link.snapshot_channel)
                 succeeded = await snapshots.send(
                     stub, order, view, self.envelope(order.target), self._snapshot_reader
                 )
+            # Each retry sends the whole state, so it waits for as long as the earlier failures took. A
+            # restart of the peer or an election ends the wait.
+            due_s = clock() + min(link.wasted_s, SNAPSHOT_BACKOFF_S_MAX)
+            link.wasted_s = 0.0 if succeeded else link.wasted_s + clock() - started_s
+            while not succeeded and link.append.is_connected and clock() < due_s:  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
         finally:
-            # Also if the peer has moved or was removed, which ends what was on its way there.
-            view.close()
+            # Also if the peer has moved or was removed, which ends the transfer.
             self.node.replica.snapshot_sent(order.target, succeeded=succeeded)
             self.node.wake()

@@ -24,6 +24,8 @@ class ProgressMode(Enum):
     """No AppendEntries until the snapshot transfer has ended."""
 
 
+REPEATED_BYTES_MAX = 16 << 10
+"""The largest probe that is sent again with its entries."""
 LONG_AGO_MS = -(1 << 62)
 """Earlier than any time. The timestamp of an event that has not occurred."""
 
@@ -54,6 +56,7 @@ class Progress:
         "match_index",
         "mode",
         "next_index",
+        "probe_index",
         "probe_sent",
         "promise_end_ms",
         "snapshot_index",
@@ -75,6 +78,8 @@ class Progress:
         self.standing = Standing.MEMBER
         """As last reported by the follower."""
         self.probe_sent = False
+        self.probe_index = Index(0)
+        """The first index of a large probe. It may still be in transit, so its retries have no entries."""
         self.last_heard_ms = LONG_AGO_MS
         self.advanced_ms = 0
         """When the window last advanced, began to fill, or was checked for lost messages."""
@@ -122,6 +127,8 @@ class Progress:
         """Records an AppendEntries that ends with `last_index` as in flight."""
         if self.mode is ProgressMode.PROBE:
             self.probe_sent = True
+            if size_bytes > REPEATED_BYTES_MAX:
+                self.probe_index = self.next_index
             return
         if not self._inflight:
             self.advanced_ms = now_ms
@@ -182,7 +189,7 @@ class Progress:
     def _clear(self, mode: ProgressMode) -> None:
         self.mode = mode
         self.probe_sent = False
-        self.snapshot_index = Index(0)
+        self.probe_index = self.snapshot_index = Index(0)
         self.snapshot_retry_ms = None
         self._inflight.clear()
         self._inflight_bytes = 0

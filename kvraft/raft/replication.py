@@ -40,8 +40,12 @@ def _send_append(state: State, peer: NodeId, progress: Progress) -> bool:
     if prev_term is None:
         snapshotting.offer(state, peer, progress)
         return False
-    entries = tuple(
-        state.log.slice(progress.next_index, state.log.last_index, state.settings.append_bytes_max)
+    entries = (
+        ()
+        if progress.probe_index == progress.next_index
+        else tuple(
+            state.log.slice(progress.next_index, state.log.last_index, state.settings.append_bytes_max)
+        )
     )
     last_index = Index(prev_index + len(entries))
     _append(state, peer, prev_index, prev_term, entries)

@@ -19,8 +19,9 @@ class Settings:
     """Whether this node makes promises as a follower, and relies on them as the leader (`lease`)."""
     lease_level: int = 0
     """The feature level from which it makes promises."""
-    append_bytes_max: int = 1 << 20
-    """The limit on the entries of one AppendEntries. A single larger entry is still sent, alone."""
+    append_bytes_max: int = 128 << 10
+    """The limit on the entries of one AppendEntries. A single larger entry is still sent, alone. Heartbeats
+    queue behind the message, so it must cross a slow link within the election timeout."""
     inflight_messages_max: int = 64
     inflight_bytes_max: int = 8 << 20
     """The window: the limits on one follower's unacknowledged AppendEntries."""
