@@ -89,9 +89,9 @@ def test_an_effect_for_a_cell_that_hangs_is_found_again(event: str) -> None:
 def test_a_refused_part_of_a_batch_is_repeated(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     refused = []
 
-    async def refuse_last(cells, cell_id: int, commands: list[CellCommand]) -> list[Answer]:
+    async def refuse_last(cells, cell_id: int, commands: list[CellCommand], **options: bool) -> list[Answer]:
         if refused or not commands[-1].HasField(kind):
-            return await host.apply_all(cells, cell_id, commands)
+            return await host.apply_all(cells, cell_id, commands, **options)
         refused.append(commands[-1])
         return [*await host.apply_all(cells, cell_id, commands[:-1]), Answer(0, Failed(Reason.SHARD_MOVING))]
 
@@ -136,9 +136,9 @@ def test_a_step_of_a_move_may_reveal_effects_for_any_shard() -> None:
 def test_a_backlog_is_not_proposed_until_a_backup_ends(end: str, monkeypatch: pytest.MonkeyPatch) -> None:
     proposed = []
 
-    async def record(cells, cell_id: int, commands: list[CellCommand]) -> list[Answer]:
-        proposed.extend(each.deliver.seq for each in commands if each.HasField("deliver"))
-        return await host.apply_all(cells, cell_id, commands)
+    async def record(cells, cell_id: int, commands: list[CellCommand], **options: bool) -> list[Answer]:
+        proposed.extend(each.deliver.seq for each in commands if each.deliver.seq)  # a probe has none
+        return await host.apply_all(cells, cell_id, commands, **options)
 
     async def story(site: ThreeCells) -> None:
         await asyncio.sleep(5)

@@ -14,6 +14,7 @@ request_ids    deduplicates routed commands
 feeds          routes the commands of push workers
 retry          the retry loop for reaching a cell
 breaker        fails calls to a cell that is down at once
+batch_limit    adapts the size of batches to the link
 remote_rows    reads rows of other cells
 identity       notices that the node does not hold the cell that its cluster expects
 endpoint       serves the calls of other cells

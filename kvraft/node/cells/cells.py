@@ -6,7 +6,7 @@ import asyncio
 import contextvars
 import secrets
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Set
 from contextlib import suppress
 from functools import partial
@@ -35,6 +35,7 @@ from kvraft.machine.users.core.space import Touched
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.node import levels
 from kvraft.node.cells import host, router, urgent
+from kvraft.node.cells.batch_limit import BatchLimit
 from kvraft.node.cells.breaker import Breaker
 from kvraft.node.cells.endpoint import Endpoint
 from kvraft.node.cells.frames import Frames
@@ -78,6 +79,7 @@ class Cells:
             node, lambda: self.cell_id, AddressBook(Configuration(), {}), self.read_turns
         )
         self.breaker = Breaker(self)
+        self._batch_limits = defaultdict[int, BatchLimit](BatchLimit)
         self.identity = CellIdentity(self, node)
         self.usage = Usage(node)
         self.reaction_events = ReactionEvents(self, node)
@@ -313,12 +315,31 @@ class Cells:
             return await self.endpoint.propose(command, grows_state=grows_state, work=work, traces=traces)
         if (refusal := size_refusal(command)) is not None:  # the link would fail as if the cell were down
             raise refusal
-        return await self.breaker.call(
-            cell_id, lambda: self.links.propose(cell_id, command, grows_state=grows_state, traces=traces)
+        return await self._transfer(
+            cell_id,
+            len(command),
+            lambda: self.links.propose(cell_id, command, grows_state=grows_state, traces=traces),
         )
 
     async def propose_all(self, cell_id: int, request: ProposeAllRequest) -> list[host.Proposed]:
-        return await self.breaker.call(cell_id, lambda: self.links.propose_all(cell_id, request))
+        return await self._transfer(
+            cell_id, request.ByteSize(), lambda: self.links.propose_all(cell_id, request)
+        )
+
+    async def _transfer(self, cell_id: int, size_bytes: int, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Proposes in another cell, and adapts its batch limit. Raises RequestError."""
+        limit, started_s = self._batch_limits[cell_id], self.now_s()
+        try:
+            result = await self.breaker.call(cell_id, attempt)
+        except RequestError as error:
+            if error.applied == "unknown":
+                limit.note_timeout(size_bytes)
+            raise
+        limit.note_success(size_bytes, self.now_s() - started_s)
+        return result
+
+    def batch_limit(self, cell_id: int) -> BatchLimit:
+        return self._batch_limits[cell_id]
 
     async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse:
         if cell_id == self.cell_id:

@@ -7,6 +7,9 @@ duplicates by their position in the channel.
 The index of channels is read only where entries may wait: in the runs of consecutive shards for which some
 were posted or left over, and in all runs at first and after a move or a change of the map.
 
+Refused entries are not sent again until the destination has accepted a *probe*: an empty entry with the
+sequence number 0, which it treats as a duplicate.
+
 A full cell still gets the effects that remove data. Each takes the earlier entries of its channel along, up
 to `RESERVE_BYTES_MAX` of them.
 """
@@ -14,7 +17,7 @@ to `RESERVE_BYTES_MAX` of them.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import chain, groupby
+from itertools import chain, groupby, islice
 from operator import attrgetter
 
 from kvraft.api.errors import RequestError
@@ -24,15 +27,19 @@ from kvraft.machine import shards
 from kvraft.machine.cells.commands import hold_id_at
 from kvraft.machine.results import Answer, Failed
 from kvraft.machine.users.core import outbox
+from kvraft.node.cells import batch_limit
 from kvraft.node.cells.host import Host, apply_all
 from kvraft.v1.message_pb2 import Message
 
-ENTRIES_MAX, BYTES_MAX = 1_000, 1 << 20
+ENTRIES_MAX, BYTES_MAX = 1_000, batch_limit.BYTES_MAX
 """The limits of one batch, which becomes one log entry in the destination."""
 CHANNEL_ENTRIES_MAX = 200
 """The most entries of one channel in a batch, so that a long backlog does not starve the others."""
 RESERVE_BYTES_MAX = 1 << 20
 """The most bytes of other entries that a courier delivers ahead of removals while the cell stays full."""
+PROBES_MAX = 16
+"""The most channels that are probed at once."""
+_BACKOFF_S_MIN, _BACKOFF_S_MAX = 0.02, 0.4
 _REMOVALS = frozenset(
     {"cancellation", "erased", "erased_user", "erasure", "feed_erasure", "left", "revocations"}
     | {"media_deletion", "media_probe", "media_release", "media_removal", "media_revocation"}
@@ -54,6 +61,10 @@ class Courier:
         self._next_shard = 0
         """Where the batch after a full one begins, so that no channel starves."""
         self._reserve_bytes = RESERVE_BYTES_MAX
+        self._is_full = False
+        self._refused: dict[tuple[int, int], None] = {}
+        """The channels that wait for a successful probe, in the order of their next probes."""
+        self._probe_due_s, self._backoff_s = 0.0, _BACKOFF_S_MIN
 
     async def deliver(self) -> bool:
         """Delivers one batch. Returns whether any entry was applied. Raises RequestError."""
@@ -62,6 +73,7 @@ class Courier:
         if hold_id_at(self._host.state, self._host.time_ms()):
             return False
         self._note_posted()
+        await self._probe_refused()
         commands, is_all = self._batch()
         if not commands:
             self._due.clear()
@@ -70,11 +82,14 @@ class Courier:
         is_all &= len(sent) == len(commands)
         applied: dict[tuple[int, int], int] = {}
         for command, answer in zip(sent, answers, strict=True):
+            entry = command.deliver
             if not isinstance(answer.result, Failed):
-                entry = command.deliver
                 applied[entry.source, entry.destination] = entry.seq
             else:
                 is_all = False
+                if answer.result.reason is Reason.TOO_MUCH_WORK:
+                    break  # the rest goes into the next batch
+                self._refused[entry.source, entry.destination] = None
         if not applied:
             return False
         # A confirmation deletes its channel's entries up to that number, so the last of each is enough.
@@ -89,15 +104,38 @@ class Courier:
             self._due.clear()
         return any(confirmed)
 
+    async def _probe_refused(self) -> None:
+        """Probes some refused channels, with backoff. One success resumes all, because they were probably
+        refused for the same reason."""
+        if not self._refused or self._host.now_s() < self._probe_due_s:
+            return
+        probed = list(islice(self._refused, PROBES_MAX))
+        answers = await apply_all(
+            self._host, self._cell_id, [_probe(*each) for each in probed], uses_reserve=True
+        )
+        if all(isinstance(answer.result, Failed) for answer in answers):
+            for channel in probed:
+                self._refused[channel] = self._refused.pop(channel)
+            self._backoff_s = min(2 * self._backoff_s, _BACKOFF_S_MAX)
+        else:
+            self._due.update(self._runs[destination] for _, destination in self._refused)
+            self._refused, self._backoff_s = {}, _BACKOFF_S_MIN
+        self._probe_due_s = self._host.now_s() + self._backoff_s
+
     async def _send(self, commands: list[CellCommand]) -> tuple[list[CellCommand], Sequence[Answer]]:
         """Proposes a batch in the destination, and returns the proposed commands and their results. A full
         cell gets only the entries up to the removals, which free space."""
         try:
+            if self._is_full:
+                first = commands[0].deliver
+                await apply_all(self._host, self._cell_id, [_probe(first.source, first.destination)])
+                self._is_full = False
             answers = await apply_all(self._host, self._cell_id, commands)
             self._reserve_bytes = RESERVE_BYTES_MAX
         except RequestError as error:
             if error.reason is not Reason.NO_SPACE:
                 raise
+            self._is_full = True
             commands, left_bytes = _through_removals(commands, self._reserve_bytes)
             if not commands:
                 raise
@@ -116,7 +154,7 @@ class Courier:
             listed = (list(run) for cell_id, run in grouped if cell_id == self._cell_id)
             runs = (range(run[0], run[-1] + 1) for run in listed)
             self._version, self._runs = shard_map.version, {shard: run for run in runs for shard in run}
-            posted = None
+            posted, self._refused = None, {}
         if posted is not None:
             self._due.update(self._runs[shard] for shard in posted)
         else:
@@ -125,25 +163,38 @@ class Courier:
     def _batch(self) -> tuple[list[CellCommand], bool]:
         """Returns the next entries, and whether they are certainly all."""
         state, commands, size_bytes, is_all = self._host.state, list[CellCommand](), 0, True
+        # For a full cell, the batch is only searched for removals.
+        limit_bytes = BYTES_MAX if self._is_full else self._host.batch_limit(self._cell_id).size_bytes
         for source, destination in self._channels():
             self._next_shard, before = destination + 1, len(commands)
             for entry in outbox.entries(state, source, destination, CHANNEL_ENTRIES_MAX):
                 commands.append(CellCommand(deliver=entry))
                 size_bytes += entry.ByteSize()
-                if len(commands) == ENTRIES_MAX or size_bytes >= BYTES_MAX:
+                if len(commands) == ENTRIES_MAX or size_bytes >= min(limit_bytes, BYTES_MAX):
                     return commands, False
             is_all &= len(commands) - before < CHANNEL_ENTRIES_MAX
         self._next_shard = 0
         return commands, is_all
 
     def _channels(self) -> Iterator[tuple[int, int]]:
-        """Yields the channels with entries, round-robin from `_next_shard`. Those that `frames` carry are
-        skipped."""
+        """Yields the channels with entries, round-robin from `_next_shard`. Those that `frames` carry, and
+        refused ones, are skipped."""
         state, first, runs = self._host.state, self._next_shard, sorted(self._due, key=attrgetter("start"))
         later = (range(max(run.start, first), run.stop) for run in runs)
         earlier = (range(run.start, min(run.stop, first)) for run in runs)
         waiting = chain.from_iterable(outbox.waiting(state, run) for run in chain(later, earlier) if run)
-        return (each for each in waiting if not self._host.is_streamed(self._cell_id, each))
+        return (
+            each
+            for each in waiting
+            if each not in self._refused and not self._host.is_streamed(self._cell_id, each)
+        )
+
+
+def _probe(source: int, destination: int) -> CellCommand:
+    """The effect is never applied, but must be of a kind that every release knows."""
+    return CellCommand(
+        deliver={"source": source, "destination": destination, "effect": {"media_reader": True}}
+    )
 
 
 def _through_removals(commands: list[CellCommand], left_bytes: int) -> tuple[list[CellCommand], int]:

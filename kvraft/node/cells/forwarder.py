@@ -14,8 +14,8 @@ from kvraft.node.cells.frames import OnResult
 from kvraft.node.cells.host import Proposed, RoutingHost
 from kvraft.node.cells.parts import Part
 
-COMMANDS_MAX, BYTES_MAX = 1_000, 1 << 20
-"""The limits of one call."""
+COMMANDS_MAX = 1_000
+"""In one call."""
 
 
 class Forwarder:
@@ -39,8 +39,8 @@ class Forwarder:
         host, queue = self._host, self._queues[cell_id]
         while queue:
             request, callbacks, size_bytes = ProposeAllRequest(), list[OnResult](), 0
-            add = request.proposals.add
-            while queue and len(callbacks) < COMMANDS_MAX and size_bytes < BYTES_MAX:
+            add, bytes_max = request.proposals.add, host.batch_limit(cell_id).size_bytes
+            while queue and len(callbacks) < COMMANDS_MAX and size_bytes < bytes_max:
                 part, traces, on_result = queue.popleft()
                 callbacks.append(on_result)
                 size_bytes += len(part.encoded)

@@ -10,7 +10,7 @@ cdef class Stream:
     cdef readonly bint is_retired
     cdef public Py_ssize_t serving
     cdef Frames _frames
-    cdef object _cells, _frame, _heard_s, _sent, _write
+    cdef object _cells, _frame, _heard_s, _limit, _sent, _write
     cdef dict _entries, _writes
     cdef list _listed
     cdef bint _is_due, _is_peer_retired

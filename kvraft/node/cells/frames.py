@@ -43,7 +43,8 @@ from kvraft.node.cells.local_node import LocalNode
 from kvraft.raft.types import Term
 
 WINDOW_ITEMS, WINDOW_BYTES = ENTRIES_MAX, BYTES_MAX
-"""The limits on a stream's writes and entries without an outcome. A frame thus fits in one log entry."""
+"""The limits on a stream's writes and entries without an outcome. A frame thus fits in one log entry. On a
+slow link, the `BatchLimit` is lower."""
 LATE_S = 3.0
 """The timeout of a write or entry, which equals that of a call."""
 LINGER_S, BUSY_LINGER_S = 0.1, 0.5
@@ -72,6 +73,7 @@ class Stream:
 
     def __init__(self, frames: Frames, cell_id: int, write: Callable[[Frame], bool]) -> None:
         self._frames, self._cells, self.cell_id, self._write = frames, frames.cells, cell_id, write
+        self._limit = frames.cells.batch_limit(cell_id)
         self.ended = asyncio.Event()
         self._frame: Frame | None = None
         self._listed: list[bytes] = []
@@ -95,7 +97,7 @@ class Stream:
 
     def has_room(self, size_bytes: int) -> bool:
         is_open = len(self._writes) + len(self._entries) < WINDOW_ITEMS
-        return is_open and self._size_bytes + size_bytes <= WINDOW_BYTES
+        return is_open and self._size_bytes + size_bytes <= self._limit.size_bytes
 
     def forward(self, command: bytes, on_result: OnResult, **fields: object) -> None:
         """Sends a write, for which there must be room. `fields` are those of a `Frame.Write`."""
@@ -213,6 +215,8 @@ class Stream:
         late_s = self._cells.now_s() - LATE_S
         writes = [number for number, each in self._writes.items() if each[1] < late_s]
         entries = [number for number, each in self._entries.items() if each[2] < late_s]
+        if writes or entries:
+            self._limit.note_timeout(self._size_bytes)
         # If no frame at all has arrived, the other leader is probably down and not just slow.
         if (writes or entries) and self._heard_s < late_s:
             self._cells.links.note_silence(self.cell_id, late_s)

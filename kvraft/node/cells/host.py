@@ -21,6 +21,7 @@ from kvraft.machine.cells import copies
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.users.core import keys as user_keys
+from kvraft.node.cells.batch_limit import BatchLimit
 from kvraft.node.cells.retry import RetryHost
 from kvraft.node.read_turns import ReadTurns
 from kvraft.node.refusals import request_error
@@ -66,6 +67,8 @@ class Host(Protocol):
     async def read_rows(self, cell_id: int, request: ReadRowsRequest) -> ReadRowsResponse:
         """Reads rows linearizably."""
         ...
+
+    def batch_limit(self, cell_id: int) -> BatchLimit: ...
 
     def take_posted(self, cell_id: int) -> set[int] | None:
         """Returns the shards of a cell for which outbox entries were posted since the last call, or None if

@@ -144,7 +144,7 @@ async def _repeat(
                 _log.warning("a cell task keeps failing", task=name, error=str(error))
             # Frozen shards wait for this task, so only a failure that persists slows it down.
             is_urgent = cells.has_frozen_shards and not restores.is_waiting(cells.state)
-            await asyncio.sleep(_RETRY_S_MIN if is_urgent else min(retry_s, retry_s_max))
+            await asyncio.sleep(max(_RETRY_S_MIN, retry_s / 10) if is_urgent else min(retry_s, retry_s_max))
             retry_s = min(2 * retry_s, _RETRY_S_MAX)
             continue
         if has_more:

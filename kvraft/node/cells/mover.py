@@ -35,6 +35,7 @@ from kvraft.machine.users.core import calendar_time, rewrites
 from kvraft.machine.users.queues import bodies, sequences
 from kvraft.node.cells.host import Host, apply, read_map
 from kvraft.node.cells.replicator import Fingerprints
+from kvraft.node.cells.retry import TRANSIENT
 from kvraft.node.erasures import cleanable_revision
 from kvraft.node.leader_clock import SKEW_MS_MAX
 from kvraft.storage.interfaces import StateReader
@@ -44,12 +45,14 @@ CHUNK_ROWS, CHUNK_BYTES = 500, 256 << 10
 CHUNK_BODY_BYTES = 512 << 10
 """The limit on the shared bodies that a chunk refers to, which the destination may need or has to hash."""
 FREEZE_ROWS_MAX = 500
-"""The shards are frozen once a round leaves at most this many changed rows, or after `ROUNDS_MAX` rounds."""
+"""The shards are frozen once a quick round leaves at most this many changed rows, or after `ROUNDS_MAX`."""
 ROUNDS_MAX = 10
 CLOCK_LAG_MS_MAX = 200
 """How far the destination's clock may be behind. The freeze lasts until it has caught up."""
 FREEZE_S_MAX = 1.0
 """After this long without a verified copy, the attempt is given up and the source serves again."""
+_CHUNK_BACKOFF_S = (0.1, 0.5, 1.0)
+"""Between the attempts to import a chunk before the freeze. After the last, the whole copy starts again."""
 _ROOM_PER_BYTE = 2
 """Allows for pages that are half full, and for indexes."""
 _ROOM_SHARE = 4
@@ -148,6 +151,8 @@ async def _attempt(host: Host, move: ShardMove) -> None:
     copy.allowed_bytes = _room_bytes(examined) / _ROOM_SHARE
     try:
         with closing(view):
+            if move.retries:  # a lasting obstacle must not cost a whole copy for each attempt
+                await copy.check_destination()
             await copy.send_snapshot(view)
         await copy.catch_up()
         frozen_s = host.now_s()
@@ -172,7 +177,8 @@ def _room_bytes(destination: DescribeResponse) -> float:
 class _Chunk:
     """The rows of one import."""
 
-    def __init__(self) -> None:
+    def __init__(self, bytes_max: int) -> None:
+        self._bytes_max = bytes_max
         self.rows: list[StateRow] = []
         self.localized: list[StateRow] = []
         """The entries that the source localizes instead."""
@@ -183,8 +189,8 @@ class _Chunk:
     def is_full(self) -> bool:
         return (
             len(self.rows) + len(self.localized) == CHUNK_ROWS
-            or self.size_bytes >= CHUNK_BYTES
-            or self.body_bytes >= CHUNK_BODY_BYTES
+            or self.size_bytes >= min(CHUNK_BYTES, self._bytes_max)
+            or self.body_bytes >= min(CHUNK_BODY_BYTES, self._bytes_max)
         )
 
 
@@ -202,6 +208,7 @@ class _Copy:
         self._tracker = tracker
         self._level = level
         self._chunks = 0
+        self._is_frozen = False
         self._seal = ShardCommand.Seal()
         self._body_hashes = defaultdict[int, int](int)
         """The hashes of the bodies that were sent. Those of localized entries cancel out of the digest."""
@@ -225,7 +232,8 @@ class _Copy:
     async def _send(self, view: StateReader, rows: Iterable[_Row]) -> None:
         """Sends rows in chunks. A row of None is a deletion. Below the level `MOVED_BODIES`, the destination
         cannot import shared bodies, so the source first copies each into its entries."""
-        chunk = _Chunk()
+        limit = self._host.batch_limit(self._move.destination)
+        chunk = _Chunk(limit.size_bytes)
         for key, row in rows:
             if self._arrival_ms and row is not None and indexes.is_due(key, row, self._arrival_ms):
                 cause = "the destination's replicated time is ahead, and data would expire on arrival"
@@ -243,7 +251,7 @@ class _Copy:
                     self._body_hashes[entry.body_id] = body_hash(message)
             if chunk.is_full:
                 await self._flush(chunk)
-                chunk = _Chunk()
+                chunk = _Chunk(limit.size_bytes)
         await self._flush(chunk)
 
     async def _flush(self, chunk: _Chunk) -> None:
@@ -265,11 +273,15 @@ class _Copy:
             body_id: command.shard.bodies.add(body_id=body_id, digest=bodies.digest(message))
             for body_id, message in chunk.bodies.items()
         }
+        backoff_s = [] if self._is_frozen else list(_CHUNK_BACKOFF_S)
         while True:
             await self._use_room(command.ByteSize())
             try:
                 await apply(self._host, self._move.destination, command)
             except RequestError as error:
+                if error.reason in TRANSIENT and backoff_s:
+                    await self._host.wait(backoff_s.pop(0))
+                    continue
                 if moves.MISSING not in error.metadata:
                     raise
                 # The destination may delete another body before the retry, but never one that is included.
@@ -312,12 +324,19 @@ class _Copy:
     async def catch_up(self) -> None:
         """Sends the changes until few are left, and checks that the freeze can be short."""
         for _ in range(ROUNDS_MAX):
+            started_s = self._host.now_s()
             await self._send_fingerprints()
             await self._send_changes()
-            if len(self._tracker.changed) <= FREEZE_ROWS_MAX:
+            # On a slow link, even a few large rows would make the freeze long.
+            is_quick = self._host.now_s() - started_s <= FREEZE_S_MAX
+            if len(self._tracker.changed) <= (FREEZE_ROWS_MAX if is_quick else 0):
                 break
         if directory.find_move(await read_map(self._host), self._move.move_id) is None:
             raise RequestError.of(Reason.CELL_CHANGE_REFUSED, "the move was aborted")
+        await self.check_destination()
+
+    async def check_destination(self) -> None:
+        """Checks that the destination's feature level and clock allow the move."""
         clock_ms = read_memory(self._host.state)[1]
         destination = await self._host.describe(self._move.destination)
         if destination.feature_level < (await self._host.describe(self._host.cell_id)).feature_level:
@@ -334,6 +353,7 @@ class _Copy:
     async def freeze(self, deadline_s: float) -> None:
         """Freezes the shards, sends the last changes and has the destination verify its copy."""
         host, seal, tracker = self._host, self._seal, self._tracker
+        self._is_frozen = True
         await apply(host, host.cell_id, _step(self._move, ShardCommand.STEP_FREEZE))
         await self._send_fingerprints()
         while tracker.changed:

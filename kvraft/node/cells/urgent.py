@@ -22,7 +22,7 @@ from kvraft.machine.cells import inbox
 from kvraft.machine.results import Failed
 from kvraft.machine.users.commands import declaration_of
 from kvraft.machine.users.core import outbox
-from kvraft.node.cells.courier import BYTES_MAX, CHANNEL_ENTRIES_MAX, ENTRIES_MAX
+from kvraft.node.cells.courier import CHANNEL_ENTRIES_MAX, ENTRIES_MAX
 from kvraft.node.cells.host import Delivery, RoutingHost, apply_all
 from kvraft.node.cells.parts import Part
 from kvraft.node.cells.remote_rows import RemoteRows
@@ -148,7 +148,7 @@ async def _send(host: RoutingHost, cell_id: int, wanted: Backlog, sent: Backlog)
     """Proposes one batch, and records in `sent` how far each channel has got."""
     await host.read_turns.take()
     commands = await RemoteRows(host, is_fresh=True, turns=host.read_turns).run(
-        partial(_batch, host, wanted, sent)
+        partial(_batch, host, wanted, sent, host.batch_limit(cell_id).size_bytes)
     )
     if not commands:
         sent.update(wanted)
@@ -161,7 +161,9 @@ async def _send(host: RoutingHost, cell_id: int, wanted: Backlog, sent: Backlog)
         sent[command.deliver.source, command.deliver.destination] = command.deliver.seq
 
 
-def _batch(host: RoutingHost, wanted: Backlog, sent: Backlog, state: StateReader) -> list[CellCommand]:
+def _batch(
+    host: RoutingHost, wanted: Backlog, sent: Backlog, bytes_max: int, state: StateReader
+) -> list[CellCommand]:
     """Returns the next entries after those that have been `sent`, of the channels that lack wanted ones."""
     commands, size_bytes = list[CellCommand](), 0
     for (source, destination), last in wanted.items():
@@ -174,6 +176,6 @@ def _batch(host: RoutingHost, wanted: Backlog, sent: Backlog, state: StateReader
             entry.is_urgent = True
             commands.append(CellCommand(deliver=entry))
             size_bytes += entry.ByteSize()
-            if len(commands) == ENTRIES_MAX or size_bytes >= BYTES_MAX:
+            if len(commands) == ENTRIES_MAX or size_bytes >= bytes_max:
                 return commands
     return commands
