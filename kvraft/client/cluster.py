@@ -162,6 +162,8 @@ class AlarmKind(StrEnum):
     """The voter receives the leader's heartbeats, but no response to its own requests."""
     MEMBER_BEHIND = "member-behind"
     """The voter does not keep up with the leader's commits."""
+    CELL_LEADER_UNREACHABLE = "cell-leader-unreachable"
+    """The member cannot reach the leader of another cell, and calls it through a follower."""
 
 
 _ALARM_KINDS = members_by_number(AlarmKind, cluster_pb2.AlarmKind.DESCRIPTOR)

@@ -28,6 +28,7 @@ _PATIENCE_MS = {
 ADVISORY = frozenset(
     {
         cluster_pb2.ALARM_KIND_AUTH_DISABLED,
+        cluster_pb2.ALARM_KIND_CELL_LEADER_UNREACHABLE,
         cluster_pb2.ALARM_KIND_TOKEN_EXPIRING,
         cluster_pb2.ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING,
         cluster_pb2.ALARM_KIND_JWKS_REFRESH_FAILED,

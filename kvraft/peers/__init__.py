@@ -20,9 +20,13 @@ Modules:
 
 Between the cells of a sharded cluster:
 
-    cell_links    outgoing calls
-    cell_stream   the stream that carries proposals and reads
-    cell_tunnel   outgoing calls of clients
-    cell_service  handlers for incoming calls
-    cell_frames   both ends of the stream between the leaders of two cells
+    cell_links      outgoing calls
+    cell_route      the choice of the node to call
+    cell_probes     checks of slow and unreachable nodes
+    cell_deadlines  deadlines that allow for slow links
+    cell_stream     the stream that carries proposals and reads
+    cell_tunnel     outgoing calls of clients
+    cell_service    handlers for incoming calls
+    cell_relay      passes incoming calls from a follower to its leader
+    cell_frames     both ends of the stream between the leaders of two cells
 """

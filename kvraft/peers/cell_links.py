@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import random
-import time
-from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -20,7 +17,7 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_peer_pb2
 from kvraft.internal.v1.cell_peer_pb2 import CellEnvelope, CellReply
 from kvraft.machine import shards
-from kvraft.machine.cells import directory, restores
+from kvraft.machine.cells import restores
 from kvraft.machine.results import Answer
 from kvraft.node.cells import answers
 from kvraft.node.cells.cells import Cells
@@ -28,35 +25,27 @@ from kvraft.node.cells.host import Proposed
 from kvraft.node.cells.retry import PATIENCE_S, TRANSIENT
 from kvraft.node.cells.tunnel import Tunnel
 from kvraft.peers import cell_frames, cell_tunnel, channels
+from kvraft.peers.cell_deadlines import Liveness, deadline
+from kvraft.peers.cell_probes import Probes
+from kvraft.peers.cell_route import Route
 from kvraft.peers.cell_stream import Callee
 from kvraft.tls.credentials import CallerCredentials
-from kvraft.v1.cell_pb2 import ShardMap
+from kvraft.v1.cluster_pb2 import ALARM_KIND_CELL_LEADER_UNREACHABLE, Alarm
 from kvraft.wire.transports import TransportSetting
 
 CALL_S = 3.0
-"""The deadline of one attempt."""
+"""The deadline of one attempt, unless its node responds to probes (`cell_deadlines`)."""
 PROBE_S = 0.5
 """The shortest deadline. That of a failing cell otherwise ends with the callers' patience."""
 CONNECT_S = 0.5
 ACCEPT_S = 2.0
-"""How long a node may go without accepting any tunnel while one waits."""
+"""How long a node may go without accepting any tunnel or responding to a probe while one waits."""
 BACKUP_PART_S = 60.0
 """How long either end of a backup waits for the other."""
 FOLLOWER_S = 1.0
 """How long a backup waits for a follower to begin. Effects between cells are paused meanwhile."""
-
-
-@dataclass(slots=True)
-class _Cell:
-    listed: list[str] = field(default_factory=list)
-    """Its addresses in `shard_map`."""
-    shard_map: ShardMap | None = None
-    addresses: list[str] = field(default_factory=list)
-    preferred: str = ""
-    streamed: str = ""
-    """The address to which this node has last opened a stream of frames."""
-    failing_since_s: float | None = None
-    replied_s: float = 0.0
+ALARM_S = 30.0
+"""How long a cell's leader must be unreachable for an alarm."""
 
 
 class CellLinks:
@@ -77,9 +66,8 @@ class CellLinks:
         self._tunnels = cell_tunnel.TunnelPool(
             lambda address: channels.channel(address, credentials, transport, cell_tunnel.LIMITS)
         )
-        self._accepted = Counter[str]()
-        """Tunnels, by address."""
-        self._known: dict[int, _Cell] = {}
+        self._probes = Probes(cells, self._tunnels, lambda address: self._node(address).stub, self.envelope)
+        self._known: dict[int, Route] = {}
         self._callees: dict[str, Callee] = {}
         self._closing: set[asyncio.Task[None]] = set()
 
@@ -115,10 +103,12 @@ class CellLinks:
     async def tunnel(self, cell_id: int, first: cell_peer_pb2.TunnelRequest) -> Tunnel:
         address, _ = await self.connect(cell_id)
         first.opening.envelope.CopyFrom(self.envelope(cell_id))
-        tunnel, started_s = self._tunnels.open(cell_id, address, first), time.monotonic()
+        cell = self._cell(cell_id)
+        first.opening.envelope.may_relay &= first.opening.needs_leader
+        tunnel, started_s = self._tunnels.open(cell_id, address, first), self._cells.now_s()
         try:
             try:
-                reply = await self._acceptance(tunnel, address)
+                reply = await self._acceptance(tunnel, self._probes.liveness(cell, address, of_tunnels=True))
             except (RequestError, TimeoutError):
                 self.note_failure(cell_id, address, started_s)
                 raise RequestError.of(Reason.NO_LEADER, f"cell {cell_id} did not accept the call") from None
@@ -126,14 +116,22 @@ class CellLinks:
         except BaseException:
             tunnel.close()
             raise
+        if first.opening.envelope.may_relay and not first.is_last:
+            tunnel.is_relayed = reply.leader_address != address
+        self._probes.watch_tunnels(cell, address)
         return tunnel
+
+    def open_tunnel(self, cell_id: int, address: str, first: cell_peer_pb2.TunnelRequest) -> Tunnel:
+        """Starts a tunnel that has its envelope. The first response is the node's acceptance."""
+        return self._tunnels.open(cell_id, address, first)
 
     async def tunnel_to(self, cell_id: int, peer_address: str, first: cell_peer_pb2.TunnelRequest) -> Tunnel:
         first.opening.envelope.CopyFrom(self.envelope(cell_id))
         tunnel = self._tunnels.open(cell_id, peer_address, first)
         try:
             try:
-                reply = await self._acceptance(tunnel, peer_address)
+                liveness = self._probes.liveness(self._cell(cell_id), peer_address, of_tunnels=True)
+                reply = await self._acceptance(tunnel, liveness)
             except (RequestError, TimeoutError):
                 raise RequestError.of(Reason.CONNECT_FAILED, f"no response from {peer_address}") from None
             if (error := answers.error_of(reply)) is not None:
@@ -143,27 +141,21 @@ class CellLinks:
             raise
         return tunnel
 
-    async def _acceptance(self, tunnel: Tunnel, address: str) -> CellReply:
+    @staticmethod
+    async def _acceptance(tunnel: Tunnel, liveness: Liveness) -> CellReply:
         """Waits for as long as the node accepts other tunnels: in a burst, retries would only add to its
         backlog. Raises RequestError, TimeoutError."""
-        reading = asyncio.ensure_future(tunnel.read())
-        try:
-            while True:
-                accepted = self._accepted[address]
-                if (await asyncio.wait((reading,), timeout=ACCEPT_S))[0]:
-                    reply = reading.result().reply
-                    self._accepted[address] += 1
-                    return reply
-                if self._accepted[address] == accepted:
-                    raise TimeoutError
-        finally:
-            reading.cancel()
+        async with deadline(ACCEPT_S, liveness):
+            reply = (await tunnel.read()).reply
+        liveness.alive_s = asyncio.get_running_loop().time()
+        return reply
 
     async def backup(self, cell_id: int, partial_id: int = 0) -> AsyncGenerator[bytes, None]:
         """Reads from a follower if one responds promptly, because the leader is the busiest node. The
         choice is random, so that one that fails during the transfer does not fail every retry."""
         leader, _ = await self.connect(cell_id)
-        followers = [each for each in self._cell(cell_id).addresses if each != leader]
+        cell = self._cell(cell_id)
+        followers = [each for each in cell.addresses if each != leader and each not in cell.unreachable]
         for address in (*random.sample(followers, min(1, len(followers))), leader):
             async with aclosing(self._backup_from(cell_id, address, partial_id)) as parts:
                 try:
@@ -206,12 +198,12 @@ class CellLinks:
     ) -> cell_peer_pb2.RejoinResponse:
         request.envelope.CopyFrom(self.envelope(cell_id))
         request.envelope.ClearField("incarnation")  # a mistyped address must not stop that node
+        request.envelope.may_relay = True
         addresses, failure = list(peer_addresses), None
         for address in addresses:  # grows by the leader's
             try:
-                callee = await self._callee(address)
-                response: cell_peer_pb2.RejoinResponse = await callee.call("Rejoin", request, CALL_S)
-            except (TimeoutError, grpc.aio.BaseError, grpc.aio.AioRpcError):
+                response: cell_peer_pb2.RejoinResponse = await self.call_node(address, "Rejoin", request)
+            except RequestError:
                 continue
             if (error := answers.error_of(response.reply)) is None:
                 return response
@@ -224,7 +216,16 @@ class CellLinks:
             f"cell {cell_id} has no leader at {', '.join(peer_addresses)}, which must be its peer ports",
         )
 
+    async def call_node(self, address: str, method: str, request: Any) -> Any:
+        """Makes a small unary call that has its envelope. Raises RequestError if there is no response."""
+        try:
+            return await (await self._callee(address)).call(method, request, CALL_S)
+        except (TimeoutError, grpc.aio.BaseError, grpc.aio.AioRpcError):
+            raise RequestError.of(Reason.NO_LEADER, f"no response from {address}") from None
+
     async def stream_frames(self, cell_id: int) -> None:
+        if self._cell(cell_id).is_indirect:
+            return  # only leaders exchange frames, so calls take their place
         address, callee = await self.connect(cell_id)
         self._cell(cell_id).streamed = address
         on_reply = partial(self.note_reply, cell_id, address)
@@ -232,16 +233,32 @@ class CellLinks:
             await cell_frames.call(callee.stub, self.envelope(cell_id), self._cells.frames, on_reply)
         except (TimeoutError, grpc.aio.BaseError, grpc.aio.AioRpcError):
             self.note_failure(cell_id, address)
+            self._probes.note_unreachable(self._cell(cell_id), address)
 
     def note_silence(self, cell_id: int, since_s: float) -> None:
         cell = self._cell(cell_id)
-        self.note_failure(cell_id, cell.streamed or cell.preferred, since_s)
+        self.note_failure(cell_id, cell.streamed or cell.leader or cell.preferred, since_s)
 
     def addresses(self, cell_id: int) -> Sequence[str]:
         return self._cell(cell_id).addresses
 
     def failing_since_s(self, cell_id: int) -> float | None:
         return self._cell(cell_id).failing_since_s
+
+    def alarms(self, node_id: int) -> Iterator[Alarm]:
+        """Yields an alarm if this node reaches some working cells only through their followers."""
+        leaders = [
+            f"cell {cell_id} at {cell.leader}"
+            for cell_id, cell in sorted(self._known.items())
+            if cell.is_indirect and cell.replied_s - cell.unreachable[cell.leader] >= ALARM_S
+        ]
+        if leaders:
+            yield Alarm(
+                kind=ALARM_KIND_CELL_LEADER_UNREACHABLE,
+                member_id=node_id,
+                message=f"node {node_id} cannot reach the leader of {' and of '.join(leaders)}, and calls "
+                "a follower instead; check the network and the firewall between them",
+            )
 
     def introduce(self, cell_id: int, peer_addresses: Sequence[str]) -> None:
         cell = self._cell(cell_id)
@@ -253,13 +270,19 @@ class CellLinks:
         if (own := shards.cell(state)) is not None:
             envelope.secret, envelope.source_cell_id = own.secret, own.cell_id
             envelope.source_incarnation = restores.incarnation_of(state, own.cell_id)
-            if self._cell(cell_id).listed:
+            if (cell := self._cell(cell_id)).is_indirect:
+                envelope.may_relay = True
+            if cell.listed:
                 envelope.incarnation = restores.incarnation_of(state, cell_id)
         return envelope
 
     async def connect(self, cell_id: int) -> tuple[str, Callee]:
         """Returns a node of a cell that accepts connections. Raises RequestError."""
-        cell, started_s, had_patience = self._cell(cell_id), time.monotonic(), self._patience_s(cell_id) > 0
+        cell, started_s, had_patience = (
+            self._cell(cell_id),
+            self._cells.now_s(),
+            self._patience_s(cell_id) > 0,
+        )
         tried: set[str] = set()
         while untried := [each for each in self._cell(cell_id).addresses if each not in tried]:
             cell.preferred = cell.preferred or untried[0]
@@ -276,10 +299,14 @@ class CellLinks:
         remedy = "" if cell.addresses else "; after a restore, record the addresses with `kvctl cell add`"
         raise RequestError.of(Reason.NO_LEADER, f"no node of cell {cell_id} can be reached{remedy}")
 
-    async def _callee(self, address: str) -> Callee:
-        """Connects to a node. Raises TimeoutError, grpc.aio.BaseError."""
+    def _node(self, address: str) -> Callee:
         if (callee := self._callees.get(address)) is None:
             callee = self._callees[address] = Callee(self._open(address))
+        return callee
+
+    async def _callee(self, address: str) -> Callee:
+        """Connects to a node. Raises TimeoutError, grpc.aio.BaseError."""
+        callee = self._node(address)
         if not callee.has_stream:
             async with asyncio.timeout(CONNECT_S):
                 await callee.channel.channel_ready()
@@ -289,9 +316,11 @@ class CellLinks:
         """Calls a unary method, whose messages have an `envelope` and a `reply`. Raises RequestError."""
         address, callee = await self.connect(cell_id)
         request.envelope.CopyFrom(self.envelope(cell_id))
-        started_s, timeout_s = time.monotonic(), max(PROBE_S, min(CALL_S, self._patience_s(cell_id)))
+        started_s, timeout_s = self._cells.now_s(), max(PROBE_S, min(CALL_S, self._patience_s(cell_id)))
         try:
-            response = await callee.call(method, request, timeout_s)
+            response = await callee.call(
+                method, request, timeout_s, self._probes.liveness(self._known[cell_id], address)
+            )
         except grpc.aio.AioRpcError as error:
             self.note_failure(cell_id, address, started_s)
             what = f"the call to cell {cell_id} failed with {error.code().name}"
@@ -307,7 +336,7 @@ class CellLinks:
     def _patience_s(self, cell_id: int) -> float:
         """Returns the time until a cell counts as down, unless it replies."""
         since_s = self.failing_since_s(cell_id)
-        return PATIENCE_S if since_s is None else since_s + PATIENCE_S - time.monotonic()
+        return PATIENCE_S if since_s is None else since_s + PATIENCE_S - self._cells.now_s()
 
     def note_reply(self, cell_id: int, address: str, reply: CellReply) -> None:
         """Learns a cell's leader from a reply. Raises its error, if it has one."""
@@ -317,9 +346,9 @@ class CellLinks:
         if error is not None and error.reason.action == "repeat elsewhere":
             self.note_failure(cell_id, address)
         elif error is None or error.applied == "no":
-            cell.failing_since_s, cell.replied_s = None, time.monotonic()
-        if reply.leader_address in cell.addresses and (error is None or error.reason is Reason.NOT_LEADER):
-            cell.preferred = reply.leader_address
+            cell.failing_since_s, cell.replied_s = None, self._cells.now_s()
+        if reply.leader_address and (error is None or error.reason is Reason.NOT_LEADER):
+            cell.note_leader(reply.leader_address)
         if error is not None:
             raise error
 
@@ -328,25 +357,19 @@ class CellLinks:
         cell = self._cell(cell_id)
         if address not in cell.addresses:
             return
-        cell.failing_since_s = cell.failing_since_s or max(cell.replied_s, started_s or time.monotonic())
+        cell.failing_since_s = cell.failing_since_s or max(cell.replied_s, started_s or self._cells.now_s())
         # An idle stream would otherwise stay with a leader that hangs, and delay the next writes.
         if started_s and address == cell.streamed and (stream := self._cells.frames.streams.get(cell_id)):
             stream.retire()
-        if cell.preferred == address:
-            cell.preferred = cell.addresses[(cell.addresses.index(address) + 1) % len(cell.addresses)]
+        cell.avoid(address)
+        if started_s:
+            self._probes.note_unreachable(cell, address)
 
-    def _cell(self, cell_id: int) -> _Cell:
+    def _cell(self, cell_id: int) -> Route:
         if (cell := self._known.get(cell_id)) is None:
-            cell = self._known[cell_id] = _Cell()
-        if (shard_map := self._cells.shard_map()) is cell.shard_map:
-            return cell
-        cell.shard_map, found = shard_map, directory.find_cell(shard_map, cell_id)
-        listed = [] if found is None else [member.peer_address for member in found.members]
-        if listed != cell.listed:
-            if not set(listed) <= set(cell.addresses):
-                cell.failing_since_s = None  # the new nodes have not been tried
-            cell.listed = cell.addresses = listed
-            cell.preferred = cell.preferred if cell.preferred in listed else ""
+            cell = self._known[cell_id] = Route(cell_id)
+        if (shard_map := self._cells.shard_map()) is not cell.shard_map:
+            cell.follow(shard_map)
         return cell
 
     def connect_anew(self) -> None:
@@ -368,6 +391,7 @@ class CellLinks:
 
     async def close(self) -> None:
         """Closes all connections."""
+        self._probes.close()
         for task in self._closing:
             task.cancel()
         await self._tunnels.close()

@@ -25,7 +25,8 @@ from kvraft.node.cells import answers
 from kvraft.node.cells.frames import Stream
 from kvraft.node.serving import Serving
 from kvraft.peers import cell_frames, cell_stream
-from kvraft.peers.cell_links import BACKUP_PART_S
+from kvraft.peers.cell_links import BACKUP_PART_S, CellLinks
+from kvraft.peers.cell_relay import Relay
 from kvraft.peers.streams import FrameQueue
 from kvraft.raft.types import Term
 from kvraft.v1 import message_pb2
@@ -37,12 +38,14 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
     def __init__(
         self,
         node: Serving,
+        links: CellLinks,
         cluster_name: str,
         check_commands: Callable[[Sequence[bytes], Term], None],
         backup_parts: Callable[[int], AsyncGenerator[bytes, None]],
     ) -> None:
         """`check_commands` raises RequestError for a command that must not enter the log."""
         self._node = node
+        self._relay = Relay(node, links)
         self._cluster_name = cluster_name
         self._check_commands = check_commands
         self._backup_parts = backup_parts
@@ -103,7 +106,9 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
         )
 
     async def Rejoin(self, request: cell_peer_pb2.RejoinRequest, _context: Any) -> Any:
-        async def rejoin() -> cell_peer_pb2.RejoinResponse:
+        async def rejoin() -> Any:
+            if self._relay.takes(request.envelope):
+                return await self._relay.call("Rejoin", request)
             node, cells = self._node, self._node.cells
             if not cells.is_sharded:
                 raise _refused(f"the nodes of cell {cells.cell_id} are empty; restore the cell first")
@@ -126,7 +131,9 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
         return await self._serve(request.envelope, rejoin, cell_peer_pb2.RejoinResponse, examines=True)
 
     async def HandOver(self, request: cell_peer_pb2.HandOverRequest, _context: Any) -> Any:
-        async def hand_over() -> cell_peer_pb2.HandOverResponse:
+        async def hand_over() -> Any:
+            if self._relay.takes(request.envelope):
+                return await self._relay.call("HandOver", request)
             self._check_ready(needs_leader=True)
             message = message_pb2.Message.FromString(request.message)
             if message.HasField("event"):
@@ -143,6 +150,12 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
             return
 
         accepted = await self._accept(first.opening)
+        # This refusal follows the authentication.
+        if accepted.reply.error.reason == Reason.NOT_LEADER.name and self._relay.takes(
+            first.opening.envelope
+        ):
+            await self._relay.tunnel(first, frames, context.write)
+            return
         await context.write(accepted)
         if not accepted.reply.HasField("error") and (serve := self._node.cells.on_tunnel) is not None:
             await serve(first, frames, context.write)

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 from collections.abc import AsyncIterable, Awaitable, Callable
+from functools import partial
 from itertools import count
 from math import inf
 from traceback import extract_tb
@@ -25,6 +26,7 @@ import structlog
 
 from kvraft.internal.v1.cell_peer_pb2 import ExchangeRequest, ExchangeResponse
 from kvraft.internal.v1.cell_peer_pb2_grpc import CellPeerServiceStub
+from kvraft.peers.cell_deadlines import Deadline, Liveness, deadline
 from kvraft.peers.channels import MESSAGE_BYTES_MAX
 from kvraft.peers.streams import ACCEPTED, FrameQueue, read_each
 from kvraft.transport.limits import STREAMS_MAX
@@ -33,8 +35,10 @@ FIELDS = {"Propose": "propose", "ProposeAll": "propose_all", "ReadRows": "read_r
 """The methods that a stream carries, and their fields in a call and in a result."""
 CALLS_MAX = STREAMS_MAX
 """Unanswered on one stream."""
+CALL_BYTES_MAX = 32 << 10
+"""A larger request is a unary call, which HTTP/2 interleaves with the stream instead of delaying it."""
 FRAME_BYTES_MAX = 1 << 20
-"""A larger call or result has a frame of its own."""
+"""A larger result has a frame of its own."""
 _RESULT_BYTES_MAX = MESSAGE_BYTES_MAX - 64
 REOPEN_S = 2.0
 """The shortest time between two attempts to open a stream to a node."""
@@ -79,17 +83,19 @@ class _Stream:
         self._loop = asyncio.get_running_loop()
         self._writer = _Writer(ExchangeRequest)
         self._ids = count(1)
-        self._calls: dict[int, tuple[asyncio.Future[Any], asyncio.TimerHandle]] = {}
+        self._calls: dict[int, tuple[asyncio.Future[Any], Deadline]] = {}
         """Unanswered, even if their callers no longer wait."""
         self._was_used = False
         self._idle = self._loop.call_later(IDLE_S, self._check_use)
         self.task = self._loop.create_task(self._run(stub), context=contextvars.Context())
 
-    def call(self, field: str, request: Any, timeout_s: float) -> asyncio.Future[Any]:
+    def call(
+        self, field: str, request: Any, size_bytes: int, timeout_s: float, liveness: Liveness | None
+    ) -> asyncio.Future[Any]:
         """Returns the response, or an `AioRpcError`."""
         call_id, outcome, self._was_used = next(self._ids), self._loop.create_future(), True
-        self._writer.frame_for(request.ByteSize()).calls.add(id=call_id, **{field: request})
-        self._calls[call_id] = outcome, self._loop.call_later(timeout_s, self._expire, call_id)
+        self._writer.frame_for(size_bytes).calls.add(id=call_id, **{field: request})
+        self._calls[call_id] = outcome, Deadline(timeout_s, liveness, partial(self._expire, call_id))
         self.takes_calls = len(self._calls) < CALLS_MAX
         return outcome
 
@@ -165,16 +171,22 @@ class Callee:
     def has_stream(self) -> bool:
         return self._stream is not None and self._stream.takes_calls
 
-    async def call(self, method: str, request: Any, timeout_s: float) -> Any:
+    async def call(
+        self, method: str, request: Any, timeout_s: float, liveness: Liveness | None = None
+    ) -> Any:
         """Makes one call of a unary method. Raises grpc.aio.AioRpcError."""
-        if (field := FIELDS.get(method)) is not None:
+        if (field := FIELDS.get(method)) is not None and (size_bytes := request.ByteSize()) <= CALL_BYTES_MAX:
             if self._stream is not None and self._stream.takes_calls:
-                response = await self._stream.call(field, request, timeout_s)
+                response = await self._stream.call(field, request, size_bytes, timeout_s, liveness)
                 if isinstance(response, grpc.aio.AioRpcError):
                     raise response
                 return response
             self._open_if_due()
-        return await getattr(self.stub, method)(request, timeout=timeout_s)
+        try:
+            async with deadline(timeout_s, liveness):
+                return await getattr(self.stub, method)(request)
+        except TimeoutError:
+            raise _failure(grpc.StatusCode.DEADLINE_EXCEEDED) from None
 
     def _open_if_due(self) -> None:
         now_s = asyncio.get_running_loop().time()

@@ -7,8 +7,9 @@ proposals need. Their small window bounds what a client that does not read costs
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import AsyncIterator, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import grpc.aio
@@ -33,6 +34,21 @@ class _Connection:
     is_retired: bool = False
 
 
+@dataclass(slots=True)
+class NodeTunnels:
+    """The tunnels to one node."""
+
+    open: dict[PeerTunnel, None] = field(default_factory=dict)
+    frames: int = 0
+    """The number that they have received."""
+
+    def interrupt(self, *, only_relayed: bool = False) -> None:
+        """Makes their reads fail, as if the connection had broken."""
+        for tunnel in list(self.open):
+            if tunnel.is_relayed or not only_relayed:
+                tunnel.interrupt()
+
+
 class TunnelPool:
     """Opens another connection to a node when the others are full."""
 
@@ -40,9 +56,16 @@ class TunnelPool:
         self._open_channel = open_channel
         self._connections: dict[str, list[_Connection]] = {}
         self._closing: set[asyncio.Task[None]] = set()
+        self._nodes = defaultdict[str, NodeTunnels](NodeTunnels)
 
-    def open(self, cell_id: int, address: str, first: TunnelRequest) -> PeerTunnel:
-        """Starts a call, which must be closed."""
+    def of(self, address: str) -> NodeTunnels:
+        return self._nodes[address]
+
+    def stub(self, address: str) -> Any:
+        """Returns a stub for a probe."""
+        return self._connection(address).stub
+
+    def _connection(self, address: str) -> _Connection:
         known = self._connections.setdefault(address, [])
         connection = next(
             (each for each in known if each.tunnels < TUNNELS_MAX and not each.is_retired), None
@@ -50,13 +73,18 @@ class TunnelPool:
         if connection is None:
             channel = self._open_channel(address)
             known.append(connection := _Connection(channel, CellPeerServiceStub(channel)))
+        return connection
+
+    def open(self, cell_id: int, address: str, first: TunnelRequest) -> PeerTunnel:
+        """Starts a call, which must be closed."""
+        connection, known = self._connection(address), self._connections[address]
         connection.tunnels += 1
 
         def release() -> None:
             connection.tunnels -= 1
             self._close_if_unused(known, connection)
 
-        return PeerTunnel(cell_id, connection.stub, first, release)
+        return PeerTunnel(cell_id, connection.stub, first, release, self.of(address))
 
     def retire(self) -> None:
         """Makes later tunnels use new connections. The present ones close with their last tunnel."""
@@ -81,7 +109,14 @@ class TunnelPool:
 class PeerTunnel:
     """Implements `kvraft.node.cells.tunnel.Tunnel`."""
 
-    def __init__(self, cell_id: int, stub: Any, first: TunnelRequest, release: Callable[[], None]) -> None:
+    def __init__(
+        self, cell_id: int, stub: Any, first: TunnelRequest, release: Callable[[], None], node: NodeTunnels
+    ) -> None:
+        self.is_relayed = False
+        """Whether it is a stream through a follower."""
+        self._is_interrupted = False
+        self._node = node
+        node.open[self] = None
         self._cell_id = cell_id
         self._release = release
         self._frames = asyncio.Queue[TunnelRequest | None]()
@@ -110,11 +145,24 @@ class PeerTunnel:
         except grpc.aio.AioRpcError as error:
             what = f"the call to cell {self._cell_id} failed with {error.code().name}"
             raise RequestError.of(Reason.NO_LEADER, what) from None
+        except asyncio.CancelledError:
+            # grpcio also raises this for a call that was cancelled by another task.
+            task = asyncio.current_task()
+            if not self._is_interrupted or task is None or task.cancelling():
+                raise
+            frame = None
         if not isinstance(frame, TunnelResponse):
             raise RequestError.of(Reason.NO_LEADER, f"the call to cell {self._cell_id} ended early")
+        self._node.frames += 1
         return frame
 
+    def interrupt(self) -> None:
+        self._is_interrupted = True
+        self._node.open.pop(self, None)
+        self._call.cancel()
+
     def close(self) -> None:
+        self._node.open.pop(self, None)
         self._call.cancel()
         self._frames.put_nowait(None)
         self._release()

@@ -43,8 +43,9 @@ def connect(
     cells.cell_id, cells.endpoint.address_book = config.cell, address_book
     cells.frames.check_commands = check_commands
     cells.links = links = CellLinks(cells, config.cluster_name, tls.to_peers, config.transport)
+    node.alarms.sources.append(partial(links.alarms, identity.node_id))
     service = CellPeerServicer(
-        node, config.cluster_name, check_commands, partial(encoded_parts, node, identity)
+        node, links, config.cluster_name, check_commands, partial(encoded_parts, node, identity)
     )
     cell_peer_pb2_grpc.add_CellPeerServiceServicer_to_server(service, port.cells)
     return links

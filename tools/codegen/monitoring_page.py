@@ -45,6 +45,7 @@ _GUIDES = {
     "TOKEN_EXPIRING": "security.md#tokens",
     "JWKS_REFRESH_FAILED": "../guides/jwts.md",
     "ISSUERS_OVERLAP": "../guides/jwts.md",
+    "CELL_LEADER_UNREACHABLE": "sharding.md#failures",
     "MEDIA_STORE_UNUSABLE": "media-store.md#errors",
     "JOB_FAILED": "capacity.md#background-jobs",
     "ARCHIVE_STALLED": "backups.md",

@@ -10,20 +10,22 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CellEnvelope(_message.Message):
-    __slots__ = ("cell_id", "secret", "cluster_name", "source_cell_id", "source_incarnation", "incarnation")
+    __slots__ = ("cell_id", "secret", "cluster_name", "source_cell_id", "source_incarnation", "incarnation", "may_relay")
     CELL_ID_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     SOURCE_CELL_ID_FIELD_NUMBER: _ClassVar[int]
     SOURCE_INCARNATION_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    MAY_RELAY_FIELD_NUMBER: _ClassVar[int]
     cell_id: int
     secret: bytes
     cluster_name: str
     source_cell_id: int
     source_incarnation: int
     incarnation: int
-    def __init__(self, cell_id: _Optional[int] = ..., secret: _Optional[bytes] = ..., cluster_name: _Optional[str] = ..., source_cell_id: _Optional[int] = ..., source_incarnation: _Optional[int] = ..., incarnation: _Optional[int] = ...) -> None: ...
+    may_relay: bool
+    def __init__(self, cell_id: _Optional[int] = ..., secret: _Optional[bytes] = ..., cluster_name: _Optional[str] = ..., source_cell_id: _Optional[int] = ..., source_incarnation: _Optional[int] = ..., incarnation: _Optional[int] = ..., may_relay: _Optional[bool] = ...) -> None: ...
 
 class CellError(_message.Message):
     __slots__ = ("reason", "message", "maybe_applied")

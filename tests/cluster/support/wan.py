@@ -26,6 +26,8 @@ class Wan:
         self.round_trip_s = 0.0
         self._sites: dict[int, str] = {}
         self._lost: set[str] = set()
+        self.separated: set[str] = set()
+        """Two sites between which all traffic is dropped."""
         self._started = threading.Event()
         self._listeners: list[Listener] = []
         self._thread = threading.Thread(target=lambda: asyncio.run(self._run()))
@@ -89,7 +91,7 @@ class Wan:
     ) -> None:
         def write(data: bytes) -> None:
             sites = ends(tuple(self._sites))
-            if writer.is_closing() or (len(sites) > 1 and sites & self._lost):
+            if writer.is_closing() or sites == self.separated or (len(sites) > 1 and sites & self._lost):
                 return
             if data:
                 writer.write(data)

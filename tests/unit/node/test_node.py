@@ -150,7 +150,7 @@ def test_a_node_is_busy_while_turns_take_much_of_its_time() -> None:
 @pytest.mark.parametrize("method", ["Propose", "ProposeAll"])
 def test_a_write_of_another_cell_counts_until_it_ends(method: str) -> None:
     async def story(leader: Leader) -> None:
-        servicer = CellPeerServicer(leader.node, "test", None, None)
+        servicer = CellPeerServicer(leader.node, None, "test", None, None)
         servicer.authenticate = lambda _: asyncio.Event().wait()
         request = ProposeRequest() if method == "Propose" else ProposeAllRequest()
         call = asyncio.create_task(getattr(servicer, method)(request, None))

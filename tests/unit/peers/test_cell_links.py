@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -15,8 +16,11 @@ from tests.sim.cells.virtual_loop import VirtualLoop
 
 
 def links_to(cell: dict) -> CellLinks:
-    cells = SimpleNamespace(shard_map=lambda: ShardMap(cells=[cell]), state={})
-    return CellLinks(cells, "test", None, "auto")
+    cells = SimpleNamespace(shard_map=lambda: ShardMap(cells=[cell]), state={}, now_s=time.monotonic)
+    cells.spawn, cells.node_refusal = asyncio.create_task, None
+    links = CellLinks(cells, "test", None, "auto")
+    links._probes.close()  # these nodes do not exist
+    return links
 
 
 def accepted(delays_s: list[float]) -> list[bool]:

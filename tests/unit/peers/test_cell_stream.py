@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
@@ -19,6 +20,8 @@ from kvraft.internal.v1.cell_peer_pb2 import (
     ProposeResponse,
     ReadRowsRequest,
     ReadRowsResponse,
+    TunnelRequest,
+    TunnelResponse,
 )
 from kvraft.internal.v1.cell_peer_pb2_grpc import (
     CellPeerServiceServicer,
@@ -59,6 +62,10 @@ class Peer(CellPeerServiceServicer):
     async def ReadRows(self, request: ReadRowsRequest, _context: object) -> ReadRowsResponse:  # noqa: N802
         return ReadRowsResponse(revision=request.envelope.cell_id)
 
+    async def Tunnel(self, _requests: object, context) -> None:  # noqa: N802
+        await context.write(TunnelResponse())
+        await asyncio.Event().wait()
+
     async def Exchange(self, requests: AsyncIterator[ExchangeRequest], context) -> None:  # noqa: N802
         async def noted() -> AsyncIterator[ExchangeRequest]:
             async for frame in requests:
@@ -81,7 +88,8 @@ class Peer(CellPeerServiceServicer):
             address = f"127.0.0.1:{self.server.add_insecure_port('127.0.0.1:0')}"
             await self.server.start()
             shard_map = ShardMap(cells=[{"cell_id": 1, "members": [{"peer_address": address}]}])
-            cells = SimpleNamespace(shard_map=lambda: shard_map, state={})
+            cells = SimpleNamespace(shard_map=lambda: shard_map, state={}, now_s=time.monotonic)
+            cells.spawn, cells.node_refusal = asyncio.create_task, None
             self.links = CellLinks(cells, "test", None, self.transport)
             try:
                 async with asyncio.timeout(PATIENCE_S):
@@ -131,13 +139,42 @@ def test_the_calls_of_one_moment_share_a_frame_and_end_in_any_order(peer: Peer) 
     peer.run(story)
 
 
-def test_calls_that_together_exceed_a_message_are_split(peer: Peer) -> None:
+def test_calls_that_together_exceed_a_message_are_split(peer: Peer, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cell_stream, "CALL_BYTES_MAX", channels.MESSAGE_BYTES_MAX)
     commands = [bytes([each]) * (6 << 20) for each in range(3)]
 
     async def story() -> None:
         await peer.open_stream()
         assert await asyncio.gather(*map(peer.propose, commands)) == commands
         assert list(map(len, peer.frames)) == [1, 1, 1]
+
+    peer.run(story)
+
+
+def test_a_large_call_does_not_occupy_the_stream(peer: Peer) -> None:
+    async def story() -> None:
+        await peer.open_stream()
+        command = bytes(1 << 20)
+        assert await peer.propose(command) == command
+        assert peer.frames == []
+        with pytest.raises(grpc.aio.AioRpcError) as failure:
+            await peer.propose(b"wait" + command, 0.01)
+        assert failure.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+
+    peer.run(story)
+
+
+def test_an_interrupted_tunnel_fails_like_a_broken_one(peer: Peer) -> None:
+    async def story() -> None:
+        (address,) = peer.links.addresses(1)
+        tunnel = peer.links.open_tunnel(1, address, TunnelRequest())
+        await tunnel.read()
+        asyncio.get_running_loop().call_soon(peer.links._tunnels.of(address).interrupt)
+        for _ in ("a pending read", "a later one"):
+            with pytest.raises(RequestError) as failure:
+                await tunnel.read()
+            assert failure.value.reason is Reason.NO_LEADER
+        tunnel.close()
 
     peer.run(story)
 
