@@ -96,6 +96,8 @@ class World:
         self.cut_until_s = Counter()
         """By calling and called cell: until when every call is lost."""
         self.erasure_delay_ms = 2_000 if seed % 3 == 0 else DAY_MS
+        self.network = None
+        """A `network.Network`, with which nodes use the production links instead of `links.Links`."""
         self.observers = []
         """Each has `begin(cell, command)`, `write(key, row, previous)` and `end(answer)` for every entry."""
         self.replaced: list[Cell] = []
@@ -241,7 +243,7 @@ class SimulatedCells(Cells):
 class Node:
     """What `kvraft.node.cells` uses of a node and of its replica."""
 
-    refusal, stopping, leader_id, room = None, False, None, None
+    refusal, stopping, is_stopping, room = None, False, False, None
 
     def __init__(self, cell: Cell, node_id: int) -> None:
         self.world, self.cell, self.node_id = cell.world, cell, node_id
@@ -266,6 +268,8 @@ class Node:
             self.cell.cell_id, commands
         )
         self.cells.identity.is_rejoin_approved = True  # as if `kvctl cell rejoin` were running
+        if self.world.network is not None:
+            self.world.network.attach(self)
         self._erasures = Erasures(self.world.erasure_delay_ms)
         self._tasks = [self.world.spawn(leading.run(self)), self.world.spawn(self._expire())]
 
@@ -296,6 +300,12 @@ class Node:
     @property
     def knows_all_committed(self) -> bool:
         return bool(self.isolated_term) if self.is_isolated else self is self.cell.leader and self.cell.is_up
+
+    leads = knows_all_committed
+
+    @property
+    def leader_id(self) -> int | None:
+        return self.cell.leader.node_id if self.world.network and self.cell.is_up else None
 
     @property
     def revision(self) -> int:

@@ -35,10 +35,15 @@ from kvraft.machine.users.core import calendar_time, effects, fingerprints, outb
 from kvraft.machine.users.groups import repairs
 from kvraft.machine.users.queues import bodies
 from kvraft.node.cells import courier, host, leading, mover, parts, rejoin, remote_rows, router
+from kvraft.node.cells.batch_limit import BatchLimit
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.frames import Frames, Stream
 from kvraft.node.cells.replicator import LeaseWatch
 from kvraft.node.leader_clock import LeaderClock
+from kvraft.peers.cell_deadlines import Deadline
+from kvraft.peers.cell_probes import Probes
+from kvraft.peers.cell_relay import Relay
+from kvraft.peers.cell_route import Route
 from kvraft.rpc.auth.jwt_cache import JwtCache
 
 
@@ -509,3 +514,32 @@ FULL_CELL_MUTANTS = (
     ),
 )
 """These show in `test_cell_incidents`."""
+
+LINK_MUTANTS = {
+    "sends_during_a_partition": _mutant(
+        "calls return to an unreachable leader", _edit(Route, "note_leader", " and not self.is_indirect", "")
+    ),
+    "calls_for_the_leader": _mutant(
+        "a follower relays nothing", _edit(Relay, "takes", "envelope.may_relay", "False")
+    ),
+    "an_open_tunnel": _mutant(
+        "a tunnel stays with an unreachable node", _edit(Probes, "_watch", "tunnels.interrupt()", "pass")
+    ),
+    "large_calls": _mutant(
+        "a call has a fixed deadline",
+        _edit(Deadline, "_check", "liveness.alive_s > self._started_s", "False"),
+    ),
+    "a_backlog_behind_one_queue": _mutant(
+        "a batch is retried at its size", _edit(BatchLimit, "note_timeout", "size_bytes > BYTES_MIN", "False")
+    ),
+    "a_missed_release": _mutant(
+        "refused entries are sent again", _edit(Courier, "_channels", "each not in self._refused and ", "")
+    ),
+    "a_full_cell": _mutant(
+        "a full cell is sent the backlog again", _edit(Courier, "_send", "if self._is_full:", "if False:")
+    ),
+    "a_move_with_broken_connections": _mutant(
+        "one failed chunk restarts a move", _edit(mover._Copy, "_import", "and backoff_s:", "and False:")
+    ),
+}
+"""By the story of `test_cell_network` that shows each."""

@@ -111,7 +111,7 @@ class Operator:
 
     async def add_cells(self, first: int = 1) -> None:
         for cell in self._world.cells[first:]:
-            request = cell_pb2.AddCellRequest(cell_id=cell.cell_id, peer_addresses=["cell:1"])
+            request = cell_pb2.AddCellRequest(cell_id=cell.cell_id, peer_addresses=[f"cell{cell.cell_id}:1"])
             while not await self._call("AddCell", request, self._chance.choice(self._world.cells[0].nodes)):
                 self._world.note("AddCell failed")
 

@@ -113,6 +113,11 @@ async def _story(world: World, mail: Mail) -> None:
     for task in tasks:
         task.cancel()
     world.note("faults stopped")
+    await come_to_rest(world, mail, clients, sessions)
+
+
+async def come_to_rest(world: World, mail: Mail, clients: Clients, sessions: Sessions) -> None:
+    """Waits for all work to finish, and checks the final state. Raises Violation."""
     await asyncio.sleep(_LATE_S)
     with pytest.MonkeyPatch.context() as patch:
         for second in range(REST_S_MAX):

@@ -16,6 +16,7 @@ from kvraft.machine.users.queues import queues
 from kvraft.node.cells import host
 from tests.sim.cells.cluster import Node, World
 from tests.sim.cells.nemesis import Operator
+from tests.sim.cells.network import Network
 from tests.sim.cells.simulation import run
 
 CELLS, USERS_PER_CELL = 3, 2
@@ -105,11 +106,13 @@ def batch(*commands: Command, **fields: object) -> Command:
     return Command(list={"commands": commands}, **fields)
 
 
-def on_three_cells(story: Callable[[ThreeCells], Awaitable[None]]) -> None:
-    """Runs a story, and raises what fails it."""
+def on_three_cells(story: Callable[[ThreeCells], Awaitable[None]], *, has_network: bool = False) -> None:
+    """Runs a story, and raises what fails it. `has_network` selects the production links."""
 
     async def whole(world: World, _: object) -> None:
         world.observers.clear()  # they know only the random workload
+        if has_network:
+            Network(world)
         site = ThreeCells(world)
         await site.set_up()
         async with asyncio.timeout(STORY_S_MAX):
