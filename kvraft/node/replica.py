@@ -117,8 +117,7 @@ class Replica:
         self.members = Members(self, peers, self._leading.new_ticket, now_ms)
         self.health = Health(self)
         self.succession = Succession(self)
-        self._peers = peers
-        self._disk = disk
+        self._peers, self._disk = peers, disk
         self._inbox: deque[Event] = deque()
         self._heartbeat_responses: list[HeartbeatResponse] = []
         self.applying = Applying(self)
