@@ -147,3 +147,6 @@ LEASE_READS = 6
 """A node with `lease_reads` stores the duration of its promises in its log (`kvraft.raft.lease`)."""
 PUSH_PER_CONVERSATION = 6
 """A push worker can have each conversation announced, and muted ones omitted from the badge."""
+RECENT_MESSAGES = 6
+"""A member's view lists the newest messages of a group in another cell, so read markers need no other
+rows."""

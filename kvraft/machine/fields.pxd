@@ -16,6 +16,7 @@ cdef enum:
     CommandList_commands=1
     ConnectDeviceResponse_results=3, ConnectDeviceResponse_deliveries=4
     ConnectDeviceResponse_Result_id=1, ConnectDeviceResponse_Result_response=2
+    ConversationChange_entries=8, ConversationChange_updated_entries=9
     Delivery_seq=1, Delivery_message=2, Delivery_accept_time=3, Delivery_revision=4, Delivery_attempt=5
     Delivery_redelivered=6, Delivery_expire_time=7, Delivery_unread=8, Delivery_ephemeral=9
     Effect_owner_ids=1, Effect_revision=2, Effect_clock_ms=3, Effect_message=4, Effect_body_id=5
@@ -26,13 +27,15 @@ cdef enum:
     Effect_Enqueue_is_kept=10, Effect_Enqueue_needed_by=11
     Effect_Marker_after_revision=1, Effect_Marker_notifies=2, Effect_Marker_blocked_ids=3
     Effect_Marker_spans=4
+    HistoryEntry_revision=1, HistoryEntry_message=2, HistoryEntry_accept_time=3, HistoryEntry_deleted=4
     LeaseChangesResult_batches=1
     MarkReadRequest_user_id=1, MarkReadRequest_peer_id=2, MarkReadRequest_group_id=3
     MarkReadRequest_through_revision=4, MarkReadRequest_device_id=5, MarkReadRequest_suppress_receipt=6
     MarkReadResponse_header=1, MarkReadResponse_read_revision=2, MarkReadResponse_unread_count=3
     Message_message_id=1, Message_sender_id=2, Message_sender_device_id=3, Message_user_id=4
     Message_group_id=5, Message_content_type=6, Message_payload=7, Message_media=8, Message_conversation_id=9
-    Message_client_time=10, Message_request_receipt=11, Message_event=12, Message_reply_to_revision=16
+    Message_client_time=10, Message_request_receipt=11, Message_event=12, Message_receipt=15
+    Message_reply_to_revision=16
     MessageEvent_read=3
     MessageEvent_Read_through_revision=1
     MultiplexResponse_events=1
@@ -43,6 +46,7 @@ cdef enum:
     OutboxEntry_is_urgent=5, OutboxEntry_previous_seq=6
     PipelineResponse_results=3
     PutCommand_key=1, PutCommand_value=2
+    Receipt_user_id=1, Receipt_device_id=2, Receipt_message_ids=3, Receipt_acknowledge_time=4
     ReceiveEvent_attachment_id=1, ReceiveEvent_delivery=3, ReceiveEvent_ack_confirmed=4
     ReceiveEvent_AckConfirmed_ack_floor=1, ReceiveEvent_AckConfirmed_seqs=2
     ReceiveMessagesResponse_events=1

@@ -9,7 +9,15 @@ from typing import TYPE_CHECKING, Any
 from google.protobuf import timestamp_pb2
 
 from kvraft.internal.v1 import cell_pb2, command_pb2
-from kvraft.v1 import common_pb2, device_pb2, gateway_pb2, message_pb2, pipeline_pb2, user_data_pb2
+from kvraft.v1 import (
+    common_pb2,
+    device_pb2,
+    gateway_pb2,
+    history_pb2,
+    message_pb2,
+    pipeline_pb2,
+    user_data_pb2,
+)
 
 if TYPE_CHECKING:
 
@@ -25,6 +33,6 @@ def _define(messages: Any, outer: str = "") -> None:
         _define(message.nested_types_by_name, f"{outer}{message.name}_")
 
 
-_PUBLIC = (common_pb2, device_pb2, gateway_pb2, message_pb2, pipeline_pb2, user_data_pb2)
+_PUBLIC = (common_pb2, device_pb2, gateway_pb2, history_pb2, message_pb2, pipeline_pb2, user_data_pb2)
 for _module in (*_PUBLIC, cell_pb2, command_pb2, timestamp_pb2):
     _define(_module.DESCRIPTOR.message_types_by_name)

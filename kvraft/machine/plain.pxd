@@ -147,3 +147,8 @@ cdef Delivery _delivery(Reader reader)
 cdef Posted _effect(Reader reader)
 @cython.locals(order=Order)
 cdef Order _order(Reader reader)
+cdef bint _leave_time(Reader reader, Py_ssize_t outer) except -1
+cdef bint _leave_receipt(Reader reader, Py_ssize_t outer, str sender_id) except -1
+cdef _write_envelope(Writer writer, Outgoing message)
+@cython.locals(message=Outgoing, writer=Writer)
+cpdef Outgoing receipt(str receipt_id, tuple device, str user_id, list message_ids, time_ms, bint has_field)

@@ -18,7 +18,7 @@ from kvraft.v1 import message_pb2
 
 _INT32_MAX, _INT64_MAX = (1 << 31) - 1, (1 << 63) - 1
 _VIEW_MAX = message_pb2.SEND_VIEW_SERVICE
-_EVENT = message_pb2.CONTENT_TYPE_EVENT
+_EVENT, _RECEIPT = message_pb2.CONTENT_TYPE_EVENT, message_pb2.CONTENT_TYPE_RECEIPT
 _SECONDS_MAX, _NANOS_MAX = 253_402_300_799, 999_999_999
 """The limits of a valid Timestamp."""
 
@@ -323,12 +323,7 @@ def read_event(revision: int, request: MarkRead, through_revision: int) -> Outgo
     event.sender_id, event.sender_device_id = request.user_id, request.device_id
     event.user_id, event.group_id = "" if request.group_id else request.peer_id, request.group_id
     writer = Writer()
-    writer.text(fields.Message_message_id, event.message_id)
-    writer.text(fields.Message_sender_id, event.sender_id)
-    writer.text(fields.Message_sender_device_id, event.sender_device_id)
-    destination = fields.Message_group_id if event.group_id else fields.Message_user_id
-    writer.data(destination, (event.group_id or event.user_id).encode())
-    writer.integer(fields.Message_content_type, _EVENT)
+    _write_envelope(writer, event)
     outer = writer.begin(fields.Message_event)
     inner = writer.begin(fields.MessageEvent_read)
     writer.integer(fields.MessageEvent_Read_through_revision, through_revision)
@@ -336,6 +331,43 @@ def read_event(revision: int, request: MarkRead, through_revision: int) -> Outgo
     writer.end(outer)
     event.encoded = writer.take()
     return event
+
+
+def receipt(  # noqa: PLR0917 - compiled functions cannot have keyword-only parameters
+    receipt_id: str,
+    device: tuple[str, str],
+    user_id: str,
+    message_ids: list[str],
+    time_ms: int,
+    has_field: bool,
+) -> Outgoing:
+    """Like `read_event`, for a device's delivery receipt to a user. `has_field` repeats the payload as
+    `Message.receipt`."""
+    message, writer = _blank_message(), Writer()
+    message.message_id, message.content_type, message.has_receipt = receipt_id, _RECEIPT, has_field
+    message.sender_id, message.sender_device_id = device
+    message.user_id, message.group_id = user_id, ""
+    writer.text(fields.Receipt_user_id, message.sender_id)
+    writer.text(fields.Receipt_device_id, message.sender_device_id)
+    for message_id in message_ids:
+        writer.data(fields.Receipt_message_ids, message_id.encode())
+    writer.timestamp(fields.Receipt_acknowledge_time, time_ms)
+    message.payload = writer.take()
+    _write_envelope(writer, message)
+    writer.data(fields.Message_payload, message.payload)
+    if has_field:
+        writer.data(fields.Message_receipt, message.payload)
+    message.encoded = writer.take()
+    return message
+
+
+def _write_envelope(writer: Writer, message: Outgoing) -> None:
+    writer.text(fields.Message_message_id, message.message_id)
+    writer.text(fields.Message_sender_id, message.sender_id)
+    writer.text(fields.Message_sender_device_id, message.sender_device_id)
+    destination = fields.Message_group_id if message.group_id else fields.Message_user_id
+    writer.data(destination, (message.group_id or message.user_id).encode())
+    writer.integer(fields.Message_content_type, message.content_type)
 
 
 def sender_of(encoded: bytes) -> str:
@@ -484,7 +516,7 @@ def _mark_read(reader: Reader) -> MarkRead | None:
 def _send(reader: Reader) -> Outgoing | None:
     """Reads a `SendMessageRequest`."""
     message = _message(reader, fields.SendMessageRequest_message)
-    if message is None or message.group_id or message.read_revision:
+    if message is None or message.group_id or message.read_revision or message.has_receipt:
         return None
     message.view = reader.integer(fields.SendMessageRequest_view, _VIEW_MAX)
     message.keep_history = reader.integer(fields.SendMessageRequest_keep_history, 1) == 1
@@ -520,17 +552,36 @@ def _message(reader: Reader, number: int) -> Outgoing | None:
     message.payload = reader.data(fields.Message_payload)
     message.conversation_id = reader.text(fields.Message_conversation_id)
     if message_end := reader.enter(fields.Message_client_time):
-        reader.integer(fields.Timestamp_seconds, _SECONDS_MAX)
-        reader.integer(fields.Timestamp_nanos, _NANOS_MAX)
-        is_complete = reader.leave(message_end)
+        is_complete = _leave_time(reader, message_end)
     message.request_receipt = reader.integer(fields.Message_request_receipt, 1) == 1
     if message.content_type == _EVENT and (message_end := reader.enter(fields.Message_event)):
         if event_end := reader.enter(fields.MessageEvent_read):
             message.read_revision = reader.integer(fields.MessageEvent_Read_through_revision)
             is_complete = reader.leave(event_end) and is_complete
         is_complete = reader.leave(message_end) and is_complete
+    if message_end := reader.enter(fields.Message_receipt):
+        message.has_receipt = True
+        is_complete = _leave_receipt(reader, message_end, message.sender_id) and is_complete
     message.reply_to_revision = reader.integer(fields.Message_reply_to_revision)
     return message if reader.leave(outer) and is_complete else None
+
+
+def _leave_time(reader: Reader, outer: int) -> bool:
+    """Skips a `Timestamp` that the reader has entered. Returns whether it is valid and canonical."""
+    reader.integer(fields.Timestamp_seconds, _SECONDS_MAX)
+    reader.integer(fields.Timestamp_nanos, _NANOS_MAX)
+    return reader.leave(outer)
+
+
+def _leave_receipt(reader: Reader, outer: int, sender_id: str) -> bool:
+    """The same for a `Receipt`. It must name no other user than its sender (`cells.named_users`)."""
+    is_own = reader.text(fields.Receipt_user_id) == sender_id
+    reader.text(fields.Receipt_device_id)
+    while reader.text(fields.Receipt_message_ids):
+        pass
+    inner = reader.enter(fields.Receipt_acknowledge_time)
+    is_complete = not inner or _leave_time(reader, inner)
+    return reader.leave(outer) and is_complete and is_own
 
 
 def _cell(reader: Reader) -> Plain | None:

@@ -1,4 +1,4 @@
-"""Proposes the direct sends of different callers in another cell together, while `frames` cannot.
+"""Proposes the sends of different callers in another cell together, while `frames` cannot.
 
 Each has its own principal, so they cannot share a list. A cell has one call in flight: the busier it is, the
 larger the calls are.

@@ -5,7 +5,7 @@ from kvraft.machine.protowire cimport Writer
 
 @cython.final
 cdef class Stream:
-    cdef readonly object cell_id, ended
+    cdef readonly object cell_id, ended, opened_s
     cdef readonly dict channels
     cdef readonly bint is_retired
     cdef public Py_ssize_t serving

@@ -88,7 +88,7 @@ class Stream:
         self.serving = 0
         """The other end's writes that have no result yet."""
         self.is_retired = self._is_peer_retired = False
-        self._heard_s = self._cells.now_s()
+        self.opened_s = self._heard_s = self._cells.now_s()
         self.channels: dict[_Channel, int] = {}
         """The channels whose unconfirmed entries have all been sent on this stream, each with the last
         one."""

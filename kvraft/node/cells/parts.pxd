@@ -9,13 +9,13 @@ cdef class Part:
     cdef public Part earlier, later
     cdef public bytes encoded, foreign
     cdef public str owner_id, sender_id
-    cdef public bint has_effects, is_idempotent, is_in_doubt, may_be_overtaken
+    cdef public bint has_effects, is_idempotent, is_in_doubt, is_to_group, may_be_overtaken
 
     @cython.locals(earlier=Part)
     cpdef Part blocker(self)
 
 @cython.locals(command=object, scanned=Scanned)
-cpdef Part lone_part(bytes data, on_turn)
+cpdef Part lone_part(bytes data, on_turn, host)
 
 @cython.final
 cdef class Order:

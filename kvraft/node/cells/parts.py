@@ -9,10 +9,13 @@ from enum import Enum, auto
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import plain, shards
+from kvraft.machine import features, plain, shards
+from kvraft.machine.cells.commands import hold_id_at
 from kvraft.machine.plain import MarkRead, Outgoing
 from kvraft.machine.results import Answer
+from kvraft.machine.users.messages import read_markers
 from kvraft.node.cells import request_ids
+from kvraft.node.cells.host import RoutingHost
 
 Outcome = Answer | RequestError
 _USER_DATA_TAG = Command(user_data={}).SerializeToString()[:1]
@@ -44,6 +47,7 @@ class Part:
         "has_effects",
         "is_idempotent",
         "is_in_doubt",
+        "is_to_group",
         "later",
         "may_be_overtaken",
         "on_turn",
@@ -65,7 +69,10 @@ class Part:
         self.encoded = b""
         """Its whole request, if that is proposed as it is and not in a list."""
         self.sender_id = ""
-        """With `encoded`, the sender of a direct send that reads no more than `sender_rows` attaches."""
+        """With `encoded`, the sender of a message that reads no more than `sender_rows` attaches."""
+        self.is_to_group = False
+        """Whether `lone_part` has found a send or read marker for a group, which goes without foreign
+        rows."""
         self.foreign = b""
         """What `sender_rows` has attached, as encoded fields of `Command`."""
         self.after_seq = 0
@@ -130,31 +137,52 @@ class Part:
         return found
 
 
-def lone_part(data: bytes, on_turn: Callable[[], None]) -> Part | None:
-    """Returns the part of a lone direct send or read marker, or None for any other request. These are the
-    most frequent writes, so they are routed in their encoded form."""
+def has_error(parts: list[Part]) -> bool:
+    return any(isinstance(each.outcome, RequestError) for each in parts)
+
+
+def is_send(part: Part) -> bool:
+    return part.command.user_data.HasField("send_message")
+
+
+def lone_part(data: bytes, on_turn: Callable[[], None], host: RoutingHost) -> Part | None:
+    """Returns the part of a lone send or read marker, or None for any other request. These are the most
+    frequent writes, so they are routed in their encoded form."""
     if not data.startswith(_USER_DATA_TAG):
         return None
     scanned = plain.scan(data)
-    command = scanned.commands[0] if scanned.is_whole else _direct_send(Command.FromString(data))
+    command = scanned.commands[0] if scanned.is_whole else _simple_send(Command.FromString(data))
     if isinstance(command, Outgoing):
-        part = Part(None, shards.of_owner(command.user_id), command.user_id, on_turn)
-        part.encoded, part.sender_id = data, command.sender_id
-        part.has_effects = command.keep_history or command.copy_to_sender
+        owner_id = command.group_id or command.user_id
+        part = Part(None, shards.of_owner(owner_id), owner_id, on_turn)
+        part.encoded, part.sender_id, part.is_to_group = data, command.sender_id, bool(command.group_id)
+        part.has_effects = command.keep_history or (command.copy_to_sender and not part.is_to_group)
         return part if part.sender_id else None
-    if isinstance(command, MarkRead) and not command.group_id:
+    if isinstance(command, MarkRead) and (not command.group_id or _is_local_marker(host, command)):
         part = Part(None, shards.of_owner(command.user_id), command.user_id, on_turn)
-        part.encoded, part.stage = data, Stage.READY
+        part.encoded, part.stage, part.is_to_group = data, Stage.READY, bool(command.group_id)
         part.has_effects = part.is_idempotent = False
         return part
     return None
 
 
-def _direct_send(command: Command) -> Outgoing | None:
-    """Returns the message of a send to a user without a request ID, file, scope, payloads or version. Those
-    need a stored result or more foreign rows than `sender_rows` attaches."""
+def _is_local_marker(host: RoutingHost, request: MarkRead) -> bool:
+    """Returns whether this cell has all that a marker in a group reads. During a backup, the effects that
+    would outdate a member's view are held back."""
+    if host.feature_level < features.RECENT_MESSAGES or not host.serves_shard(
+        shards.of_owner(request.user_id)
+    ):
+        return False
+    state = host.state
+    return not (hold_id_at(state, host.time_ms()) or read_markers.needs_foreign_rows(state, request))
+
+
+def _simple_send(command: Command) -> Outgoing | None:
+    """Returns the message of a send without a request ID, file, scope, payloads or version. Those need a
+    stored result or more foreign rows than `sender_rows` attaches."""
     request = command.user_data.send_message
-    if not request.message.user_id or request.message.HasField("media") or request.message.scope_group_id:
+    has_destination = request.message.user_id or request.message.group_id
+    if not has_destination or request.message.HasField("media") or request.message.scope_group_id:
         return None
     if request.device_payloads or request.directory_version or request_ids.has_id(command):
         return None

@@ -3,6 +3,7 @@
 The leader of a group's cell calls the other cells in the order of the events. It names the members of a small
 group. For a large one it names only the group, and each cell finds the members among its connected users.
 Users who may have missed an event, because a call failed or the leader has changed, are asked to synchronize.
+So are, after a delay, those whose oldest entries a new message has displaced.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from kvraft.machine.users.core.space import Touched
 from kvraft.machine.users.history import history_rows, reaction_reads
 from kvraft.machine.users.messages.reactions import blocks_author
 from kvraft.node.cells.breaker import Breaker
+from kvraft.node.cells.frames import Frames
 from kvraft.node.cells.host import RoutingHost
 from kvraft.node.cells.links import Links
 from kvraft.node.cells.local_node import LocalNode
@@ -42,6 +44,9 @@ REMEMBERED_S = 15.0
 """How long a follower remembers an event that its leader may not have handed over."""
 RETRY_S = 0.5
 """The interval of recovery. It paces the calls to a failing cell, and a user's misses share one request."""
+DISPLACEMENTS_S, _TRANSIT_S = 28.0, 1.0
+"""The displacements of this period share a request to synchronize, which then waits for the last message to
+reach other cells."""
 _USERS_AT_ONCE = 1_000
 """Bounds the size of a request to synchronize, and the time for which it occupies the receiving leader."""
 _SYNCHRONIZE = Message(event={"synchronize": {}})
@@ -49,6 +54,7 @@ _SYNCHRONIZE = Message(event={"synchronize": {}})
 
 class _Host(RoutingHost, Protocol):
     breaker: Breaker
+    frames: Frames
     links: Links
 
     @property
@@ -74,6 +80,7 @@ class ReactionEvents:
         """Large groups, with the cell that has missed an event. An empty ID stands for all of its users."""
         self._recent_s: dict[str, float] = {}
         """On a follower: when each group last had an event."""
+        self._displacing: set[tuple[str, str]] = set()
         self._recovery: asyncio.Task[None] | None = None
 
     def publish(self, touched: Touched) -> None:
@@ -83,12 +90,33 @@ class ReactionEvents:
             if device_id or not (cells.is_sharded or self._node.replica.deliveries.reaction_devices):
                 continue
             event = Message.FromString(encoded)
-            if cells.is_leading:
+            if not event.HasField("event"):
+                if cells.is_leading and (owner_id, event.group_id) not in self._displacing:
+                    self._displacing.add((owner_id, event.group_id))
+                    cells.spawn(self._report_displacement(owner_id, event.group_id))
+            elif cells.is_leading:
                 self._distribute(owner_id, event)
             elif event.group_id:
                 # If this follower becomes the leader soon, it cannot know whether the event was sent.
                 self._recent_s[owner_id] = cells.now_s()
                 self._note_missed(())
+
+    async def _report_displacement(self, owner_id: str, group_id: str) -> None:
+        await asyncio.sleep(DISPLACEMENTS_S)
+        self._displacing.remove((owner_id, group_id))
+        await asyncio.sleep(_TRANSIT_S)
+        if self._cells.node_refusal is None:
+            self._distribute(owner_id, Message(group_id=group_id, event=_SYNCHRONIZE.event))
+
+    def have_reached(self, user_id: str, for_s: float) -> bool:
+        """Returns whether a user is connected, and their groups' cells have kept their leaders and streams
+        for this long. Those leaders then know of every event that the user has missed."""
+        cells = self._cells
+        if user_id not in self._node.replica.deliveries.reaction_devices:
+            return False
+        others = set(map(cells.owner_of, group_rows.of_user(cells.state, user_id))) - {cells.cell_id}
+        streams, since_s = cells.frames.streams, cells.now_s() - for_s
+        return all(each in streams and streams[each].opened_s <= since_s for each in others)
 
     def _distribute(self, owner_id: str, event: Message) -> None:
         """Queues an event for the cells of its recipients. A large group's goes to every cell with an empty

@@ -43,7 +43,8 @@ class RemoteRows:
         self._host = host
         self._is_fresh = is_fresh
         self._rows: dict[bytes, bytes | None] = {}
-        self._pages: dict[_Range, ReadRowsResponse.Page] = {}
+        self._pages: dict[_Range, tuple[list[tuple[bytes, bytes]], bool]] = {}
+        """The fetched rows of each range, and whether it has more."""
         self._missing_keys: dict[bytes, None] = {}
         self._missing_ranges: dict[_Range, int] = {}
         self._scanned: dict[_Range, int] = {}
@@ -88,12 +89,16 @@ class RemoteRows:
         self.revision = max(self.revision, response.revision)
         self._rows.update((row.key, row.value if row.HasField("value") else None) for row in response.rows)
         for wanted, page in zip(request.ranges, response.pages, strict=False):
-            self._pages[wanted.start, wanted.end, wanted.reverse] = page
+            self._pages[wanted.start, wanted.end, wanted.reverse] = (
+                [(row.key, row.value) for row in page.rows[:]],
+                page.more,
+            )
 
     def _try(self, read: Callable[[StateReader], T]) -> tuple[list[T], ReadRowsRequest]:
         """Returns the result of one run if it lacks nothing, and what it lacks."""
         self._missing_keys, self._missing_ranges, self.used, self.shards_read = {}, {}, {}, set()
-        self._scanned = {}
+        self._scanned, self._state = {}, self._host.state
+        self._table = self._state.get(shards.TABLE)
         results = []
         try:
             results.append(read(self))
@@ -115,7 +120,7 @@ class RemoteRows:
         """Returns whether a key may be read from this node's state, and counts the lookup. Rows outside any
         shard always may. Without `is_fresh`, even served shards are fetched, which makes the read
         linearizable."""
-        shard, table = shards.location(key), self._host.state.get(shards.TABLE)
+        shard, table = shards.location(key), self._table
         self.shards_read.add(shard)
         self.lookups += 1
         return shard is None or table is None or (self._is_fresh and table[shard] in shards.SERVED)
@@ -123,7 +128,7 @@ class RemoteRows:
     def get(self, key: bytes) -> bytes | None:
         """Returns a row. One that has not been fetched is noted as missing and reported as absent."""
         if self._is_local(key):
-            return self._host.state.get(key)
+            return self._state.get(key)
         if shards.location(key) in self.unavailable:
             return None
         if key not in self._rows:
@@ -138,19 +143,21 @@ class RemoteRows:
     ) -> Iterator[tuple[bytes, bytes]]:
         """Yields a range's fetched rows. More are requested only if the read consumes all of them."""
         if self._is_local(start):
-            yield from self._host.state.scan(start, end, reverse=reverse)
-            return
+            return self._state.scan(start, end, reverse=reverse)
+        return self._scan_fetched(start, end, reverse)
+
+    def _scan_fetched(self, start: bytes, end: bytes | None, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
         if shards.location(start) in self.unavailable:
             return
         wanted = start, end or b"", reverse
-        page = self._pages.get(wanted)
+        rows, has_more = self._pages.get(wanted, ([], True))
         self._scanned.setdefault(wanted, 0)
-        for count, row in enumerate(() if page is None else page.rows, 1):
+        for count, row in enumerate(rows, 1):
             self._scanned[wanted] = max(self._scanned[wanted], count)
-            self.used[row.key] = row.value
-            yield row.key, row.value
-        if page is None or page.more:
-            limit = _FIRST_LIMIT if page is None else _LIMIT_FACTOR * len(page.rows)
+            self.used[row[0]] = row[1]
+            yield row
+        if has_more:
+            limit = _LIMIT_FACTOR * len(rows) or _FIRST_LIMIT
             self._missing_ranges[wanted] = min(limit, _LIMIT_MAX)
 
     def _by_cell(self, missing: ReadRowsRequest) -> dict[int, ReadRowsRequest]:
@@ -183,7 +190,8 @@ class RemoteRows:
 
 
 def _locations(request: ReadRowsRequest) -> Iterable[int | None]:
-    return map(shards.location, (*request.keys, *(each.start for each in request.ranges)))
+    starts = [each.start for each in request.ranges[:]]
+    return [shards.location(each) for each in request.keys[:] + starts]
 
 
 def serve(state: StateReader, request: ReadRowsRequest) -> ReadRowsResponse:

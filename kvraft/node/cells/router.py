@@ -40,7 +40,7 @@ from kvraft.node.cells.forwarder import Forwarder
 from kvraft.node.cells.frames import Frames, Stream
 from kvraft.node.cells.host import Proposed, RoutingHost
 from kvraft.node.cells.local_node import LocalNode
-from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage, lone_part
+from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage, has_error, is_send, lone_part
 from kvraft.node.cells.retry import STALL_S, TRANSIENT, Retries, in_doubt
 from kvraft.node.cells.sender_rows import SenderRows
 from kvraft.node.proposals import OnAnswer
@@ -138,7 +138,7 @@ class Write:
 
     def _start(self) -> None:
         advance = partial(self._step, _nothing)  # `_step` ends with `_advance`
-        part = lone_part(self._data, advance)
+        part = lone_part(self._data, advance, self._host)
         if part is None:
             self._start_parsed(advance)
             return
@@ -180,7 +180,7 @@ class Write:
                 part.encoded = self._data
             self._add(part)
         if self._may_predate_sharding():  # only cell 0 would have the results of an earlier attempt
-            self._at_home = [each for each in self._parts if not _is_send(each)]
+            self._at_home = [each for each in self._parts if not is_send(each)]
             for part in self._at_home:
                 part.stage = Stage.PREPARING
         self._unprepared = [
@@ -214,7 +214,7 @@ class Write:
         if not self._is_list:
             command = Command(user_data=command.user_data)
         part = Part(command, shard, routing.owner_of(command.user_data), advance)
-        if not _is_send(part) and not request_ids.is_empty_acknowledgement(command):
+        if not is_send(part) and not request_ids.is_empty_acknowledgement(command):
             part.is_idempotent = self._has_id
             if self._has_id:
                 command.shard_key = request_ids.shard_key(self._request, position)
@@ -222,7 +222,7 @@ class Write:
             part.stage = Stage.READY
         if command.user_data.WhichOneof("command") in _PREREQUISITES:
             part.ended = asyncio.Event()
-        self._has_stored_results |= not _is_send(part)
+        self._has_stored_results |= not is_send(part)
         return part
 
     # --- before the commands are routed ---------------------------------------------------------
@@ -332,12 +332,14 @@ class Write:
         await ForeignRows(self._host, self._retries, on_attached, on_failed).attach(parts)
 
     def _prepare_send(self, part: Part) -> None:
-        """Prepares each attempt of a lone direct send."""
+        """Prepares each attempt of a lone send."""
         host, state, sender = self._host, self._router.node.state, shards.of_owner(part.sender_id)
         part.stage, part.foreign, part.after_seq = Stage.PREPARING, b"", 0
         if host.feature_level < features.BATCHED_PROPOSALS:
             self._prepare_listed(part)
-        elif not (part.has_effects or recording.follows(state, part.sender_id, part.owner_id)):
+        elif part.is_to_group or not (
+            part.has_effects or recording.follows(state, part.sender_id, part.owner_id)
+        ):
             part.stage = Stage.READY
         elif part.prerequisites or not (host.is_leading and host.serves_shard(sender)):
             self._prepare_listed(part)
@@ -369,7 +371,7 @@ class Write:
         """Proposes what is due, and responds when nothing is left. Runs after every change."""
         self._open = [part for part in self._open if part.outcome is None]
         if self._on_answer is not None and not self._open:
-            if self._options.is_unordered and _has_error(self._parts):
+            if self._options.is_unordered and has_error(self._parts):
                 self._report()  # a result cannot hold the whole error
             self._respond(self._result())
         elif self._on_answer is not None and (self._is_stalled or not self._holds):
@@ -441,7 +443,7 @@ class Write:
             )
             if not self._is_starting:
                 node.gather()
-        elif first.sender_id:  # a direct send without a frame shares a call with others
+        elif first.sender_id:  # a send without a frame shares a call with others
             on_result = partial(self._step, self._on_forwarded, cell_id, first)
             self._router.forwarder.add(cell_id, first, self._traces, on_result)
         else:
@@ -460,7 +462,7 @@ class Write:
             data,
             partial(self._step, self._on_forwarded, stream.cell_id, part),
             grows_state=self._grows_state,
-            work=self._work if part.sender_id else 0,  # only a group's cell knows its size
+            work=self._work if part.sender_id and not part.is_to_group else 0,  # its cell knows the size
             trace_parents=self._traces,
             source=part.shard,
             destination=shards.of_owner(part.sender_id) if part.sender_id else 0,
@@ -521,6 +523,9 @@ class Write:
                 for part in retried:
                     if part.sender_id:  # its attached rows or its route may be out of date
                         self._prepare_send(part)
+                    elif part.is_to_group:  # the marker may need the group's rows by now
+                        part.stage, part.is_to_group = Stage.PREPARING, False
+                        self._prepare_listed(part)
                     else:
                         part.stage = Stage.READY
 
@@ -690,11 +695,3 @@ class Write:
 
 
 def _nothing() -> None: ...
-
-
-def _has_error(parts: list[Part]) -> bool:
-    return any(isinstance(each.outcome, RequestError) for each in parts)
-
-
-def _is_send(part: Part) -> bool:
-    return part.command.user_data.HasField("send_message")

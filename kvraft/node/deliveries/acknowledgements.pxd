@@ -1,3 +1,5 @@
+from kvraft.machine cimport fields
+from kvraft.machine.protowire cimport Writer
 from kvraft.node.deliveries.attachment cimport Attachment
 
 cdef class Acknowledged:
@@ -6,6 +8,7 @@ cdef class Acknowledged:
     cdef public dict refusals, seqs
 
     cpdef add(self, through_seq, seqs, refusals)
+    cpdef write(self, Writer writer)
 
 cdef class Gathering:
     cdef public object due_ms

@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
-from kvraft.internal.v1 import command_pb2
+from kvraft.machine import fields
+from kvraft.machine.protowire import Writer
 from kvraft.node.deliveries.attachment import Attachment, Nack
-from kvraft.v1 import user_data_pb2
+from kvraft.v1 import message_pb2, user_data_pb2
 
 GATHER_MS = 10
 """The longest wait for a batch."""
@@ -50,15 +51,19 @@ class Acknowledged:
         """Whether it has positive acknowledgements, for which the receiver expects `AckConfirmed`."""
         return bool(self.through_seq or self.seqs)
 
-    def fill(self, command: user_data_pb2.UserDataCommand) -> None:
-        """Makes an empty command acknowledge these messages."""
-        order, acknowledge = self.attachment.order, command.acknowledge_messages
-        acknowledge.user_id, acknowledge.device_id = order.user_id, order.device_id
-        acknowledge.epoch, acknowledge.through_seq = order.epoch, self.through_seq
-        if self.seqs:
-            acknowledge.seqs.extend(self.seqs)
-        for refusal in self.refusals.values():
-            acknowledge.nacks.add(seq=refusal.seq, reason=refusal.reason)
+    def write(self, writer: Writer) -> None:
+        """Writes the `UserDataCommand` that acknowledges these messages."""
+        order, start = self.attachment.order, writer.begin(fields.UserDataCommand_acknowledge_messages)
+        writer.text(fields.AcknowledgeMessagesRequest_user_id, order.user_id)
+        writer.text(fields.AcknowledgeMessagesRequest_device_id, order.device_id)
+        writer.integer(fields.AcknowledgeMessagesRequest_epoch, order.epoch)
+        writer.integer(fields.AcknowledgeMessagesRequest_through_seq, self.through_seq)
+        if self.seqs or self.refusals:
+            rest = message_pb2.AcknowledgeMessagesRequest(seqs=list(self.seqs))
+            for refusal in self.refusals.values():
+                rest.nacks.add(seq=refusal.seq, reason=refusal.reason)
+            writer.fields(rest.SerializeToString())
+        writer.end(start)
 
 
 class FailedDelivery:
@@ -69,11 +74,13 @@ class FailedDelivery:
     def __init__(self, device: tuple[str, str], seq: int, reason: str) -> None:
         self.device, self.seq, self.reason = device, seq, reason
 
-    def fill(self, command: user_data_pb2.UserDataCommand) -> None:
-        """Makes an empty command count this failure."""
+    def write(self, writer: Writer) -> None:
+        """Writes the `UserDataCommand` that counts this failure."""
+        command = user_data_pb2.UserDataCommand()
         failure = command.fail_delivery
         failure.user_id, failure.device_id = self.device
         failure.seq, failure.reason = self.seq, self.reason
+        writer.fields(command.SerializeToString())
 
 
 Item = Acknowledged | FailedDelivery
@@ -132,8 +139,11 @@ class Gathering:
 
 def proposal(items: Iterable[Item]) -> bytes:
     """Returns the encoded command list for these items."""
-    command = command_pb2.Command()
-    add = command.list.commands.add
+    writer = Writer()
     for item in items:
-        item.fill(add().user_data)
-    return command.SerializeToString()
+        command, user_data = writer.begin(fields.CommandList_commands), writer.begin(fields.Command_user_data)
+        item.write(writer)
+        writer.end(user_data)
+        writer.end(command)
+    writer.data(fields.Command_list, writer.take())
+    return writer.take()

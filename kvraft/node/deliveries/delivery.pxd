@@ -1,7 +1,7 @@
 cimport cython
 
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Writer
+from kvraft.machine.protowire cimport Reader, Writer
 from kvraft.machine.users.core.space cimport Touched
 from kvraft.node.deliveries.acknowledgements cimport Acknowledged, Gathering
 from kvraft.node.deliveries.attachment cimport Attachment

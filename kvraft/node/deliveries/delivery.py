@@ -31,7 +31,7 @@ from kvraft.api.receipts import request_to_synchronize
 from kvraft.api.shards import shard_of
 from kvraft.machine import fields
 from kvraft.machine.plain import outgoing
-from kvraft.machine.protowire import Writer
+from kvraft.machine.protowire import Reader, Writer
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
 from kvraft.machine.shards import SERVED
 from kvraft.machine.users.accounts import sessions
@@ -484,18 +484,19 @@ class DeliveryHub:
                     self._acknowledgement_refused(item.attachment, each)
                 else:
                     assert isinstance(each, UserDataResult), each
-                    assert isinstance(each.response, message_pb2.AcknowledgeMessagesResponse), each
-                    self._applied(item, each.response)
+                    self._applied(item, each.encoded())
 
     def _is_attached(self, attachment: Attachment) -> bool:
         """Returns whether an attachment is still its device's current one."""
         return self._by_device.get(attachment.device) is attachment
 
-    def _applied(self, item: Acknowledged, response: message_pb2.AcknowledgeMessagesResponse) -> None:
+    def _applied(self, item: Acknowledged, response: bytes) -> None:
         """Confirms applied acknowledgements, schedules the rejected messages, and refills the window."""
         attachment = item.attachment
         if item.confirms:
-            floor = response.ack_floor
+            reader = Reader(response)
+            reader.integer(fields.AcknowledgeMessagesResponse_acknowledged)
+            floor = reader.integer(fields.AcknowledgeMessagesResponse_ack_floor)
             seqs = tuple([seq for seq in item.seqs if seq > floor])
             attachment.stream.queue(AckConfirmed(attachment.order.attachment_id, floor, seqs))
         if item.refusals:

@@ -111,6 +111,17 @@ class Client:
             request.request_id.idempotency_key = b"%16d" % next(self._keys)
         return await self._retry(lambda: self._handlers[self._world.any_node()]["write"](request, None))
 
+    async def call(self, request: Message, user_id: str) -> Message | str:
+        """Writes as the chat SDK does: without a request ID, at the leader of the user's cell."""
+        cells = self._world.cells
+
+        def attempt() -> Awaitable[Message]:
+            return self._handlers[cells[cells[0].leader.cells.owner_of(user_id)].leader]["write"](
+                request, None
+            )
+
+        return await self._retry(attempt)
+
     async def propose(self, **user_data: dict) -> Answer | str:
         """Writes a command that has no RPC of its own."""
         command = Command(user_data=user_data, idempotency_key=b"%16d" % next(self._keys))

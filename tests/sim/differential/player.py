@@ -316,7 +316,7 @@ class Player:
             request.deliver_time.seconds = self._start_s + step.due_s
         if step.file:
             request.message.media.uri = f"kvraft://media/{model.files[step.file].owner.user}/{step.file}"
-        response = await self._client.write(request)
+        response = await self._as_any_client(request, step.user)
         if response == "MEDIA_NOT_FOUND" and model.awaits_share(step):
             await self._faults.drain()
             response = await self._client.write(request)
@@ -353,7 +353,11 @@ class Player:
             suppress_receipt=step.private,
             **destination(step.to, "peer_id"),
         )
-        return await self._client.write(request)
+        return await self._as_any_client(request, step.user)
+
+    async def _as_any_client(self, request: Message, user: str) -> Message | str:
+        """Two of three steps take the chat SDK's path, and the others a library's."""
+        return await (self._client.call(request, user) if self._index % 3 else self._client.write(request))
 
     # --- waiting ----------------------------------------------------------------------------------
 

@@ -244,3 +244,19 @@ def test_both_forms_of_a_delivery_agree(devices: list[str], row: QueueRow) -> No
         encoded = queues.encoded_delivery(row, queued.seq, queued.entry, message, redelivered)
         assert encoded == expected.SerializeToString()
         assert redelivered or queues.delivery(row, queued) == expected
+
+
+@pytest.mark.parametrize("has_field", [False, True])
+def test_a_receipt_is_encoded_like_protobuf_and_plain_between_cells(has_field: bool) -> None:
+    typed = plain.receipt("receipt-1", ("ann", "phone"), "bob", ["m1", "m2"], 1_500, has_field)
+    message, receipt = (
+        message_pb2.Message.FromString(typed.encoded),
+        message_pb2.Receipt.FromString(typed.payload),
+    )
+    assert plain.outgoing(message) == typed
+    assert (receipt.message_ids[:], receipt.acknowledge_time.ToMilliseconds()) == (["m1", "m2"], 1_500)
+    command = Command(cell={"deliver": {"effect": {"message": typed.encoded, "enqueue": {}}}})
+    assert plain.scan(command.SerializeToString()).commands == [plain.delivery(command.cell.deliver)]
+    message.receipt.user_id = "cy"  # a scan would miss this user's fingerprint
+    command.cell.deliver.effect.message = message.SerializeToString()
+    assert plain.scan(command.SerializeToString()).commands == [None]

@@ -22,7 +22,7 @@ from kvraft.machine.users.core.rows import (
     unqueued_receipt_devices,
 )
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversation_rows, history, journal, retention
+from kvraft.machine.users.history import conversation_rows, history, journal, recent, retention
 from kvraft.machine.users.history.history_rows import Thread
 from kvraft.machine.users.queues import bodies, open_queue, outcomes, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
@@ -184,6 +184,8 @@ def _record_blocked(
     space: UserSpace, user_id: str, message: Outgoing | Message, accepted: tuple[int, int]
 ) -> None:
     outcomes.add(space, devices_of(space.state, user_id), message, accepted, outcomes.BLOCKED)
+    if message.group_id:  # it may have displaced older messages
+        recent.forget(space, user_id, message.group_id)
 
 
 def _record_late(space: UserSpace, user_ids: list[str], effect: Effect) -> None:

@@ -25,6 +25,7 @@ from kvraft.machine.users.history import (
     history,
     history_rows,
     journal,
+    recent,
     retention,
     versions,
 )
@@ -183,6 +184,7 @@ def _left(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator
             user.groups -= 1
             put_user(space, user_id, user, previous)
             space.delete(row_key, listed)
+            recent.forget(space, user_id, effect.body)
             versions.note_departure(space, user_id, effect.body, int.from_bytes(listed), effect.revision)
             _note_membership(space, user_id, effect.body)
             conversation_settings.leave(space, user_id, effect.body)

@@ -7,6 +7,7 @@ conversations, retention   reading as one user; deletion by age, count and disap
 conversation_rows          a user's settings for each conversation
 journal                    which of a user's conversations have changed
 unread                     the stored unread counts of direct conversations
+recent                     the newest messages of a group in another cell, for read markers
 revisions, versions        edits and deletions; earlier versions for those who left or block
 removals, gaps, threads    removing entries and empty threads
 reaction_*                 the rows of reactions, changing, evicting, reading and checking them

@@ -92,9 +92,13 @@ def disappear_ms(state: StateReader, user_id: str, peer_id: str) -> int:
 
 def find(state: StateReader, user_id: str, peer_id: str, group_id: str) -> ConversationSettings | None:
     """Returns a user's settings for a conversation, if there are any. They include `Contact.mute_until`."""
-    settings = load(state, user_id, name_of(peer_id, group_id)).settings
-    if not group_id and (row := state.get(keys.contact_key(user_id, peer_id))) is not None:
-        mute_until = Contact.FromString(row).mute_until
+    row = state.get(key(user_id, name_of(peer_id, group_id)))
+    contact = None if group_id else state.get(keys.contact_key(user_id, peer_id))
+    if row is None and contact is None:
+        return None
+    settings = ConversationSettings() if row is None else decode(row).settings
+    if contact is not None:
+        mute_until = Contact.FromString(contact).mute_until
         if mute_until.ToNanoseconds() > settings.mute_until.ToNanoseconds():
             settings.mute_until.CopyFrom(mute_until)
     return settings if settings.ByteSize() else None

@@ -16,14 +16,18 @@ cdef class Conversation:
     cdef public Place log_place
     cdef public Thread log
 
+    cdef Entry _as_seen(self, Entry entry)
     cpdef int64_t floor_revision(self) except? -1
     @cython.locals(view=Thread, found=Entry)
     cpdef Entry last_entry(self, after, through)
     cpdef unread_count(self)
     cdef tuple _count_unread(self, rows_max)
     cpdef Entry read_through(self, revision)
+    cpdef mark(self, int64_t number, int64_t revision)
 
 cpdef Conversation find(state, Place place)
 cpdef bytes encoded_unread(state, str user_id, bytes message)
 cdef Conversation _without_log(state, Place place, str user_id, str group_id)
+@cython.locals(entry=Entry)
+cpdef bytes encoded_change(list changed, set appended)
 cpdef fill_proto(Entry entry, result)

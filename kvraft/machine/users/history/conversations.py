@@ -138,12 +138,16 @@ class Conversation:
     def read_through(self, revision: int) -> Entry | None:
         """Moves the marker of `view`, in memory, to the last entry up to a revision. Returns that entry, or
         None if the marker stays."""
-        view = self.view
-        last = self.last_entry(view.read_revision, revision)
+        last = self.last_entry(self.view.read_revision, revision)
         if last is not None:
-            view.unread -= unread.through(self.state, self.place, view, last.number)
-            view.read_revision, view.seen_number = last.revision, max(view.seen_number, last.number)
+            self.mark(last.number, last.revision)
         return last
+
+    def mark(self, number: int, revision: int) -> None:
+        """Like `read_through`, for a known entry after the marker."""
+        view = self.view
+        view.unread -= unread.through(self.state, self.place, view, number)
+        view.read_revision, view.seen_number = revision, max(view.seen_number, number)
 
     def markers(self, after_id: str = "") -> Iterator[tuple[str, int]]:
         """Yields the user ID and revision of each read marker in the log, in ID order after `after_id`."""
@@ -266,6 +270,22 @@ def to_proto(entry: Entry) -> history_pb2.HistoryEntry:
     result = history_pb2.HistoryEntry()
     fill_proto(entry, result)
     return result
+
+
+def encoded_change(changed: list[Entry], appended: set[int]) -> bytes:
+    """Like `to_proto`, for a `ConversationChange`. `appended` has the revisions of the new entries."""
+    writer = Writer()
+    for entry in changed:
+        is_new = entry.revision in appended
+        start = writer.begin(
+            fields.ConversationChange_entries if is_new else fields.ConversationChange_updated_entries
+        )
+        writer.integer(fields.HistoryEntry_revision, entry.revision)
+        writer.data(fields.HistoryEntry_message, entry.message)
+        writer.timestamp(fields.HistoryEntry_accept_time, entry.accept_ms)
+        writer.integer(fields.HistoryEntry_deleted, entry.kind == history_rows.DELETED)
+        writer.end(start)
+    return writer.take()
 
 
 def fill_proto(entry: Entry, result: history_pb2.HistoryEntry) -> None:

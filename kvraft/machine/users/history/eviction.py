@@ -45,6 +45,8 @@ def enforce(space: UserSpace, place: Place, *, has_grown: bool, is_delivered: bo
         elif victim.name and not log.is_contact and sizes.is_with_contact(space.state, victim):
             sizes.mark_as_contact(space, victim, log)
         else:
+            if has_grown:
+                threads.note_displacement(space, victim)
             if victim not in noted:
                 noted.append(victim)
                 threads.note_removal(space, victim)

@@ -18,6 +18,7 @@ from kvraft.machine.users.history import (
     eviction,
     journal,
     packing,
+    recent,
     removals,
     retention,
     sizes,
@@ -115,9 +116,11 @@ def add_to_group(space: UserSpace, effect: Effect) -> None:
     space.put(place.thread(), log.encode(), previous)
     if log.blocks() > blocks:
         eviction.enforce(space, place, has_grown=True, is_delivered=True)
-        if space.get(place.thread()) is None:  # the message alone exceeds the quota
+        if (row := space.get(place.thread())) is None:  # the message alone exceeds the quota
             order.log_number = 0
             threads.note_removal(space, place)
+        elif space.level >= features.RECENT_MESSAGES:
+            order.log_floor_revision = decode_thread(row).floor_revision()
 
 
 def extend_view(space: UserSpace, user_id: str, group_id: str, log: Thread, is_own: bool) -> None:
@@ -141,6 +144,8 @@ def extend_view(space: UserSpace, user_id: str, group_id: str, log: Thread, is_o
         # The member has missed entries, so the current span ends and a new one begins after them.
         space.put(place.key(SPAN, view.last_revision), current_span(view).encode(), None)
         view.after_number, view.after_revision = before, log.last_revision - 1
+    if not placement.serves(space, group_id) and space.level >= features.RECENT_MESSAGES:
+        recent.append(space, place, view, log)
     view.last_number, view.last_revision = log.last_number, log.last_revision
     if space.level >= features.UNREAD_COUNTS:
         view.messages_from = log.messages_from
@@ -164,6 +169,7 @@ def note_deletion(space: UserSpace, place: Place, entry: Entry) -> None:
 
 def note_deletion_in_view(space: UserSpace, user_id: str, group_id: str, revision: int) -> None:
     """Records in a member's view that a message, which may be unread, has been deleted for everyone."""
+    recent.forget(space, user_id, group_id)
     place = group_view(user_id, group_id)
     row_key = place.thread()
     previous = space.get(row_key)
@@ -263,6 +269,7 @@ def _append(  # noqa: PLR0917 - compiled functions cannot have keyword-only para
             )
     if log.last_number - log.floor_number + log.unnumbered - log.vanished > count:
         retention.trim(space, place, log, limits, 1)
+        threads.note_displacement(space, place)
     return number
 
 

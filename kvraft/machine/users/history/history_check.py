@@ -21,6 +21,7 @@ from kvraft.machine.users.history.history_rows import (
     MARKER,
     MEMBERSHIPS,
     MISSED,
+    RECENT,
     SILENT,
     SPAN,
     VERSION,
@@ -160,7 +161,7 @@ class HistoryCheck:
             self._vanished += keys.seq_of_row(row_key) - int.from_bytes(row)
         elif tag in (DISAPPEARING, VERSIONS, VERSION):
             self._counts[tag] -= 1
-        elif tag not in (MARKER, MEMBERSHIPS, MISSED):
+        elif tag not in (MARKER, MEMBERSHIPS, MISSED, RECENT):
             self._found(UNREADABLE_ROW, place, f"row {row_key.hex()} has an unknown kind")
 
     def _entries(self, place: Place, key_revision: int, found: list[history_rows.Entry]) -> None:

@@ -11,6 +11,7 @@ one `Thread` row is both its log and its view. A group has one log, and each mem
                                     e <revision>    an entry of the log, or a block that ends with it
                                     g <number>      a run of entries that have disappeared (`gaps`)
                                     m               a view's ended memberships (`versions`)
+                                    n               a view's newest messages (`recent`)
                                     o <revision>    when a view missed the edits of an entry
                                     r <user>        another participant's read marker
                                     s <revision>    an earlier `Span` of a view, by its last entry
@@ -39,7 +40,7 @@ DIRECT, GROUP = b"u", b"g"
 ACTIVITY, THREAD, ROWS, UNREAD = b"a", b"t", b"h", b"u"
 USAGE, RANKS = b"ub", b"ur"
 ENTRY, MARKER, SPAN, SILENT = b"e", b"r", b"s", b"x"
-DISAPPEARING, GAP = b"d", b"g"
+DISAPPEARING, GAP, RECENT = b"d", b"g", b"n"
 MEMBERSHIPS, MISSED, VERSIONS, VERSION = b"m", b"o", b"v", b"w"
 
 BLOCK_BYTES = _BLOCK_BYTES = 1024

@@ -22,7 +22,7 @@ from kvraft.machine.users.core import effects, exports, group_rows, keys, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history_rows
+from kvraft.machine.users.history import history_rows, recent
 from kvraft.storage.interfaces import StateReader
 
 TAG = TIMER = b"j"
@@ -169,6 +169,7 @@ def _group_changed(space: UserSpace, user_ids: Sequence[str], effect: Effect) ->
     for user_id in user_ids:
         if space.get(keys.user_group_key(user_id, effect.body)) is not None:
             add(space, keys.user_key(user_id), name, SUMMARY)
+            recent.forget(space, user_id, effect.body)
         yield 0
 
 

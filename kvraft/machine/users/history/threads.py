@@ -5,7 +5,16 @@ from __future__ import annotations
 from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import gaps, journal, packing, sizes
-from kvraft.machine.users.history.history_rows import MARKER, MEMBERSHIPS, TIMER, Place, Thread, decode_thread
+from kvraft.machine.users.history.history_rows import (
+    MARKER,
+    MEMBERSHIPS,
+    RECENT,
+    TIMER,
+    Place,
+    Thread,
+    decode_thread,
+)
+from kvraft.v1.message_pb2 import Message
 
 
 def load(space: UserSpace, place: Place) -> tuple[Thread, bytes]:
@@ -38,6 +47,14 @@ def note_removal(space: UserSpace, log: Place) -> None:
             pass
 
 
+def note_displacement(space: UserSpace, log: Place) -> None:
+    """Tells the leader that a new entry has displaced others, which its delivery does not show. The notice is
+    a message without an event (`node.cells.reaction_events`)."""
+    owner_id = keys.owner_of_row(log.owner)
+    notice = b"" if log.name else Message(group_id=owner_id).SerializeToString()
+    space.touched.receipts.append(((owner_id, ""), notice))
+
+
 def store_or_delete(space: UserSpace, place: Place, thread: Thread, due_ms: int, previous: bytes) -> None:
     """Writes a thread that has no timer with a new one or, if `due_ms` is 0, deletes the empty thread."""
     if due_ms:
@@ -48,7 +65,7 @@ def store_or_delete(space: UserSpace, place: Place, thread: Thread, due_ms: int,
     if place.name:
         space.delete(place.activity(thread.listed_revision()), keys.NO_ROW)
         journal.add(space, place.owner, place.name, journal.RESET)
-    for tag in (MARKER, MEMBERSHIPS):
+    for tag in (MARKER, MEMBERSHIPS, RECENT):
         for row_key, row in list(space.state.scan(*place.all(tag))):
             space.delete(row_key, row)
     packing.cancel(space, place, thread)

@@ -2,14 +2,17 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from kvraft.api cimport binary
-from kvraft.machine cimport fields
+from kvraft.machine cimport fields, plain
 from kvraft.machine.plain cimport Acknowledgement, Order
-from kvraft.machine.protowire cimport Writer
+from kvraft.machine.protowire cimport Reader, Writer
 from kvraft.machine.results cimport UserDataResult
-from kvraft.machine.users.core cimport keys
+from kvraft.machine.users.auth cimport revocations
+from kvraft.machine.users.core cimport effects, keys
+from kvraft.machine.users.core.effects cimport Effect
 from kvraft.machine.users.core.space cimport UserSpace
 from kvraft.machine.users.queues cimport queues
 from kvraft.machine.users.queues.open_queue cimport OpenQueue
+from kvraft.machine.users.queues.queue_rows cimport EntryRow
 
 cdef dict _EPOCHS
 
@@ -27,6 +30,8 @@ cdef class _Acknowledging:
     @cython.locals(seq=int64_t, count_max=int64_t)
     cpdef bint through(self, int64_t through_seq) except -1
     cpdef UserDataResult finish(self, list seqs, list nacks)
+    cpdef send_receipts(self, str sender_id)
+    cdef _add_receipt(self, EntryRow entry)
     cdef one(self, int64_t seq)
     cdef _acknowledge(self, int64_t seq, bytes encoded)
 

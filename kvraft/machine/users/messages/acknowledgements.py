@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from kvraft.api import binary
 from kvraft.api.reasons import Reason
-from kvraft.machine import features, fields, work
-from kvraft.machine.plain import Acknowledgement, Order, outgoing
-from kvraft.machine.protowire import Writer
+from kvraft.machine import features, fields, plain, work
+from kvraft.machine.plain import Acknowledgement, Order
+from kvraft.machine.protowire import Reader, Writer
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import effects, keys
@@ -170,24 +170,15 @@ class _Acknowledging:
         order = Order()  # keyword arguments cost more than assignments
         order.honors_blocks, order.needed_by = True, self._needed_by[sender_id]
         for number, first in enumerate(range(0, len(message_ids), RECEIPT_MESSAGES_MAX)):
-            receipt = message_pb2.Receipt(
-                user_id=user_id,
-                device_id=device_id,
-                message_ids=message_ids[first : first + RECEIPT_MESSAGES_MAX],
+            message = plain.receipt(
+                f"receipt-{space.revision}-{number}" if number else f"receipt-{space.revision}",
+                (user_id, device_id),
+                sender_id,
+                message_ids[first : first + RECEIPT_MESSAGES_MAX],
+                space.clock_ms,
+                space.level >= features.MESSAGE_LIFETIME,
             )
-            receipt.acknowledge_time.FromMilliseconds(space.clock_ms)
-            suffix = f"-{number}" if number else ""
-            message = message_pb2.Message(
-                message_id=f"receipt-{space.revision}{suffix}",
-                sender_id=user_id,
-                sender_device_id=device_id,
-                user_id=sender_id,
-                content_type=message_pb2.CONTENT_TYPE_RECEIPT,
-                payload=receipt.SerializeToString(deterministic=True),
-            )
-            if space.level >= features.MESSAGE_LIFETIME:
-                message.receipt.CopyFrom(receipt)
-            effect = Effect(space, "enqueue", order, outgoing(message))
+            effect = Effect(space, "enqueue", order, message)
             # A full outbox drops the receipt instead of failing the acknowledgement.
             effect.is_optional = True
             effects.send(space, user_id, (sender_id,), effect)
@@ -212,11 +203,13 @@ class _Acknowledging:
         """Collects the receipt for a message, unless its sender was erased: the ID's next owner must not get
         it."""
         state = self._space.state
-        message = queues.message_of(state, entry)
-        if not revocations.is_erased_since(state, message.sender_id, entry.accept_ms, entry.revision):
-            sender_id = message.sender_id
-            self.receipts.setdefault(sender_id, []).append(message.message_id)
+        reader = Reader(queues.encoded_message(state, entry))
+        message_id = reader.text(fields.Message_message_id)
+        sender_id = reader.text(fields.Message_sender_id)
+        device_id = reader.text(fields.Message_sender_device_id)
+        if not revocations.is_erased_since(state, sender_id, entry.accept_ms, entry.revision):
+            self.receipts.setdefault(sender_id, []).append(message_id)
             # An absent device keeps the receipts for its own messages, and for those without history.
-            needed_by = (message.sender_device_id or absence.NO_DEVICE) if entry.is_redundant else ""
+            needed_by = (device_id or absence.NO_DEVICE) if entry.is_redundant else ""
             if self._needed_by.setdefault(sender_id, needed_by) != needed_by:
                 self._needed_by[sender_id] = ""

@@ -2,18 +2,18 @@ cimport cython
 from libc.stdint cimport int64_t, uint64_t
 
 from kvraft.api cimport binary
-from kvraft.machine cimport fields, plain
+from kvraft.machine cimport fields, plain, shards
 from kvraft.machine.plain cimport Marker, MarkRead, Order, Outgoing, Posted
 from kvraft.machine.protowire cimport Writer
 from kvraft.machine.results cimport UserDataResult
 from kvraft.machine.users.accounts cimport blocks
 from kvraft.machine.users.auth cimport revocations
-from kvraft.machine.users.core cimport effects, keys, placement
+from kvraft.machine.users.core cimport effects, keys, outbox, placement
 from kvraft.machine.users.history cimport journal
 from kvraft.machine.users.core.effects cimport Effect, Route
 from kvraft.machine.users.core.rows cimport devices_and_blocks
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.history cimport conversations, entries, history_rows, unread
+from kvraft.machine.users.history cimport conversations, entries, history_rows, recent, unread
 from kvraft.machine.users.history.conversations cimport Conversation
 from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread
 
@@ -29,6 +29,10 @@ cdef class _Move:
     cdef readonly int64_t before, unread_before
     cdef public Entry last
 
+cpdef bint needs_foreign_rows(state, MarkRead request) except -1
+cdef Conversation _from_recent(state, MarkRead request)
+cdef bint _lacks_log(UserSpace space, MarkRead request) except -1
+@cython.locals(known=Conversation)
 cpdef apply(UserSpace space, MarkRead request)
 cdef _publish(UserSpace space, _Move move, bytes user)
 cdef Marker _group_marker(UserSpace space, _Move move)

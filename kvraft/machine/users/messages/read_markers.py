@@ -11,19 +11,19 @@ from kvraft.api import binary
 from kvraft.api.limits import DEVICES_MAX, MEMBERS_MAX, READ_RECEIPT_MESSAGES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
-from kvraft.machine import features, fields, plain, work
+from kvraft.machine import features, fields, plain, shards, work
 from kvraft.machine.plain import Marker, MarkRead, Order, Outgoing, Posted
 from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import effects, group_rows, keys, pending_effects, placement
+from kvraft.machine.users.core import effects, group_rows, keys, outbox, pending_effects, placement
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.rows import devices_and_blocks
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures
-from kvraft.machine.users.history import conversations, entries, history_rows, journal, unread
+from kvraft.machine.users.history import conversations, entries, history_rows, journal, recent, unread
 from kvraft.machine.users.history.conversations import Conversation
 from kvraft.machine.users.history.history_rows import Entry, Place, Thread
 from kvraft.machine.users.queues import collapse_keys, queues
@@ -54,6 +54,34 @@ def _reads(request: history_pb2.MarkReadRequest) -> Callable[[StateReader], None
     return read if request.group_id else None
 
 
+def needs_foreign_rows(state: StateReader, request: MarkRead) -> bool:
+    """Returns whether a marker in a group needs the rows of `_reads`, given the state of its user's cell at
+    the level `RECENT_MESSAGES`. A restore loses entries without an effect."""
+    if placement.is_served(state, request.group_id):
+        return False
+    conversation = _from_recent(state, request)
+    return conversation is None or placement.is_restored_since(state, conversation.log.last_revision)
+
+
+def _from_recent(state: StateReader, request: MarkRead) -> Conversation | None:
+    """Returns a conversation whose log ends at the requested entry, if that is a `recent` message."""
+    place = history_rows.group_view(request.user_id, request.group_id)
+    view = history_rows.decode_thread(state.get(place.thread()) or b"")
+    log = recent.log_through(state, place, view, request.through_revision)
+    if log is None or outbox.has_received(
+        state, shards.of_owner(request.group_id), shards.of_owner(request.user_id)
+    ):
+        return None  # a pending effect may have changed the log
+    return Conversation(state, place, view, place.log(), log)
+
+
+def _lacks_log(space: UserSpace, request: MarkRead) -> bool:
+    """Returns whether a marker for a group of another cell has come without foreign rows."""
+    if not request.group_id or space.foreign_revision or placement.serves(space, request.group_id):
+        return False
+    return space.level >= features.RECENT_MESSAGES
+
+
 @command("mark_read", work=5 * PLAIN_WORK, reads=_reads)
 def mark_read(space: UserSpace, request: history_pb2.MarkReadRequest) -> UserDataResult | Failed | Steps:
     """Moves the marker to the last visible entry up to the requested revision."""
@@ -75,10 +103,10 @@ class _Move:
         "view",
     )
 
-    def __init__(self, space: UserSpace, request: MarkRead) -> None:
+    def __init__(self, space: UserSpace, request: MarkRead, known: Conversation | None) -> None:
         self.request = request
         self.place = history_rows.view_of(request.user_id, request.peer_id, request.group_id)
-        self.conversation = conversation = conversations.find(space.foreign, self.place)
+        self.conversation = conversation = known or conversations.find(space.foreign, self.place)
         self.pending_entries = _pending_entries(space, request) if placement.is_sharded(space) else []
         self.view = (
             _waiting_view(space, request.user_id, self.place) if conversation is None else conversation.view
@@ -93,12 +121,18 @@ def apply(space: UserSpace, request: MarkRead) -> UserDataResult | Failed | Step
     user = space.get(keys.user_key(request.user_id))
     if user is None:
         return Failed(Reason.USER_NOT_FOUND, name=request.user_id)
-    move = _Move(space, request)
+    known = None
+    if _lacks_log(space, request) and (known := _from_recent(space.state, request)) is None:
+        return Failed(Reason.SHARD_MOVED)  # the state has changed, and the router retries with the rows
+    move = _Move(space, request, known)
     if move.conversation is None and not move.pending_entries:
         return Failed(Reason.CONVERSATION_NOT_FOUND)
     view, seen_before, unread_count = move.view, move.view.seen_number, 0
     if move.conversation is not None:
-        move.last = move.conversation.read_through(request.through_revision)
+        if known is None:
+            move.last = move.conversation.read_through(request.through_revision)
+        elif known.log.last_revision > view.read_revision:
+            known.mark(known.log.last_number, known.log.last_revision)
         unread_count = move.conversation.unread_count()
     if move.pending_entries:
         unread_count = _read_pending(space, request, move.pending_entries, view, unread_count)
