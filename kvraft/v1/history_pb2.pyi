@@ -379,18 +379,20 @@ class ListConversationSettingsResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., conversations: _Optional[_Iterable[_Union[ListConversationSettingsResponse.Item, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class SynchronizeRequest(_message.Message):
-    __slots__ = ("user_id", "cursor", "page_size", "snapshot", "reactions")
+    __slots__ = ("user_id", "cursor", "page_size", "snapshot", "reactions", "periodic")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
     REACTIONS_FIELD_NUMBER: _ClassVar[int]
+    PERIODIC_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     cursor: str
     page_size: int
     snapshot: bool
     reactions: bool
-    def __init__(self, user_id: _Optional[str] = ..., cursor: _Optional[str] = ..., page_size: _Optional[int] = ..., snapshot: _Optional[bool] = ..., reactions: _Optional[bool] = ...) -> None: ...
+    periodic: bool
+    def __init__(self, user_id: _Optional[str] = ..., cursor: _Optional[str] = ..., page_size: _Optional[int] = ..., snapshot: _Optional[bool] = ..., reactions: _Optional[bool] = ..., periodic: _Optional[bool] = ...) -> None: ...
 
 class SynchronizeResponse(_message.Message):
     __slots__ = ("header", "changes", "cursor", "has_more", "reload", "incomplete", "snapshot")

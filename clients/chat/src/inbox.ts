@@ -130,7 +130,7 @@ export class Inbox {
       isIncomplete = model.deliver(delivery);
     });
     if (isIncomplete) this.#synchronizer.schedulePaced();
-    else this.#synchronizer.scheduleLater();
+    else if (seq && !message.receipt && message.event?.event.case !== "read") this.#synchronizer.noteChange(key);
     const row = isFromOther && !message.receipt ? rowOf(delivery) : undefined;
     if (row?.body) {
       this.#setTyping(key, message.senderId, false);

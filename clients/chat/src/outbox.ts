@@ -177,7 +177,7 @@ export class Outbox {
     });
     model.live(() => model.confirm(row, deviceId, Number(header?.revision), millisOf(acceptTime) ?? row.time));
     if (duplicate || model.conversation(key).disappearAfter) this.#synchronizer.schedule();
-    else this.#synchronizer.scheduleLater();
+    else this.#synchronizer.noteChange(key);
   }
 
   /** Returns the revision to which a message replies. A reply to a discarded message is sent as an ordinary one. */
@@ -237,7 +237,6 @@ export class Outbox {
     const known: Plaintext["reactions"] = [...new Map(plaintext?.reactions).set(base64Encode(value), text)];
     if (plaintext) model.plaintexts.set(key, revision, { ...plaintext, reactions: known });
     model.live(() => model.react(key, revision, reactions, reactions?.ownValue));
-    this.#synchronizer.scheduleLater();
   }
 
   #nextRead(key: string): Promise<void> | undefined {

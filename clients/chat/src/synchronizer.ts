@@ -30,10 +30,11 @@ import type { Session } from "./session.js";
 import type { Interest } from "./views.js";
 import { keyOfTarget } from "./wire.js";
 
-/** Deliveries do not advance the cursor, so Synchronize follows them after this time. */
+/** Deliveries do not advance the cursor, and retention removes entries without one. */
+const PERIOD_MS = 600_000;
+/** Synchronize resets a timeline with over 100 changed entries, so it follows this many after `AFTER_CHANGE_MS`. */
+const UNSYNCHRONIZED_MAX = 50;
 const AFTER_CHANGE_MS = 30_000;
-/** Retention removes entries without a delivery. */
-const WHILE_IDLE_MS = 600_000;
 /** Other users choose how many deliveries need Synchronize. After a burst, they get one call per interval. */
 const PACE_MS = 1_000;
 const PACE_BURST = 10;
@@ -66,6 +67,11 @@ export class Synchronizer {
   readonly #done = new Set<string>();
   /** The conversations whose entries have changed since they were last trimmed. */
   readonly #changed = new Set<string>();
+  /** The number of entries that have changed in each conversation since the last call. */
+  readonly #unsynchronized = new Map<string, number>();
+  /** Whether the next call has no reason but its period. */
+  #isPeriodic = false;
+  #trimTime = Infinity;
   #dueTime = 0;
   #pacedTime = 0;
   #incompleteResponses = 0;
@@ -94,6 +100,7 @@ export class Synchronizer {
       const requests = this.#requests.splice(0);
       const synchronize: Job = ["synchronize", (replay) => this.#synchronize(replay)];
       await this.#step(this.#dueTime <= startTime ? [synchronize] : []);
+      if (this.#trimTime <= startTime) this.#trim();
       for (const request of requests) await model.read(request);
       if (this.#done.has("synchronize")) {
         const observed = await this.#step(this.#observedJobs());
@@ -103,7 +110,7 @@ export class Synchronizer {
       }
       const retryTimes = Array.from(this.#failed.values(), ({ retryTime }) => retryTime);
       const dueTime = Math.max(this.#dueTime, this.#failed.get("synchronize")?.retryTime ?? 0);
-      await this.#pause(Math.min(dueTime, ...retryTimes.filter((time) => time > startTime)));
+      await this.#pause(Math.min(dueTime, this.#trimTime, ...retryTimes.filter((time) => time > startTime)));
     }
     unlisten();
     for (const request of this.#requests.splice(0)) request(() => {});
@@ -122,6 +129,7 @@ export class Synchronizer {
 
   /** Calls Synchronize now, or within `PACE_MS` during a flood of deliveries. */
   schedulePaced(): void {
+    this.#isPeriodic = false;
     const now = Date.now();
     const time = Math.min(Math.max(this.#pacedTime, now - PACE_BURST * PACE_MS), now) + PACE_MS;
     if (this.#dueTime <= Math.max(now, time)) return;
@@ -129,9 +137,14 @@ export class Synchronizer {
     this.#scheduleIn(time - now);
   }
 
-  /** Calls Synchronize soon, to move the cursor past a change that the device already has. */
-  scheduleLater(): void {
-    this.#scheduleIn(AFTER_CHANGE_MS);
+  /** Notes a changed entry that the device already has, and that the cursor has yet to pass. */
+  noteChange(key: string): void {
+    const count = (this.#unsynchronized.get(key) ?? 0) + 1;
+    this.#unsynchronized.set(key, count);
+    if (count >= UNSYNCHRONIZED_MAX) this.#scheduleIn(AFTER_CHANGE_MS);
+    if (this.#trimTime < Infinity) return;
+    this.#trimTime = Date.now() + AFTER_CHANGE_MS;
+    this.wake();
   }
 
   /** Resolves after the next attempt to synchronize, so that the state shows a write that has just succeeded. */
@@ -154,6 +167,7 @@ export class Synchronizer {
   }
 
   #scheduleIn(delayMs: number): void {
+    this.#isPeriodic = false;
     if (Date.now() + delayMs >= this.#dueTime) return;
     this.#dueTime = Date.now() + delayMs;
     this.wake();
@@ -231,31 +245,42 @@ export class Synchronizer {
   }
 
   async #synchronize(replay: () => void): Promise<void> {
-    this.#dueTime = Date.now() + WHILE_IDLE_MS;
+    const periodic = this.#isPeriodic;
+    this.#isPeriodic = true;
+    this.#dueTime = Date.now() + PERIOD_MS;
+    this.#unsynchronized.clear();
     try {
-      while ((await this.#synchronizePage(replay)) && !this.#isInSnapshot);
+      let hasMore = await this.#synchronizePage(replay, periodic);
+      while (hasMore && !this.#isInSnapshot) hasMore = await this.#synchronizePage(replay, false);
       if (this.#isInSnapshot) this.schedule();
     } catch (error) {
       this.#dueTime = 0;
+      this.#isPeriodic = false;
       throw error;
     }
+    this.#trim();
+    if (!this.#done.has("synchronize")) this.#host.onCurrent();
+    this.#done.add("synchronize");
+  }
+
+  #trim(): void {
+    this.#trimTime = Infinity;
     const open = new Set(this.#host.interests());
     for (const key of [...this.#changed]) {
       if (open.has(`timeline ${key}`)) continue;
       this.#session.model.trim(key);
       this.#changed.delete(key);
     }
-    if (!this.#done.has("synchronize")) this.#host.onCurrent();
-    this.#done.add("synchronize");
   }
 
   /** Applies one response together with its cursor, and returns whether there is more. */
-  async #synchronizePage(replay: () => void): Promise<boolean> {
+  async #synchronizePage(replay: () => void, periodic: boolean): Promise<boolean> {
     const { socket, model, userId, deviceRevision } = this.#session;
     const stored = model.store.get(SYNC_CURSOR);
     const cursor = model.store.get(IS_LOADED) && stored?.cursor;
     const pageSize = this.#isInSnapshot ? SNAPSHOT_PAGE_SIZE : 0;
-    const response = await socket.call("Synchronize", { userId, cursor, pageSize, snapshot: true, reactions: true });
+    const request = { userId, cursor, pageSize, snapshot: true, reactions: true, periodic };
+    const response = await socket.call("Synchronize", request);
     const isRenumbered = stored?.deviceRevision !== deviceRevision;
     const discard = response.reload ? await reload(this.#session, response, isRenumbered) : undefined;
     await model.store.open(response.changes.map(({ target }) => keyOfTarget(target)));

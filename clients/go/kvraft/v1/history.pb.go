@@ -1505,7 +1505,12 @@ type SynchronizeRequest struct {
 	// Whether an entry whose reactions have changed counts as updated. This costs one lookup for each
 	// of the user's groups. Set it in every request. A sharded cluster repeats a group's changes of
 	// the last minute, and needs the cells' clocks to agree within that time.
-	Reactions     bool `protobuf:"varint,5,opt,name=reactions,proto3" json:"reactions,omitempty"`
+	Reactions bool `protobuf:"varint,5,opt,name=reactions,proto3" json:"reactions,omitempty"`
+	// Whether only a timer has caused this call. Set it only if the device got `cursor` on its current
+	// connection, receives `reacted` events, and has had no other reason to synchronize since. If
+	// nothing but reactions in groups has changed, the server may then return `cursor` unchanged and
+	// no changes, which needs no other cell.
+	Periodic      bool `protobuf:"varint,6,opt,name=periodic,proto3" json:"periodic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1571,6 +1576,13 @@ func (x *SynchronizeRequest) GetSnapshot() bool {
 func (x *SynchronizeRequest) GetReactions() bool {
 	if x != nil {
 		return x.Reactions
+	}
+	return false
+}
+
+func (x *SynchronizeRequest) GetPeriodic() bool {
+	if x != nil {
+		return x.Periodic
 	}
 	return false
 }
@@ -2186,13 +2198,14 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12;\n" +
 	"\bsettings\x18\x03 \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettingsB\x0e\n" +
-	"\fconversation\"\xa9\x01\n" +
+	"\fconversation\"\xc5\x01\n" +
 	"\x12SynchronizeRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1d\n" +
 	"\x06cursor\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\bR\x06cursor\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1a\n" +
 	"\bsnapshot\x18\x04 \x01(\bR\bsnapshot\x12\"\n" +
-	"\treactions\x18\x05 \x01(\bB\x04ػ\x18\x04R\treactions\"\x88\x02\n" +
+	"\treactions\x18\x05 \x01(\bB\x04ػ\x18\x04R\treactions\x12\x1a\n" +
+	"\bperiodic\x18\x06 \x01(\bR\bperiodic\"\x88\x02\n" +
 	"\x13SynchronizeResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x127\n" +
 	"\achanges\x18\x02 \x03(\v2\x1d.kvraft.v1.ConversationChangeR\achanges\x12\x16\n" +

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Set
 
 from kvraft.api.shards import shard_of
 from kvraft.machine.users.accounts import blocks
-from kvraft.machine.users.core import keys, placement
+from kvraft.machine.users.core import keys, outbox, placement
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.history_pb2 import ReadMarker
 
@@ -20,26 +20,26 @@ class Metered:
 
     def __init__(self, state: StateReader) -> None:
         self._state = state
-        self._work = 0
+        self.work = 0
 
     def count_entries(self, count: int) -> None:
         """Adds the work of decoding history entries, of which one packed row holds many."""
-        self._work += count * _ENTRY_WORK
+        self.work += count * _ENTRY_WORK
 
     def is_exhausted(self) -> bool:
         """Returns whether the read should end."""
-        return self._work > WORK_MAX
+        return self.work > WORK_MAX
 
     def get(self, key: bytes) -> bytes | None:
-        self._work += 1
+        self.work += 1
         return self._state.get(key)
 
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        self._work += _SCAN_WORK
+        self.work += _SCAN_WORK
         for row in self._state.scan(start, end, reverse=reverse):
-            self._work += 1
+            self.work += 1
             yield row
 
 
@@ -48,10 +48,10 @@ class OwnRows:
 
     They determine which rows it needs from other cells. In a busy group, every run would need new ones."""
 
-    _state: StateReader
-
     def __init__(self, user_id: str) -> None:
         self._user_id, self._prefix = user_id, keys.user_key(user_id)
+        self._prefixes = self._prefix, outbox.inbox_key(0, shard_of(user_id))[:-2]
+        """The positions of the channels to the user must match their rows."""
         self._rows: dict[bytes, bytes | None] = {}
         self._scans: dict[tuple[bytes, bytes | None, bool], list[tuple[bytes, bytes] | None]] = {}
         """The rows that each scan has yielded, followed by None if it has ended."""
@@ -64,7 +64,7 @@ class OwnRows:
         return self
 
     def get(self, key: bytes) -> bytes | None:
-        if not key.startswith(self._prefix):
+        if not key.startswith(self._prefixes):
             return self._state.get(key)
         if key not in self._rows:
             self._rows[key] = self._state.get(key)

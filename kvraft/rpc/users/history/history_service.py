@@ -216,6 +216,15 @@ class HistoryServicer(UserService):
         start = sync_cursor.Position(*read_memory(await self._fresh(common_pb2.CONSISTENCY_LINEARIZABLE, 0)))
         query = synchronization.Query(user_id, cursor, size, start, self._node.time_ms(), request.snapshot)
         query.wants_reactions = request.reactions and self._node.feature_level >= features.REACTIONS
+        if (
+            request.periodic
+            and cursor is not None
+            and synchronization.is_idle(query, cursor, self._node.state)
+        ):
+            age_s = (query.time_ms - cursor.since.clock_ms) / 1_000
+            if self._node.cells.reaction_events.have_reached(user_id, age_s):
+                # The cursor stays, so the next complete pass still finds the reactions since then.
+                return history_pb2.SynchronizeResponse(header=self._header(), cursor=request.cursor)
         response = await self._read_available(partial(synchronization.read_page, query))
         response.header.CopyFrom(self._header())
         return response

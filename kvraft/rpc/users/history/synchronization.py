@@ -17,7 +17,7 @@ from heapq import merge
 from itertools import chain, islice
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import CURSOR_AGE_MS_MAX, SYNCHRONIZED_ENTRIES_MAX
+from kvraft.api.limits import CURSOR_AGE_MS_MAX, DAY_MS, SYNCHRONIZED_ENTRIES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.machine.users.core import group_rows, keys, pending_effects, placement
@@ -66,6 +66,8 @@ class Query:
     wants_reactions: bool = False
     stored_rows: history_reads.OwnRows = field(init=False)
     pending_rows: history_reads.OwnRows = field(init=False)
+    direct_changes: dict[bytes, tuple[ConversationChange, int]] = field(default_factory=dict)
+    """By name, with their work. They have only the user's rows, so later runs would find the same."""
 
     def __post_init__(self) -> None:
         self.stored_rows = history_reads.OwnRows(self.user_id)
@@ -110,6 +112,20 @@ class _Page:
         if not self.response.has_more:
             sync_reactions.merge(change, entries)
         return not self.response.has_more
+
+
+def is_idle(query: Query, cursor: Cursor, state: StateReader) -> bool:
+    """Returns whether a cursor is recent, ends a complete pass, and none of its user's rows have changed
+    since. Raises RequestError."""
+    user_id, since, now = query.user_id, cursor.since, query.start
+    return (
+        cursor == Cursor(since)
+        and now.clock_ms - since.clock_ms < DAY_MS
+        and not any(conversations.active_from(state, user_id, since.revision + 1))
+        and not any(journal.after(state, user_id, since.revision))
+        and not pending_effects.of_user(state, user_id)
+        and _is_usable(cursor, _floor(state, user_id, now), now)
+    )
 
 
 def read_page(query: Query, stored: StateReader, unavailable: Set[int]) -> SynchronizeResponse:
@@ -170,7 +186,7 @@ def _floor(state: StateReader, user_id: str, now: Position) -> Position:
     """Returns the oldest usable position: after the first registration of the user's devices, and within the
     journal. A restore registers every device again. A cluster that is created again repeats its ID and
     revisions, so only the time distinguishes the two."""
-    devices = user_of(state, user_id).devices
+    devices = user_of(state, user_id).devices[:]
     created = min(device.create_revision for device in devices)
     created_ms = min(device.create_time.ToMilliseconds() for device in devices)
     return Position(
@@ -231,12 +247,26 @@ def _add_changes(page: _Page, query: Query, records: Records) -> None:
             recorded = [each for each in records.get(name, ()) if each.revision > since.revision]
             if is_lacking or cursor.stage == Stage.OVERTAKEN:
                 recorded.append(journal.Record(revision, name, journal.RESET, 0))
-            if not page.add(_change(page.state, Place(keys.user_key(query.user_id), name), since, recorded)):
+            if not page.add(_cached_change(page.state, query, name, since, recorded)):
                 return
         # A change from after the start of the read is returned, but the cursor must not pass it
         # (`Query.start`).
         if revision <= query.start.revision:
             page.cursor = page.cursor._replace(after=(revision, name))
+
+
+def _cached_change(
+    state: history_reads.Metered, query: Query, name: bytes, since: Position, records: list[journal.Record]
+) -> ConversationChange:
+    if name in query.direct_changes:
+        change, work = query.direct_changes[name]
+        state.work += work
+        return change
+    before = state.work
+    change = _change(state, Place(keys.user_key(query.user_id), name), since, records)
+    if change.peer_id:
+        query.direct_changes[name] = change, state.work - before
+    return change
 
 
 def _add_reactions(
@@ -328,6 +358,8 @@ def _change(
     has a RESET, the device's timeline is replaced with the newest entries."""
     (change, conversation), kinds = _summary(state, place), {each.kind for each in records}
     if conversation is None:
+        if change.group_id and not placement.is_served(state, change.group_id):
+            _prefetch(state, place, since, journal.MARKERS in kinds)
         return change
     revised = {each.entry_revision for each in records if each.kind == journal.ENTRY}
     if journal.RESET in kinds or not _add_changed_entries(change, conversation, since, revised):
@@ -337,7 +369,7 @@ def _change(
         )
         if journal.RESET not in kinds:
             appended_after = _appended_after(state, conversation, since)
-            change.unchanged_through_revision = min([appended_after, *(each - 1 for each in revised)])
+            change.unchanged_through_revision = min(revised | {appended_after + 1}) - 1
     if change.entries or change.updated_entries:
         reactions = reaction_reads.Viewer(state, place)
         for entry in chain(change.entries, change.updated_entries) if reactions.last_change else ():
@@ -347,9 +379,28 @@ def _change(
     return change
 
 
+def _prefetch(state: StateReader, place: Place, since: Position, has_markers: bool) -> None:
+    """Asks for the rows that a change usually needs after its group's log, which may not be fetched yet. They
+    then come in the same round (`node.cells.remote_rows`)."""
+    view, log = history_rows.decode_thread(state.get(place.thread()) or b""), history_rows.Thread()
+    assumed = Conversation(state, place, view, place.log(), log)
+    state.get(assumed.log_place.key(history_rows.ENTRY, view.last_revision))
+    if view.listed_revision() > since.revision:
+        next(assumed.entries(view.after_revision, reverse=True), None)
+    if has_markers:
+        next(assumed.markers(), None)
+
+
 def _add_markers(change: ConversationChange, conversation: Conversation, user_id: str) -> None:
-    markers = (each for each in conversation.markers() if each[0] != user_id)
-    change.read_markers.extend(ReadMarker(user_id=each, read_revision=read) for each, read in markers)
+    add = change.read_markers.add
+    if (peer_id := change.peer_id) not in ("", user_id):  # a lookup costs less than a scan
+        if (row := conversation.state.get(conversation.log_place.marker(peer_id))) is not None:
+            add(user_id=peer_id, read_revision=int.from_bytes(row))
+        return
+    for reader_id, revision in conversation.markers():
+        if reader_id != user_id:
+            marker = add()  # keyword arguments cost more than assignments
+            marker.user_id, marker.read_revision = reader_id, revision
 
 
 def _appended_after(state: history_reads.Metered, conversation: Conversation, since: Position) -> int:
@@ -393,9 +444,8 @@ def _add_changed_entries(
             yield from conversation.entries(revision - 1, revision)
 
     entries, is_complete = _fitting(chain(newest(), older()))
-    for entry in reversed(entries) if is_complete else ():
-        part = change.entries if entry.revision in appended else change.updated_entries
-        part.append(conversations.to_proto(entry))
+    if is_complete:
+        change.MergeFromString(conversations.encoded_change(entries[::-1], appended))
     return is_complete
 
 
@@ -429,7 +479,8 @@ def _add_group(state: StateReader, user_id: str, change: ConversationChange, una
             role=GroupRole.Name(member.role),
         )
         change.group.CopyFrom(summary)
-        markers, lacks_markers = history_reads.unblocked(user_id, change.read_markers, state, unavailable)
-    del change.read_markers[:]
-    change.read_markers.extend(markers)
+        markers, lacks_markers = history_reads.unblocked(user_id, change.read_markers[:], state, unavailable)
+    if len(markers) < len(change.read_markers):
+        del change.read_markers[:]
+        change.read_markers.extend(markers)
     return not lacks_markers and shard_of(change.group_id) not in unavailable

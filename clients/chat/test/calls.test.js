@@ -1,0 +1,61 @@
+// The calls that a connected device makes on its own.
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { ContentType } from "../dist/gen/kvraft/v1/message_pb.js";
+import { entry, event, Gateway, numbered, range, refusal, settle } from "./gateway.js";
+
+const periodic = (gateway) => gateway.requests("Synchronize").map((request) => request.periodic);
+
+test("a chatting device makes the calls of the benchmark's realistic load", async (t) => {
+  const gateway = new Gateway(t);
+  const { bob } = await gateway.openBob();
+  gateway.calls.length = 0;
+  for (const _ of range(1, 15)) {
+    await gateway.deliver({ ...entry(++gateway.revision, "question"), unread: { count: 1n } });
+    await bob.markRead();
+    await bob.send("answer");
+    await settle();
+    const { revision, message } = gateway.history.at(-1);
+    await gateway.deliver(
+      entry(++gateway.revision, "", { contentType: ContentType.RECEIPT, receipt: { messageIds: [message.messageId] } }),
+    );
+    await gateway.send({ deliveries: [{ ...event(0, "read", { throughRevision: revision }), ephemeral: true }] });
+    assert.equal(bob.timeline.get().messages.at(-1).status, "read");
+    await gateway.advance(120_000, 3_000);
+  }
+  const calls = { acknowledgement: gateway.frames.filter((frame) => frame.acknowledgeThroughSeq).length };
+  for (const { method, request } of gateway.calls) {
+    const fields = { ...request, ...request.message };
+    const options = Object.keys(fields).filter((name) => fields[name] === true || name === "requestId");
+    const name = [method, ...options.sort()].join(" ");
+    calls[name] = (calls[name] ?? 0) + 1;
+  }
+  const file = new URL("../../../bench/generator/chat/sdk_calls.json", import.meta.url);
+  assert.deepEqual(calls, JSON.parse(readFileSync(file)).calls);
+});
+
+test("a busy conversation is synchronized before its timeline would be reset", async (t) => {
+  const gateway = new Gateway(t);
+  await gateway.openBob();
+  await gateway.deliver(...numbered(1, 50));
+  await gateway.advance(30_000, 3_000);
+  assert.deepEqual(periodic(gateway), [false, false]);
+});
+
+test("a call is periodic only if nothing else has asked for it", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open();
+  const release = gateway.hold("Synchronize");
+  await gateway.advance(600_000, 3_000);
+  await gateway.send({ deliveries: [event(0, "synchronize", {})] });
+  await release();
+  const respond = gateway.handlers.Synchronize;
+  gateway.handlers.Synchronize = () => {
+    gateway.handlers.Synchronize = respond;
+    throw refusal("OVERLOADED");
+  };
+  await gateway.reconnect(chat);
+  await gateway.advance(3_000);
+  assert.deepEqual(periodic(gateway), [false, true, false, false, false]);
+});
