@@ -62,7 +62,7 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     "--scenario",
     "scenarios",
     multiple=True,
-    default=("saturation", "fan-out", "idle"),
+    default=("saturation", "realistic", "fan-out", "idle"),
     type=click.Choice(list(SCENARIOS)),
     help="Scenario to run. Only kvraft takes part in mixed, reconnect and overload.",
 )
@@ -82,7 +82,9 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     help="The `kvraft` command of another installation, whose device protocol is a further contender.",
 )
 @click.option(
-    "--rounds", type=_COUNT, help="Number of rounds.  [default: 5 for saturation and mixed, else 1]"
+    "--rounds",
+    type=_COUNT,
+    help="Number of rounds.  [default: 5 at saturation, else 1]",
 )
 @click.option("--seconds", default=10.0, type=_POSITIVE, help="Measured time, after a warm-up of a quarter.")
 @click.option("--users", default=500, type=_USERS, help="Users who chat.")
@@ -150,7 +152,7 @@ def main(
     directory.mkdir(parents=True, exist_ok=True)
     for name in scenarios:
         scenario = SCENARIOS[name]
-        if not (contenders := [each for each in installed if scenario.has_peers or not each.is_peer]):
+        if not (contenders := list(filter(scenario.admits, installed))):
             raise click.UsageError(f"none of the selected contenders can run {name}")
         results = list(_rounds(name, rounds or scenario.rounds, contenders, options))
         bases = [each.key for each in contenders if each.is_peer or each.key == BEFORE]

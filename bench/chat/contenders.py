@@ -76,6 +76,7 @@ def _centrifugo(directory: Path, _users: int, _workers: int) -> Iterator[Servers
                 gateway_pid=pid,
                 cells=[redis.pids],
                 token=signer.mint,
+                tablet_token=signer.mint,
                 leader_pids=lambda: redis.pids[:1],
             )
 

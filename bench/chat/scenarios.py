@@ -143,6 +143,19 @@ def mixed(run: Round) -> Cases:
         yield _saturated(run, servers, load, is_mixed=True)
 
 
+def realistic(run: Round) -> Cases:
+    """Like `saturation`, with the traffic of an app (`bench/generator/chat/realistic.go`)."""
+    options, users = run.options, generator.user_ids(run.options.users)
+    command = [str(options.generator), f"--system={run.contender.adapter}", "--realistic"]
+    with (
+        run.contender.servers(run.directory, 2 * options.users, options.workers) as servers,
+        generator.running(command, servers, users, has_tablets=True) as load,
+    ):
+        load.do("connect", users=options.users)
+        load.do("teams")
+        yield _saturated(run, servers, load, is_mixed=False)
+
+
 def _saturated(run: Round, servers: Servers, load: Generator, *, is_mixed: bool) -> tuple[str, Figures]:
     options, idle = run.options, run.idle_cores(servers)
     run.announce(servers, load)
@@ -303,10 +316,20 @@ class Scenario:
     compared: Sequence[str] = ()
     """The figures whose ratios to the peers and to another version are reported."""
     has_peers: bool = False
+    adapters: Sequence[str] = ()
+    """If set, only these implement its load."""
+
+    def admits(self, contender: Contender) -> bool:
+        if self.adapters:
+            return contender.adapter in self.adapters
+        return self.has_peers or not contender.is_peer
 
 
 SCENARIOS = {
     "saturation": Scenario(saturation, 5, ("total, µs", "messages/s"), has_peers=True),
+    "realistic": Scenario(
+        realistic, 5, ("total, µs", "leader, µs", "messages/s"), adapters=("kvraft-device", "centrifugo")
+    ),
     "mixed": Scenario(mixed, 5, ("total, µs", "messages/s")),
     "fan-out": Scenario(fan_out, 1, ("total, ms", "all receipts, ms"), has_peers=True),
     "idle": Scenario(idle, 1, ("memory, KiB",), has_peers=True),

@@ -52,9 +52,10 @@ def _measure(
     "variants",
     multiple=True,
     default=("plain",),
-    type=click.Choice(["plain", "replies", "devices", "groups"]),
+    type=click.Choice(["plain", "replies", "devices", "groups", "realistic"]),
     help="Each message gets a quick reply, each user has a second device, or a fifth of the messages go to "
-    "groups of 10.",
+    "groups of 10. `realistic` has groups, second devices, receipts and the SDK's calls, with a fifth of the "
+    "depth and messages.",
 )
 @click.option(
     "--placed",
@@ -91,6 +92,8 @@ def main(
     """Measure a leader's work per chat message, as one of many cells."""
     # Raise an exception, as Ctrl-C does, so that the servers are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    if placed and "realistic" in variants:
+        raise click.UsageError("the realistic load has no placed users")
     pythons, is_exceeded = [sys.executable, *([str(before.with_name("python"))] if before else [])], False
     for python in pythons:
         if not Path(python).exists() or subprocess.run([python, "-Pc", _IS_COMPILED], check=False).returncode:

@@ -17,6 +17,7 @@ from bench.chat.report import VIOLATIONS
 from bench.chat.scenarios import FLUSH_S
 from bench.chat.servers import Servers
 from bench.hub import load
+from bench.hub.load import TEAM_SIZE
 from bench.hub.meter import Meter, MeterError
 from bench.instructions import SERVE_UNDER_VALGRIND
 from kvraft.client import KvraftError, SyncClient, TlsFiles
@@ -32,8 +33,11 @@ USERS = 100
 _PATIENCE_S = 240.0
 _CONNECTING = 24
 """A larger burst would meet timeouts, because the hub is slow in real time."""
-_TEAM_SIZE = 10
-"""As in the generator."""
+_REALISTIC_USERS, _REALISTIC_DIVISOR = 60, 5
+"""A realistic message causes several times the commands, so that load has fewer of them. By default, each
+device then synchronizes once during the measurement."""
+_CYCLE = 20
+"""The realistic load repeats after so many messages."""
 _FLAGS = ("--election-timeout-ms=3000", "--segment-bytes=8388608")
 
 
@@ -64,15 +68,30 @@ class Hub:
         new. Raises MeterError, GeneratorError."""
         meter, servers = self.meter, self.servers
         hub_pid = servers.cells[load.cell_id(self.cells)][0]
-        users = load.ring(self.cells, USERS, case.crossing, servers.cell_of, prefix)
-        users = users[: len(users) - len(users) % _TEAM_SIZE]
-        command = [str(load_program), "--system=kvraft-device"]
-        with generator.running(command, servers, users, has_tablets=case.variant == "devices") as chat:
+        command, is_realistic = [str(load_program), "--system=kvraft-device"], case.variant == "realistic"
+        if is_realistic:
+            command += ["--realistic", "--pings=false"]  # the generator is not on the virtual clock
+            users, scale = (
+                load.spread(self.cells, _REALISTIC_USERS, servers.cell_of, prefix),
+                float(self.cells),
+            )
+            in_flight = max(1, case.depth * self.cells // _REALISTIC_DIVISOR)
+            warm_up = messages = case.messages // (_REALISTIC_DIVISOR * _CYCLE) * _CYCLE * self.cells
+        else:
+            users, scale = (
+                load.ring(self.cells, USERS, case.crossing, servers.cell_of, prefix),
+                1 + case.crossing,
+            )
+            users, in_flight = users[: len(users) - len(users) % TEAM_SIZE], round(case.depth * scale)
+            in_flight -= in_flight % TEAM_SIZE if case.variant == "groups" else 0  # at most one for each user
+            warm_up, messages = len(users), case.messages
+        has_tablets = is_realistic or case.variant == "devices"
+        with generator.running(command, servers, users, has_tablets=has_tablets) as chat:
             for count in (*range(_CONNECTING, len(users), _CONNECTING), len(users)):
                 chat.do("connect", users=count)
-            if case.variant == "groups":
+            if is_realistic or case.variant == "groups":
                 chat.do("teams")
-            self._run(chat, case, len(users))  # the first message of a conversation costs more
+            self._run(chat, case, warm_up, in_flight)  # the first message of a conversation costs more
             meter.sleep(FLUSH_S)
             work_s, began_s = meter.work_s, meter.now_s
             meter.sleep(FLUSH_S)
@@ -80,21 +99,19 @@ class Hub:
             chat.do("reset")
             work_s, began_s = meter.work_s, meter.now_s
             with meter.stepped(hub_pid, chat.pid, self.pids):
-                completed = self._run(chat, case, case.messages)
+                completed = self._run(chat, case, messages, in_flight)
             meter.sleep(FLUSH_S)
             used_s = meter.work_s - work_s - idle * (meter.now_s - began_s)
             verdict = chat.take_verdict()
-        if completed < case.messages or any(map(verdict.get, VIOLATIONS)):
-            raise MeterError(f"{completed} of {case.messages} messages were completed: {verdict}")
+        if completed < messages or any(map(verdict.get, VIOLATIONS)):
+            raise MeterError(f"{completed} of {messages} messages were completed: {verdict}")
         if hub_pid not in servers.leader_pids():
             raise MeterError("the hub has lost its leadership")
-        return used_s * 1e6 * (1 + case.crossing) / completed
+        return used_s * 1e6 * scale / completed
 
     @staticmethod
-    def _run(chat: Generator, case: Case, count: int) -> int:
+    def _run(chat: Generator, case: Case, count: int, in_flight: int) -> int:
         shape = {"is_mixed": case.variant == "groups", "has_replies": case.variant == "replies"}
-        in_flight = round(case.depth * (1 + case.crossing))
-        in_flight -= in_flight % _TEAM_SIZE if case.variant == "groups" else 0  # at most one for each user
         return chat.do("run", count=count, in_flight=in_flight, retry="backoff", **shape).completed.count
 
 

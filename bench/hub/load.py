@@ -2,7 +2,8 @@
 
 Only they chat, in the proportions of a whole cluster. The hub then has a real leader's mix of local and
 crossing messages, and as few for each other cell, while all of those together do only as much work as the
-hub. Groups are the exception: they are spread over all cells, so the hub owns too few.
+hub. Groups are the exception: they are spread over all cells, so the hub owns too few. The realistic load
+therefore runs in all cells (`spread`).
 """
 
 from __future__ import annotations
@@ -14,6 +15,9 @@ from random import Random
 
 from bench.peers.system import NODES
 
+TEAM_SIZE = 10
+"""As in the generator."""
+
 
 def cell_id(cells: int) -> int:
     """Returns the hub's cell. Cell 0 has further duties."""
@@ -23,6 +27,18 @@ def cell_id(cells: int) -> int:
 def sizes(cells: int) -> list[int]:
     """Returns the number of nodes in each cell. The others' followers would not affect the hub."""
     return [NODES if each == cell_id(cells) else 1 for each in range(cells)]
+
+
+def spread(cells: int, users: int, cell_of: Callable[[str], int], prefix: str) -> list[str]:
+    """Returns the IDs of so many `users` for each cell, in random order. The generator names the groups after
+    the first users, whose IDs give each cell an equal share of those too."""
+    random, left, found, groups = Random(1), [users] * cells, list[str](), cells * users // TEAM_SIZE
+    while (number := len(found)) < cells * users:
+        name = f"{prefix}{number}-{random.getrandbits(32):08x}"
+        if cell_of(f"team-{name}") == number % cells if number < groups else left[cell_of(name)] > 0:
+            left[cell_of(name)] -= 1
+            found.append(name)
+    return found
 
 
 def ring(cells: int, users: int, crossing: float, cell_of: Callable[[str], int], prefix: str) -> list[str]:

@@ -10,6 +10,9 @@ import (
 
 // CentrifugoDevice uses the protobuf protocol. The server subscribes it to its user's personal channel. A group is a
 // channel to which its members subscribe. Publications are not deduplicated, so none is retried.
+//
+// Under the realistic load, a device also publishes what kvraft derives: delivery receipts, and the copies of its
+// messages and read markers for its user's other device. Centrifugo needs no synchronization.
 type centrifugoDevice struct {
 	*user
 	client *centrifuge.Client
@@ -41,7 +44,26 @@ func (d *centrifugoDevice) receive() error {
 }
 
 func (d *centrifugoDevice) handle(channel string, p centrifuge.Publication) {
-	d.deliver(publication(channel, p.Offset, p.Info.User, p.Data))
+	isOwn := p.Info.User == d.id
+	if len(p.Data) == len(deliveryReceipt) || isOwn && !d.isTablet {
+		return
+	}
+	each := publication(channel, p.Offset, p.Info.User, p.Data)
+	if d.workload.isRealistic && !each.isReceipt && !isOwn {
+		go func() {
+			if err := d.publish(context.Background(), each.sender, deliveryReceipt); err != nil {
+				fatal(err)
+			}
+		}()
+	}
+	d.deliver(each)
+}
+
+var deliveryReceipt = []byte{1}
+
+func (d *centrifugoDevice) publish(ctx context.Context, userID string, data []byte) error {
+	_, err := d.client.Publish(ctx, personalChannel(userID), data)
+	return err
 }
 
 func (d *centrifugoDevice) send(ctx context.Context, m *message) error {
@@ -50,16 +72,27 @@ func (d *centrifugoDevice) send(ctx context.Context, m *message) error {
 		channel = "group:" + m.group
 	}
 	_, err := d.client.Publish(ctx, channel, m.payload)
+	if err == nil && m.group == "" && d.tablet != nil {
+		return d.publish(ctx, d.id, m.payload)
+	}
 	return err
 }
 
 func (d *centrifugoDevice) markRead(ctx context.Context, read delivery) error {
-	_, err := d.client.Publish(ctx, personalChannel(read.sender), receiptFor(read))
+	for _, each := range read.earlier {
+		if err := d.publish(ctx, each.sender, receiptFor(each.delivery)); err != nil {
+			return err
+		}
+	}
+	err := d.publish(ctx, read.sender, receiptFor(read))
+	if err == nil && d.tablet != nil {
+		return d.publish(ctx, d.id, receiptFor(read))
+	}
 	return err
 }
 
 func (d *centrifugoDevice) join(ctx context.Context, group string, members []*user) error {
-	if d.user == members[0] {
+	if d.user == members[0] && !d.workload.isRealistic {
 		return nil
 	}
 	subscription, err := d.client.NewSubscription("group:" + group)

@@ -35,16 +35,25 @@ type protocolDevice struct {
 	// Nil between connections.
 	socket     *websocket.Conn
 	lastCallID uint64
-	pending    map[uint64]chan<- error
+	pending    map[uint64]chan<- outcome
 	// The last delivery, and the number of deliveries since the last acknowledgement.
 	processedSeq   uint64
 	unacknowledged int
+
+	synchronizer
+}
+
+type outcome struct {
+	response []byte
+	err      error
 }
 
 func protocolDevices(endpoints []string) (func(*user) device, error) {
 	return func(u *user) device {
 		url := "ws://" + endpoints[u.index%len(endpoints)] + "/v1/device"
-		return &protocolDevice{user: u, url: url, hasPushToken: u.isTablet, pending: map[uint64]chan<- error{}}
+		d := &protocolDevice{user: u, url: url, hasPushToken: u.isTablet, pending: map[uint64]chan<- outcome{}}
+		d.entries = map[string]int{}
+		return d
 	}, nil
 }
 
@@ -52,12 +61,16 @@ func (d *protocolDevice) send(ctx context.Context, m *message) error {
 	sent := &kvraftv1.Message{
 		MessageId: messageID(m), SenderId: d.id, SenderDeviceId: deviceID,
 		Destination: &kvraftv1.Message_UserId{UserId: m.recipients[0].id},
-		ContentType: kvraftv1.ContentType_CONTENT_TYPE_TEXT, Payload: m.payload, RequestReceipt: *deliveryReceipts,
+		ContentType: kvraftv1.ContentType_CONTENT_TYPE_TEXT, Payload: m.payload,
+		RequestReceipt: *deliveryReceipts || d.workload.isRealistic,
 	}
 	if m.group != "" {
 		sent.Destination = &kvraftv1.Message_GroupId{GroupId: m.group}
 	}
 	request := &kvraftv1.SendMessageRequest{Message: sent, KeepHistory: true, CopyToSender: m.group == ""}
+	d.mutex.Lock()
+	d.noteChange(sent, false)
+	d.mutex.Unlock()
 	return d.call(ctx, "SendMessage", request)
 }
 
@@ -83,10 +96,14 @@ func (d *protocolDevice) join(ctx context.Context, group string, members []*user
 }
 
 func (d *protocolDevice) call(ctx context.Context, method string, request proto.Message) error {
-	result := make(chan error, 1)
+	return d.query(ctx, method, request, nil)
+}
+
+func (d *protocolDevice) query(ctx context.Context, method string, request, response proto.Message) error {
+	result := make(chan outcome, 1)
 	d.mutex.Lock()
 	if d.socket == nil {
-		result <- errConnectionLost
+		result <- outcome{err: errConnectionLost}
 	} else {
 		d.lastCallID++
 		d.pending[d.lastCallID] = result
@@ -94,8 +111,11 @@ func (d *protocolDevice) call(ctx context.Context, method string, request proto.
 	}
 	d.mutex.Unlock()
 	select {
-	case err := <-result:
-		return err
+	case got := <-result:
+		if got.err != nil || response == nil {
+			return got.err
+		}
+		return proto.Unmarshal(got.response, response)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -128,7 +148,10 @@ func (d *protocolDevice) receive() error {
 	}
 	defer d.close(socket)
 	d.open(socket)
+	idle := time.AfterFunc(pingAfter, d.ping)
+	defer idle.Stop()
 	for {
+		idle.Reset(pingAfter)
 		_, encoded, err := socket.ReadMessage()
 		if err != nil {
 			return errConnectionLost
@@ -149,7 +172,7 @@ func (d *protocolDevice) open(socket *websocket.Conn) {
 	frame := &kvraftv1.ConnectDeviceRequest{
 		Hello: &kvraftv1.ConnectDeviceRequest_Hello{
 			Token: d.token, ProcessedThroughSeq: d.processedSeq, DeviceRevision: d.deviceRevision,
-			EphemeralReadReceipts: !*queuedReceipts,
+			EphemeralReadReceipts: !*queuedReceipts, SilentMessages: d.workload.isRealistic,
 		},
 		WatchPresence: &kvraftv1.ConnectDeviceRequest_Subscription{UserIds: d.contacts()},
 	}
@@ -167,7 +190,7 @@ func (d *protocolDevice) close(socket *websocket.Conn) {
 	d.mutex.Lock()
 	defer d.mutex.Unlock()
 	for _, result := range d.pending {
-		result <- errConnectionLost
+		result <- outcome{err: errConnectionLost}
 	}
 	clear(d.pending)
 	d.socket, d.unacknowledged = nil, 0
@@ -178,6 +201,7 @@ func (d *protocolDevice) handle(frame *kvraftv1.ConnectDeviceResponse) error {
 	defer d.mutex.Unlock()
 	if ready := frame.Ready; ready != nil {
 		d.deviceRevision, d.processedSeq = ready.DeviceRevision, ready.ProcessedThroughSeq
+		d.isRequested = true
 		if d.hasPushToken {
 			d.connected()
 		}
@@ -187,7 +211,7 @@ func (d *protocolDevice) handle(frame *kvraftv1.ConnectDeviceResponse) error {
 		switch waiting := d.pending[result.Id]; {
 		case waiting != nil:
 			delete(d.pending, result.Id)
-			waiting <- err
+			waiting <- outcome{result.GetResponse(), err}
 		case result.Id != pushTokenCall:
 			return fmt.Errorf("unexpected result for call %d", result.Id)
 		case err != nil:
@@ -200,7 +224,8 @@ func (d *protocolDevice) handle(frame *kvraftv1.ConnectDeviceResponse) error {
 	for _, each := range frame.Deliveries {
 		d.process(each)
 	}
-	if d.unacknowledged >= unacknowledgedMax {
+	// The SDK acknowledges each frame as soon as it is stored.
+	if d.unacknowledged >= unacknowledgedMax || d.unacknowledged > 0 && d.workload.isRealistic {
 		d.write(&kvraftv1.ConnectDeviceRequest{})
 	}
 	// Without its presence subscription, a device would be cheaper than the workload demands, so it reconnects.
@@ -209,6 +234,7 @@ func (d *protocolDevice) handle(frame *kvraftv1.ConnectDeviceResponse) error {
 
 func (d *protocolDevice) process(received *kvraftv1.Delivery) {
 	m := received.Message
+	d.noteChange(m, received.Unread == nil && !received.Ephemeral)
 	each := delivery{seq: received.Seq, sender: m.SenderId, group: m.GetGroupId()}
 	if read := m.Event.GetRead(); read != nil {
 		each.isReceipt, each.position = true, read.ThroughRevision
@@ -221,7 +247,7 @@ func (d *protocolDevice) process(received *kvraftv1.Delivery) {
 		return
 	}
 	d.processedSeq = received.Seq
-	if d.unacknowledged++; d.unacknowledged == 1 {
+	if d.unacknowledged++; d.unacknowledged == 1 && !d.workload.isRealistic {
 		time.AfterFunc(acknowledgeDelay, d.acknowledge)
 	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // Message is one direct or group message. It is complete when its send and each recipient's markRead have returned
-// and the sender has every read receipt.
+// and the sender has every read receipt. Under the realistic load, their second devices must also have it.
 type message struct {
 	ctx    context.Context
 	number uint64
@@ -20,7 +20,8 @@ type message struct {
 	// Starts with the number.
 	payload []byte
 	// Latencies are measured from this time.
-	due time.Time
+	due   time.Time
+	burst *burst
 
 	// The ledger owns the remaining fields.
 	isAccepted bool
@@ -62,6 +63,22 @@ type ledger struct {
 	inFlight map[[2]string]*progress
 	// Numbers of the messages that were refused and dropped.
 	dropped map[uint64]bool
+	// The messages that second devices have yet to receive.
+	copies map[tabletCopy]*message
+}
+
+type tabletCopy struct {
+	userID string
+	number uint64
+}
+
+func (m *message) copies() (all []tabletCopy) {
+	if m.sender.workload.isRealistic {
+		for _, u := range append([]*user{m.sender}, m.recipients...) {
+			all = append(all, tabletCopy{u.id, m.number})
+		}
+	}
+	return all
 }
 
 type progress struct {
@@ -71,7 +88,10 @@ type progress struct {
 }
 
 func newLedger() *ledger {
-	return &ledger{cursors: map[[2]string]uint64{}, inFlight: map[[2]string]*progress{}, dropped: map[uint64]bool{}}
+	return &ledger{
+		cursors: map[[2]string]uint64{}, inFlight: map[[2]string]*progress{}, dropped: map[uint64]bool{},
+		copies: map[tabletCopy]*message{},
+	}
 }
 
 func (l *ledger) expect(m *message) {
@@ -81,6 +101,27 @@ func (l *ledger) expect(m *message) {
 	for _, recipient := range m.recipients {
 		l.inFlight[[2]string{m.sender.id, recipient.id}] = &progress{message: m}
 	}
+	for _, each := range m.copies() {
+		l.copies[each] = m
+		m.stepsLeft++
+	}
+}
+
+// Copied records the delivery of a message to a second device.
+func (l *ledger) copied(userID string, d delivery) {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	queue, key := [2]string{userID, "tablet " + d.queue}, tabletCopy{userID, numberOf(d.payload)}
+	switch m := l.copies[key]; {
+	case m != nil:
+		delete(l.copies, key)
+		m.step()
+	case d.seq <= l.cursors[queue]:
+		l.verdict.Redelivered++
+	default:
+		l.verdict.Duplicated++
+	}
+	l.cursors[queue] = max(l.cursors[queue], d.seq)
 }
 
 func (l *ledger) accepted(m *message) {
@@ -174,6 +215,12 @@ func (l *ledger) abandon(m *message) {
 }
 
 func (l *ledger) remove(m *message) (removed []*progress) {
+	for _, each := range m.copies() {
+		if l.copies[each] != nil {
+			removed = append(removed, &progress{message: m})
+			delete(l.copies, each)
+		}
+	}
 	for _, recipient := range m.recipients {
 		pair := [2]string{m.sender.id, recipient.id}
 		if p := l.inFlight[pair]; p != nil {

@@ -34,6 +34,9 @@ var (
 	payloadBytes     = flag.Int("payload-bytes", 256, "size of a message, more than 8")
 	queuedReceipts   = flag.Bool("queued-receipts", false, "have kvraft queue read receipts, so that none is missed")
 	deliveryReceipts = flag.Bool("delivery-receipts", false, "also request a delivery receipt from kvraft")
+	realistic        = flag.Bool("realistic", false, "run the load of realistic.go, which needs teams and two devices")
+	pings            = flag.Bool("pings", true, "with -realistic: whether kvraft's idle devices ping")
+	synchronizeAfter = flag.Duration("synchronize-after", synchronizeInterval, "with -realistic: the delay of Synchronize after a delivery; 30s in the SDK of 0.6.0")
 )
 
 type command struct {
@@ -43,7 +46,7 @@ type command struct {
 	//   - "run" runs the load for Count messages.
 	//   - "stop" stops it and waits for the messages in flight.
 	//   - "group" creates a group of the first Users users.
-	//   - "teams" puts each connected user into a group of 10, for a mixed load.
+	//   - "teams" puts each connected user into a group of 10, for a mixed or realistic load.
 	//   - "broadcast" sends one message to the newest group and waits until all members have read it.
 	//   - "reset" starts a new measurement interval.
 	//   - "report" only reports.
@@ -78,6 +81,7 @@ func serve() error {
 		return err
 	}
 	w := newWorkload(*payloadBytes)
+	w.isRealistic = *realistic
 	for line := range strings.Lines(string(lines)) {
 		id, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
 		cell, tokens, _ := strings.Cut(rest, " ")
@@ -85,8 +89,7 @@ func serve() error {
 		u := w.addUser(id, token, newDevice)
 		u.cell = cell
 		if hasTablet {
-			u.tablet = &user{index: u.index, id: id, token: tabletToken, workload: w, online: make(chan struct{}), isTablet: true}
-			u.tablet.device = newDevice(u.tablet)
+			u.addTablet(tabletToken, newDevice)
 		}
 	}
 	commands, reports := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)

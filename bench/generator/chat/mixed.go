@@ -43,9 +43,29 @@ func (w *workload) createTeams() error {
 		}
 		w.teams <- teams[i]
 	}
-	return w.prepare(w.users[:w.active], func(ctx context.Context, u *user) error {
+	err := w.onEachDevice(func(ctx context.Context, u *user) error {
 		own := teams[u.index%count]
-		return u.retry(ctx, false, func() error { return u.device.join(ctx, own.id, own.members) })
+		return u.device.join(ctx, own.id, own.members)
+	})
+	if err != nil || !w.isRealistic {
+		return err
+	}
+	return w.onEachDevice(func(ctx context.Context, u *user) error {
+		if d, ok := u.device.(timed); ok {
+			return d.settle(ctx)
+		}
+		return nil
+	})
+}
+
+func (w *workload) onEachDevice(call func(context.Context, *user) error) error {
+	return w.prepare(w.users[:w.active], func(ctx context.Context, owner *user) error {
+		for _, u := range owner.devices() {
+			if err := u.retry(ctx, false, func() error { return call(ctx, u) }); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 }
 

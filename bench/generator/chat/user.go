@@ -36,6 +36,8 @@ type delivery struct {
 	position  uint64
 	payload   []byte
 	isReceipt bool
+	// For markRead: the unread messages before it, which the same marker covers.
+	earlier []unread
 }
 
 // Publication returns a delivery from a system without read markers. A message starts with its number, which serves
@@ -100,6 +102,18 @@ type user struct {
 	online chan struct{}
 }
 
+func (u *user) addTablet(token string, newDevice func(*user) device) {
+	u.tablet = &user{index: u.index, id: u.id, token: token, workload: u.workload, online: make(chan struct{}), isTablet: true}
+	u.tablet.device = newDevice(u.tablet)
+}
+
+func (u *user) devices() []*user {
+	if u.tablet == nil {
+		return []*user{u}
+	}
+	return []*user{u, u.tablet}
+}
+
 // Contacts returns the users whose presence this one watches: its partners in the first conversations.
 func (u *user) contacts() []string {
 	all := u.workload.users
@@ -148,6 +162,9 @@ func (u *user) awaitOnline(ctx context.Context) error {
 // Deliver does not block.
 func (u *user) deliver(d delivery) {
 	if u.isTablet {
+		if u.workload.isRealistic && !d.isReceipt {
+			u.workload.ledger.copied(u.id, d)
+		}
 		return
 	}
 	m := u.workload.ledger.arrived(u.id, d)
@@ -155,9 +172,16 @@ func (u *user) deliver(d delivery) {
 		return
 	}
 	u.workload.meter.delivered(time.Since(m.due))
+	read := m.burst.take(u, unread{d, m})
+	if read == nil {
+		return
+	}
+	d.earlier = read[:len(read)-1]
 	go func() {
 		if u.retry(m.ctx, false, func() error { return u.device.markRead(m.ctx, d) }) == nil {
-			u.workload.ledger.markedRead(m, u.id)
+			for _, each := range read {
+				u.workload.ledger.markedRead(each.message, u.id)
+			}
 		}
 	}()
 }

@@ -53,6 +53,8 @@ type workload struct {
 	members []*user
 
 	mixed
+	isRealistic bool
+	clock       simulatedClock
 
 	// Ends the running load.
 	stop func()
@@ -127,10 +129,12 @@ func (w *workload) prepare(users []*user, step func(context.Context, *user) erro
 
 // Exchange sends a message and waits until it is complete, it is dropped or the context ends.
 func (w *workload) exchange(ctx context.Context, due time.Time, sender *user, group string, recipients ...*user) {
-	m := &message{
-		ctx: ctx, number: w.numbers.Add(1), sender: sender, group: group, recipients: recipients,
-		payload: slices.Clone(w.payload), due: due,
-	}
+	w.complete(&message{ctx: ctx, due: due, sender: sender, group: group, recipients: recipients})
+}
+
+func (w *workload) complete(m *message) {
+	ctx, due, sender, recipients := m.ctx, m.due, m.sender, m.recipients
+	m.number, m.payload = w.numbers.Add(1), slices.Clone(w.payload)
 	binary.BigEndian.PutUint64(m.payload, m.number)
 	w.ledger.expect(m)
 	switch err := sender.retry(ctx, true, func() error { return sender.device.send(ctx, m) }); {
@@ -170,14 +174,14 @@ func (w *workload) conversations(count int, isShuffled bool) (chan [2]*user, err
 	return idle, nil
 }
 
-// Chatter ends the running load, and returns the function that exchanges one message of the next. A conversation has
-// one message in flight at a time, so that a system cannot save work by merging read markers or receipts.
+// Chatter ends the running load, and returns the function that exchanges one message of the next. A direct conversation
+// has one message in flight at a time, so that a system cannot save work by merging read markers or receipts.
 func (w *workload) chatter(ctx context.Context, l load) (func(due time.Time), error) {
 	if !slices.Contains([]retryPolicy{backoff, drop, constant, immediate}, l.Retry) {
 		return nil, fmt.Errorf("unknown retry policy %q", l.Retry)
 	}
-	if l.IsMixed && (w.teams == nil || l.InFlight > w.active || l.Peers > 0) {
-		return nil, errors.New("a mixed load needs teams, and at most one conversation per user")
+	if (l.IsMixed || w.isRealistic) && (w.teams == nil || l.InFlight > w.active || l.Peers > 0) {
+		return nil, errors.New("this load needs teams, and at most one conversation per user")
 	}
 	idle, err := w.conversations(max(l.InFlight, l.Peers*w.active), l.Peers > 0)
 	if err != nil {
@@ -186,6 +190,10 @@ func (w *workload) chatter(ctx context.Context, l load) (func(due time.Time), er
 	w.stop()
 	w.policy.Store(l.Retry)
 	return func(due time.Time) {
+		if w.isRealistic {
+			w.exchangeRealistic(ctx, due, idle)
+			return
+		}
 		if l.IsMixed && w.exchangeMixed(ctx, due) {
 			return
 		}

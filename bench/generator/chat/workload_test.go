@@ -18,6 +18,8 @@ type faultySystem struct {
 	hitsReceipt bool
 	fault       func(d delivery) []delivery
 	seen        int
+	// So many messages do not reach a second device.
+	lostCopies int
 	// Whether the first send is refused, and whether it is delivered nevertheless.
 	refuses, deliversRefused bool
 	hasRefused               atomic.Bool
@@ -48,10 +50,20 @@ func (d faultyDevice) send(_ context.Context, m *message) error {
 	for _, recipient := range m.recipients {
 		d.system.enqueue(recipient, d.id, m.payload)
 	}
+	d.system.mutex.Lock()
+	defer d.system.mutex.Unlock()
+	for _, u := range append([]*user{d.user}, m.recipients...) {
+		if d.system.lostCopies--; u.tablet != nil && d.system.lostCopies < 0 {
+			u.tablet.deliver(publication("", 0, d.id, m.payload))
+		}
+	}
 	return nil
 }
 
-func (d faultyDevice) markRead(_ context.Context, read delivery) error {
+func (d faultyDevice) markRead(ctx context.Context, read delivery) error {
+	for _, each := range read.earlier {
+		_ = d.markRead(ctx, each.delivery)
+	}
 	all := d.workload.users
 	sender := all[slices.IndexFunc(all, func(u *user) bool { return u.id == read.sender })]
 	d.system.enqueue(sender, d.id, receiptFor(read))
@@ -141,6 +153,28 @@ func TestMixedRun(t *testing.T) {
 			t.Errorf("got %+v", got)
 		}
 	})
+}
+
+func TestRealisticRun(t *testing.T) {
+	for _, lost := range []int{0, 1} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &faultySystem{fault: func(d delivery) []delivery { return []delivery{d} }, lostCopies: lost}
+			w, newDevice := newWorkload(256), func(u *user) device { return faultyDevice{u, s} }
+			w.isRealistic = true
+			for i := range 40 {
+				w.addUser(fmt.Sprint("user", i), "", newDevice).addTablet("", newDevice)
+			}
+			run := command{Do: "run", load: load{InFlight: 8, Retry: backoff, Count: 100}}
+			for _, c := range []command{{Do: "connect", Users: 40}, {Do: "teams"}, run} {
+				if err := w.execute(c); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if got := w.report(); got.Delivered.Count != 80+20*9 || got.Verdict != (verdict{Lost: lost, Unfinished: lost}) {
+				t.Errorf("got %+v", got)
+			}
+		})
+	}
 }
 
 func chatThrough(t *testing.T, s *faultySystem, policy retryPolicy) report {
