@@ -255,7 +255,9 @@ def test_a_receipt_is_encoded_like_protobuf_and_plain_between_cells(has_field: b
     )
     assert plain.outgoing(message) == typed
     assert (receipt.message_ids[:], receipt.acknowledge_time.ToMilliseconds()) == (["m1", "m2"], 1_500)
-    command = Command(cell={"deliver": {"effect": {"message": typed.encoded, "enqueue": {}}}})
+    command = Command(
+        cell={"deliver": {"effect": {"message": typed.encoded, "enqueue": {"honors_blocks": True}}}}
+    )
     assert plain.scan(command.SerializeToString()).commands == [plain.delivery(command.cell.deliver)]
     message.receipt.user_id = "cy"  # a scan would miss this user's fingerprint
     command.cell.deliver.effect.message = message.SerializeToString()
