@@ -121,6 +121,15 @@ def are_expected(state: StateReader, user_id: str, source_id: str) -> bool:
     return is_sharded and outbox.has_received(state, shard_of(source_id), shard_of(user_id))
 
 
+def first_in_transit(state: StateReader, user_id: str, source_id: str) -> int:
+    """Returns the revision of the first unapplied effect from an owner's shard to a user's, or 0."""
+    if state.get(shards.TABLE) is None:
+        return 0
+    channel = shard_of(source_id), shard_of(user_id)
+    applied = (state.get(outbox.inbox_key(*channel)) or b"")[: outbox.APPLIED_BYTES]
+    return outbox.next_revision(state, *channel, int.from_bytes(applied))
+
+
 def of_channel(space: UserSpace, user_id: str, source_id: str) -> Iterator[tuple[int, Effect]]:
     """Like `of_user`, for a command: yields those from the shard of one owner, and counts the work."""
     if may_exist(space, user_id, source_id):

@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from kvraft.machine import features, work
-from kvraft.machine.users.core import group_rows, keys, outbox, placement
+from kvraft.machine.users.core import group_rows, keys, pending_effects, placement
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import journal
 from kvraft.machine.users.history.history_rows import (
@@ -171,16 +171,6 @@ def _put_bounds(space: UserSpace, row_key: bytes, bounds: Iterable[int]) -> None
     space.put(row_key, b"".join(each.to_bytes(8) for each in bounds), space.get(row_key))
 
 
-def _first_undelivered(state: StateReader, group_id: str, user_id: str) -> int:
-    """Returns the revision of the first effect in transit from a group to a user, or 0. A block covers such
-    an edit even if the clock of the group's cell is behind."""
-    if placement.table(state) is None:
-        return 0
-    channel = placement.shard_of(group_id), placement.shard_of(user_id)
-    applied = (state.get(outbox.inbox_key(*channel)) or b"")[: outbox.APPLIED_BYTES]
-    return outbox.next_revision(state, *channel, int.from_bytes(applied))
-
-
 def as_seen(state: StateReader, view: Place, entry: Entry) -> Entry:
     """Returns an entry that has earlier versions as the user of a view sees it."""
     log, message = view.log(), Message.FromString(entry.message)
@@ -189,7 +179,10 @@ def as_seen(state: StateReader, view: Place, entry: Entry) -> Entry:
     memberships = _bounds(state, view.prefix(MEMBERSHIPS))
     missed = _bounds(state, view.key(MISSED, entry.revision))
     block_ms = _block_ms(state, user_id, _author(message))
-    undelivered = 0 if block_ms is None else _first_undelivered(state, message.group_id, user_id)
+    # A block covers an edit in transit even if the clock of the group's cell is behind.
+    undelivered = (
+        0 if block_ms is None else pending_effects.first_in_transit(state, user_id, message.group_id)
+    )
 
     def is_visible(edit: Version) -> bool:
         is_member = member is not None and member.join_revision < edit.revision

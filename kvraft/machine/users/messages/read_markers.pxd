@@ -2,13 +2,13 @@ cimport cython
 from libc.stdint cimport int64_t, uint64_t
 
 from kvraft.api cimport binary
-from kvraft.machine cimport fields, plain, shards
+from kvraft.machine cimport fields, plain
 from kvraft.machine.plain cimport Marker, MarkRead, Order, Outgoing, Posted
 from kvraft.machine.protowire cimport Writer
 from kvraft.machine.results cimport UserDataResult
 from kvraft.machine.users.accounts cimport blocks
 from kvraft.machine.users.auth cimport revocations
-from kvraft.machine.users.core cimport effects, keys, outbox, placement
+from kvraft.machine.users.core cimport effects, keys, placement
 from kvraft.machine.users.history cimport journal
 from kvraft.machine.users.core.effects cimport Effect, Route
 from kvraft.machine.users.core.rows cimport devices_and_blocks

@@ -11,13 +11,13 @@ from kvraft.api import binary
 from kvraft.api.limits import DEVICES_MAX, MEMBERS_MAX, READ_RECEIPT_MESSAGES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
-from kvraft.machine import features, fields, plain, shards, work
+from kvraft.machine import features, fields, plain, work
 from kvraft.machine.plain import Marker, MarkRead, Order, Outgoing, Posted
 from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import effects, group_rows, keys, outbox, pending_effects, placement
+from kvraft.machine.users.core import effects, group_rows, keys, pending_effects, placement
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.rows import devices_and_blocks
@@ -68,9 +68,7 @@ def _from_recent(state: StateReader, request: MarkRead) -> Conversation | None:
     place = history_rows.group_view(request.user_id, request.group_id)
     view = history_rows.decode_thread(state.get(place.thread()) or b"")
     log = recent.log_through(state, place, view, request.through_revision)
-    if log is None or outbox.has_received(
-        state, shards.of_owner(request.group_id), shards.of_owner(request.user_id)
-    ):
+    if log is None or pending_effects.are_expected(state, request.user_id, request.group_id):
         return None  # a pending effect may have changed the log
     return Conversation(state, place, view, place.log(), log)
 
