@@ -18,6 +18,12 @@ streams."""
 FIND_LEADER_HEADER = "kvraft-find-leader"
 """Marks a leader lookup: Status includes the leader's client address even for an end user, and GetLease
 waits for the contacted cell's leader instead of going to cell 0."""
+FIND_LEADER = ((FIND_LEADER_HEADER, "1"),)
+RELAY_HEADER = "kvraft-relay"
+"""Asks a follower to relay a call that needs the leader, instead of refusing it with NOT_LEADER."""
+RELAY = ((RELAY_HEADER, "1"),)
+PROBE_LEASE_ID = 1
+"""Read by clients to wait for an election and to detect a stalled node. No rate limit counts that read."""
 LEADER_PROBE_KEY = b"\x00"
 """Read by released client libraries to wait for an election, and by gateways to detect disabled auth."""
 AUTH_DISABLED_WARNING = (

@@ -28,7 +28,9 @@ from kvraft.peers import cell_frames, cell_stream
 from kvraft.peers.cell_links import BACKUP_PART_S, CellLinks
 from kvraft.peers.cell_relay import Relay
 from kvraft.peers.streams import FrameQueue
+from kvraft.raft.configuration import NodeId
 from kvraft.raft.types import Term
+from kvraft.tls.peer_names import is_of
 from kvraft.v1 import message_pb2
 
 
@@ -42,10 +44,15 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
         cluster_name: str,
         check_commands: Callable[[Sequence[bytes], Term], None],
         backup_parts: Callable[[int], AsyncGenerator[bytes, None]],
+        *,
+        cluster_id: int = 0,
+        has_tls: bool = False,
     ) -> None:
         """`check_commands` raises RequestError for a command that must not enter the log."""
         self._node = node
         self._relay = Relay(node, links)
+        self._cluster_id = cluster_id
+        self._has_tls = has_tls
         self._cluster_name = cluster_name
         self._check_commands = check_commands
         self._backup_parts = backup_parts
@@ -149,7 +156,10 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
         if (first := await anext(frames, None)) is None:
             return
 
-        accepted = await self._accept(first.opening)
+        if first.opening.follower_id:
+            accepted = self._accept_follower(first.opening, context)
+        else:
+            accepted = await self._accept(first.opening)
         # This refusal follows the authentication.
         if accepted.reply.error.reason == Reason.NOT_LEADER.name and self._relay.takes(
             first.opening.envelope
@@ -159,6 +169,18 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
         await context.write(accepted)
         if not accepted.reply.HasField("error") and (serve := self._node.cells.on_tunnel) is not None:
             await serve(first, frames, context.write)
+
+    def _accept_follower(self, opening: cell_peer_pb2.TunnelRequest.Opening, context: Any) -> Any:
+        """A follower vouches for its client's certificate, so it is authenticated like a Raft peer."""
+        node, response = self._node, cell_peer_pb2.TunnelResponse()
+        member = node.members.member(NodeId(opening.follower_id))
+        address = "" if member is None else node.cells.endpoint.address_book.addresses_of(member).peer_address
+        is_member = member is not None and opening.cluster_id == self._cluster_id
+        if not is_member or (self._has_tls and not is_of(address, context.auth_context())):
+            answers.fill_error(response.reply, _refused("the caller is not a member of this cell"))
+        elif node.is_stopping or not node.knows_all_committed:
+            answers.fill_error(response.reply, RequestError.of(Reason.NOT_LEADER))
+        return response
 
     async def _accept(self, opening: cell_peer_pb2.TunnelRequest.Opening) -> Any:
         """A node reports its status in any state. An unsharded one has no secret to verify, so it accepts

@@ -19,7 +19,7 @@ from kvraft.rpc.auth.auth_service import AuthServicer
 from kvraft.rpc.auth.authority import Authority
 from kvraft.rpc.batching.pipeline_service import PipelineServicer
 from kvraft.rpc.batching.unary_batches import UnaryBatches
-from kvraft.rpc.cells import relay, tunneled
+from kvraft.rpc.cells import relay, to_leader, tunneled
 from kvraft.rpc.cells.router import Router
 from kvraft.rpc.cluster.cell_service import CellServicer
 from kvraft.rpc.cluster.cluster_service import ClusterServicer
@@ -117,7 +117,7 @@ class ClientPort:
         for service in client_services():
             servicer = servicers.get(service.name)
             self.gate.add_registered_method_handlers(
-                service.full_name, handlers(service, servicer, writes, self._router.wrap)
+                service.full_name, handlers(service, servicer, writes, partial(to_leader.wrap, self._router))
             )
             if isinstance(server, BatchingServer):
                 server.add_unary_handlers(batches.handlers(service, servicer))

@@ -45,7 +45,13 @@ def connect(
     cells.links = links = CellLinks(cells, config.cluster_name, tls.to_peers, config.transport)
     node.alarms.sources.append(partial(links.alarms, identity.node_id))
     service = CellPeerServicer(
-        node, links, config.cluster_name, check_commands, partial(encoded_parts, node, identity)
+        node,
+        links,
+        config.cluster_name,
+        check_commands,
+        partial(encoded_parts, node, identity),
+        cluster_id=identity.cluster_id,
+        has_tls=tls.to_peers is not None,
     )
     cell_peer_pb2_grpc.add_CellPeerServiceServicer_to_server(service, port.cells)
     return links

@@ -269,7 +269,7 @@ class DescribeResponse(_message.Message):
 class TunnelRequest(_message.Message):
     __slots__ = ("opening", "request", "is_last", "renewed_token", "has_client_id")
     class Opening(_message.Message):
-        __slots__ = ("envelope", "method", "needs_leader", "connection", "token", "certificate", "is_local", "trace_parents")
+        __slots__ = ("envelope", "method", "needs_leader", "connection", "token", "certificate", "is_local", "trace_parents", "follower_id", "cluster_id")
         ENVELOPE_FIELD_NUMBER: _ClassVar[int]
         METHOD_FIELD_NUMBER: _ClassVar[int]
         NEEDS_LEADER_FIELD_NUMBER: _ClassVar[int]
@@ -278,6 +278,8 @@ class TunnelRequest(_message.Message):
         CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
         IS_LOCAL_FIELD_NUMBER: _ClassVar[int]
         TRACE_PARENTS_FIELD_NUMBER: _ClassVar[int]
+        FOLLOWER_ID_FIELD_NUMBER: _ClassVar[int]
+        CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
         envelope: CellEnvelope
         method: str
         needs_leader: bool
@@ -286,7 +288,9 @@ class TunnelRequest(_message.Message):
         certificate: str
         is_local: bool
         trace_parents: _containers.RepeatedScalarFieldContainer[str]
-        def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., method: _Optional[str] = ..., needs_leader: _Optional[bool] = ..., connection: _Optional[str] = ..., token: _Optional[str] = ..., certificate: _Optional[str] = ..., is_local: _Optional[bool] = ..., trace_parents: _Optional[_Iterable[str]] = ...) -> None: ...
+        follower_id: int
+        cluster_id: int
+        def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., method: _Optional[str] = ..., needs_leader: _Optional[bool] = ..., connection: _Optional[str] = ..., token: _Optional[str] = ..., certificate: _Optional[str] = ..., is_local: _Optional[bool] = ..., trace_parents: _Optional[_Iterable[str]] = ..., follower_id: _Optional[int] = ..., cluster_id: _Optional[int] = ...) -> None: ...
     OPENING_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
     IS_LAST_FIELD_NUMBER: _ClassVar[int]

@@ -10,14 +10,14 @@ from typing import Any
 import structlog
 from google.protobuf.message import Message
 
-from kvraft.api.authorization import LEADER_PROBE_KEY
+from kvraft.api.authorization import LEADER_PROBE_KEY, PROBE_LEASE_ID
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, operations
 from kvraft.api.reasons import Reason
 from kvraft.node import levels
 from kvraft.rpc.admission.callers import Refused
 from kvraft.rpc.admission.calls import CALL, Call
-from kvraft.v1 import kv_pb2, operation_pb2
+from kvraft.v1 import kv_pb2, lease_pb2, operation_pb2
 
 _EXPECTED_BY_PROBES = (Reason.CREDENTIALS_MISSING, Reason.AUTH_DISABLED)
 """Gateways learn the auth state from these refusals, so they are not logged."""
@@ -42,7 +42,12 @@ def admit(operation: Operation, request: Message, call: Call, count: int = 1) ->
     call.meters.operations[operation.name] += count
     authorize(operation, request, call)
     permissions: Any = call.permissions
-    if permissions is not None and permissions.pace is not None and operation.is_limited:
+    if (
+        permissions is not None
+        and permissions.pace is not None
+        and operation.is_limited
+        and not _is_lease_probe(request)
+    ):
         permissions.pace.take(count)
     if call.is_end_user and operation.stores:
         permissions.charge(operation, request)
@@ -85,6 +90,12 @@ def _log_refusal(call: Call, operation: Operation, refusal: RequestError) -> Non
         event = "refused"
     principal = "an end user" if call.is_end_user else call.caller.name
     _log.warning(event, principal=principal, method=operation.name, reason=refusal.reason.name)
+
+
+def _is_lease_probe(request: Message) -> bool:
+    return (
+        type(request) is lease_pb2.GetLeaseRequest and request.lease_id == PROBE_LEASE_ID and not request.keys
+    )
 
 
 def _is_probe(request: Message | None) -> bool:

@@ -9,6 +9,7 @@ if it does not own the data, it returns SHARD_MOVED, and the first node retries 
     lists       pages of lists that span all shards
     proxy       the calling end of a forwarded call
     tunneled    its serving end
+    to_leader   relays calls to this cell's leader, also in an unsharded cluster
     relay       forwards calls from the admin socket to one node
     rejoins     lets a cell that was restored alone rejoin
     comparison  compares references between cells for `kvctl check`

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 from google.protobuf import message_factory
@@ -11,6 +11,8 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 
 from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_peer_pb2 import TunnelRequest
 from kvraft.node.cells.tunnel import Tunnel
 from kvraft.node.serving import Serving
@@ -24,7 +26,8 @@ from kvraft.wire.status import from_status
 class Forwarded:
     """A call that another cell has accepted."""
 
-    def __init__(self, tunnel: Tunnel, method: MethodDescriptor, headers: ResponseHeaders) -> None:
+    def __init__(self, tunnel: Tunnel, method: MethodDescriptor, headers: ResponseHeaders | None) -> None:
+        """Without `headers`, responses keep their own."""
         self._tunnel = tunnel
         self._decode = message_factory.GetMessageClass(method.output_type).FromString
         self._headers = headers
@@ -51,7 +54,7 @@ class Forwarded:
     def _localized(self, response: Any) -> Any:
         """Replaces the header with this node's, except for the revision: clients find their leader through
         it."""
-        if "header" in response.DESCRIPTOR.fields_by_name and response.HasField("header"):
+        if self._headers and "header" in response.DESCRIPTOR.fields_by_name and response.HasField("header"):
             response.header.CopyFrom(self._headers.at(response.header.revision))
         return response
 
@@ -66,17 +69,26 @@ class Proxy:
 
     @asynccontextmanager
     async def open(
-        self, cell_id: int, method: MethodDescriptor, request: Message | None, *, needs_leader: bool = False
+        self,
+        cell_id: int | None,
+        method: MethodDescriptor,
+        request: Message | None,
+        *,
+        needs_leader: bool = False,
     ) -> AsyncIterator[Forwarded]:
-        """Starts a call for the current client, with its first request, if any. Raises RequestError."""
+        """Starts a call for the current client, with its first request, if any. Without `cell_id`, it goes
+        to this cell's leader. Raises RequestError."""
         call, cells = CALL.get(), self._node.cells
         first = TunnelRequest(
             opening=self._opening(call, method, needs_leader),
             request=None if request is None else request.SerializeToString(),
             is_last=not method.client_streaming,
         )
-        cells.proxied["stream" if method.server_streaming or method.client_streaming else "read"] += 1
-        tunnel = await cells.breaker.call(cell_id, lambda: cells.links.tunnel(cell_id, first))
+        if cell_id is None:
+            tunnel = await self._tunnel_to_leader(first)
+        else:
+            cells.proxied["stream" if method.server_streaming or method.client_streaming else "read"] += 1
+            tunnel = await cells.breaker.call(cell_id, lambda: cells.links.tunnel(cell_id, first))
         latest = call.latest
 
         def renew() -> None:
@@ -91,12 +103,21 @@ class Proxy:
         if call.is_stream and not needs_leader:
             self._streams[tunnel] = call
         try:
-            yield Forwarded(tunnel, method, self._headers)
+            yield Forwarded(tunnel, method, None if cell_id is None else self._headers)
         finally:
             self._streams.pop(tunnel, None)
             if latest is not None:
                 latest.on_change.discard(renew)
             tunnel.close()
+
+    async def _tunnel_to_leader(self, first: TunnelRequest) -> Tunnel:
+        """Raises RequestError (NO_LEADER) after any refusal, such as that of an older version."""
+        cells, own = self._node.cells, self._headers.at(0)
+        first.opening.follower_id, first.opening.cluster_id = own.member_id, own.cluster_id
+        if address := cells.endpoint.leader_address:
+            with suppress(RequestError):
+                return await cells.links.tunnel_to(cells.cell_id, address, first)
+        raise RequestError.of(Reason.NO_LEADER, "this node cannot relay the call to a leader")
 
     def _opening(self, call: Call, method: MethodDescriptor, needs_leader: bool) -> TunnelRequest.Opening:
         """Describes the call and its client's credentials, which the other cell authenticates again."""

@@ -90,7 +90,7 @@ class Router:
                 cell_id = cells.owner_of_shard(shard)
                 if cell_id == cells.cell_id or is_tunneled():
                     raise RequestError.of(Reason.SHARD_MOVED)
-                forwarding = _Forwarding(self, method, request, context)
+                forwarding = Forwarding(self, method, request, context)
                 return await forwarding.run(cell_id, needs_leader)
             except RequestError as error:
                 if is_tunneled() or (forwarding is None and error.reason is not Reason.SHARD_MOVED):
@@ -125,8 +125,8 @@ def _shorten_wait(request: Any, waited_s: float) -> None:
         request.wait.FromMilliseconds(max(0, request.wait.ToMilliseconds() - int(waited_s * 1_000)))
 
 
-class _Forwarding:
-    """One attempt to have another cell serve a call."""
+class Forwarding:
+    """One attempt to have another node serve a call."""
 
     def __init__(self, router: Router, method: MethodDescriptor, request: Any, context: Context) -> None:
         self._router = router
@@ -139,9 +139,9 @@ class _Forwarding:
         self.has_begun = False
         """Whether requests were consumed or responses sent, so that the call cannot be repeated."""
 
-    async def run(self, cell_id: int, needs_leader: bool) -> Any:
-        """Forwards the call to a cell. Returns the response of a unary call; those of a stream are sent
-        on."""
+    async def run(self, cell_id: int | None, needs_leader: bool) -> Any:
+        """Forwards the call to a cell, as `Proxy.open` does. Returns the response of a unary call; those of a
+        stream are sent on."""
         is_pull = isinstance(self._request, message_pb2.PullMessagesRequest)
         if isinstance(self._request, admin_pb2.GetUserStatusRequest):  # the leader counts the daily writes
             needs_leader = self._request.consistency != common_pb2.CONSISTENCY_STALE

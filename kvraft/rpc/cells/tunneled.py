@@ -30,6 +30,7 @@ class _Context:
         self, first: TunnelRequest, frames: AsyncIterator[TunnelRequest], write: Write, handler: Any
     ) -> None:
         self._opening = first.opening
+        self.is_from_other_cell = not first.opening.follower_id
         self._first = first.request if first.HasField("request") else None
         self._has_ended = first.is_last
         self._frames = frames
@@ -118,7 +119,7 @@ class _Context:
 def is_tunneled() -> bool:
     """Returns whether another cell has forwarded the current call, which must not be forwarded again."""
     call = CALL.get(None)
-    return call is not None and isinstance(call.context, _Context)
+    return call is not None and isinstance(call.context, _Context) and call.context.is_from_other_cell
 
 
 async def serve(gate: Gate, first: TunnelRequest, frames: AsyncIterator[TunnelRequest], write: Write) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from contextvars import Context
-from itertools import islice
+from itertools import count, islice
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.command_pb2 import Command
@@ -38,6 +38,9 @@ class Gateway:
         self.devices: dict[int, Device] = {}
         """By handle."""
         self.streams = 0
+        self.stream_numbers = count()
+        self.newest_stream = 0
+        """The highest number of a stream that has opened a handle."""
         self._closing: list[CloseSessionRequest] = []
         self._closer: asyncio.Task[None] | None = None
         self._tasks: list[asyncio.Task[None]] = []

@@ -90,6 +90,7 @@ class _Stream:
         self.lease_id = gateway.lease_id
         self._calls = calls
         self._gateway = gateway
+        self._number = next(gateway.stream_numbers)
         self._devices: dict[int, Device] = {}
         self._due: dict[Device, None] = {}
         """The devices whose delivery streams have events."""
@@ -207,7 +208,10 @@ class _Stream:
         if handle in self._devices:
             raise invalid("handle", "is already open")
         refusal = None
-        if self._is_deposed:
+        # After a partition, commands arrive on a stream that the gateway has left. They must not take a
+        # handle back from its successor.
+        self._gateway.newest_stream = max(self._gateway.newest_stream, self._number)
+        if self._is_deposed or self._number < self._gateway.newest_stream:
             refusal = RequestError.of(Reason.NOT_LEADER)
         elif len(self._opening) >= 2 * MULTIPLEX_OPENING_MAX:
             refusal = errors.overloaded("too many devices are connecting")

@@ -48,6 +48,18 @@ class Stream:
         return "" if event.HasField("opened") else from_status(event.closed_status).reason.name
 
 
+def test_a_delayed_command_takes_no_handle_from_a_newer_stream() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            left = await Stream.to(port)
+            await left.call.read()
+            assert await (newer := await Stream.to(port)).open(1) == ""
+            assert await left.open(1) == "NOT_LEADER"
+            assert (await newer.ask(1, close={})).closed_status
+
+    asyncio.run(story())
+
+
 def test_a_device_has_a_limited_number_of_readers_on_all_streams() -> None:
     async def story() -> None:
         async with secured_port() as port:
