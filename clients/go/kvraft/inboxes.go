@@ -3,6 +3,7 @@ package kvraft
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -11,8 +12,8 @@ import (
 )
 
 const (
-	commandsMax    = 1_000           // of a frame
-	receiveSilence = 3 * time.Second // after which others are asked whether this leader hangs
+	commandsMax    = 1_000                   // of a frame
+	receiveSilence = 1500 * time.Millisecond // a stream that has received something more recently stays at its node
 )
 
 // inboxes are those of all devices for which a client receives, over one stream to the leader. When that
@@ -127,6 +128,7 @@ func (s *inboxes) run() {
 func (s *inboxes) stream(at *node) (hasServed bool, _ *Error) {
 	ctx, leave := context.WithCancel(s.ctx)
 	defer leave()
+	ctx, isRelayed := s.nodes.through(ctx, at)
 	stream, err := kvraftv1.NewMessageServiceClient(at.conn).ReceiveMessages(ctx)
 	if err != nil {
 		return false, failed(err, at.address, false)
@@ -138,9 +140,16 @@ func (s *inboxes) stream(at *node) (hasServed bool, _ *Error) {
 	}
 	s.look()
 	s.mu.Unlock()
-	silence := time.NewTimer(receiveSilence)
-	defer silence.Stop()
-	go s.watch(ctx, at, silence, leave)
+	began := time.Now()
+	var heard atomic.Int64 // since began
+	defer s.nodes.onStall(at, func() {
+		if time.Since(began)-time.Duration(heard.Load()) >= receiveSilence {
+			leave()
+		}
+	})()
+	if isRelayed {
+		go s.leaveRelay(ctx, at, leave)
+	}
 	sent := make(chan struct{})
 	defer func() { leave(); <-sent }() // what it takes next belongs to the next stream
 	go func() {
@@ -163,7 +172,7 @@ func (s *inboxes) stream(at *node) (hasServed bool, _ *Error) {
 		if err != nil {
 			return hasServed, broken(err, at.address)
 		}
-		silence.Reset(receiveSilence)
+		heard.Store(int64(time.Since(began)))
 		for _, event := range response.Events {
 			hasServed = hasServed || event.GetAttached() != nil
 			if moved := s.take(event); moved != nil {
@@ -173,19 +182,25 @@ func (s *inboxes) stream(at *node) (hasServed bool, _ *Error) {
 	}
 }
 
-// watch leaves a leader that hangs: nothing comes from it, and others follow another one.
-func (s *inboxes) watch(ctx context.Context, at *node, silence *time.Timer, leave context.CancelFunc) {
-	for {
-		select {
-		case <-silence.C:
-			if s.nodes.isSuperseded(ctx, at) {
-				leave()
-			}
-			silence.Reset(receiveSilence)
-		case <-ctx.Done():
-			return
+// leaveRelay ends a relayed stream once the leader is reachable.
+func (s *inboxes) leaveRelay(ctx context.Context, at *node, leave context.CancelFunc) {
+	for sleep(ctx, receiveSilence) {
+		if s.nodes.isDirect(at) && !s.hasWorkers() {
+			leave()
 		}
 	}
+}
+
+// hasWorkers reports whether leaving the stream would count as a failed delivery.
+func (s *inboxes) hasWorkers() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, each := range s.open {
+		if each.device.FailOnDisconnect {
+			return true
+		}
+	}
+	return false
 }
 
 // commands returns what is to be said next; nil: nothing.

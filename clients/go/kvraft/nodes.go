@@ -24,12 +24,17 @@ const (
 	pauseMax        = time.Second
 	askTimeout      = time.Second
 	electionTimeout = 2 * time.Second
+	recheckInterval = 5 * time.Second // between attempts to reach the leader, while a follower relays
+
+	findLeaderHeader = "kvraft-find-leader" // without it, nodes do not disclose the leader's address to end users
+	relayHeader      = "kvraft-relay"
 )
 
 // node is one address of the cluster, and the connection to it.
 type node struct {
 	address string
 	conn    *grpc.ClientConn
+	monitor monitor
 }
 
 // nodes are the endpoints that the client was given. One of them is used for as long as it works: the leader,
@@ -43,6 +48,7 @@ type nodes struct {
 	used   int
 	leader *node            // nil: not known
 	term   uint64           // in which it was found to lead
+	relay  *node            // a follower that relays calls, while the leader is unreachable
 	asked  time.Time        // when a follower was last asked where the leader is
 	others map[string]*node // leaders that were not given, by address
 }
@@ -92,7 +98,7 @@ func dialOptions(config Config) []grpc.DialOption {
 
 func (n *nodes) dial(address string) (*node, error) {
 	conn, err := grpc.NewClient(address, n.options...)
-	return &node{address, conn}, err
+	return &node{address: address, conn: conn}, err
 }
 
 func (n *nodes) close() {
@@ -128,10 +134,13 @@ func (n *nodes) leave(left *node) {
 	}
 }
 
-// forget notes that a node does not lead any more.
+// forget notes that a node no longer leads or relays.
 func (n *nodes) forget(leader *node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if n.relay == leader {
+		n.relay = nil
+	}
 	if n.leader == leader {
 		n.leader, n.term = nil, 0 // terms start again after a restore
 	}
@@ -145,7 +154,7 @@ func (n *nodes) hear(header *kvraftv1.ResponseHeader, at *node) {
 	switch {
 	case header.LeaderId == 0 || header.Term < n.term:
 	case header.LeaderId == header.MemberId:
-		n.leader, n.term = at, header.Term
+		n.leader, n.term, n.relay = at, header.Term, nil
 	case (n.leader == nil || header.Term > n.term) && time.Since(n.asked) > time.Second:
 		n.asked = time.Now()
 		go n.ask(context.Background(), at)
@@ -172,16 +181,51 @@ func (n *nodes) follow() bool {
 	return false
 }
 
-// ask has a node say who leads, and notes it. It returns nil if the node does not know or does not answer.
-func (n *nodes) ask(ctx context.Context, at *node) (*node, *Error) {
+// ask returns and notes the leader that a node names, if that responds too. Otherwise canRelay reports whether
+// the node has a leader.
+func (n *nodes) ask(ctx context.Context, at *node) (leader *node, canRelay bool, _ *Error) {
 	status, err := at.status(ctx)
 	if status == nil {
-		return nil, err
+		return nil, false, err
 	}
-	return n.leaderOf(status, at), nil
+	if leader = n.leaderOf(status, at); leader == nil {
+		return nil, false, nil
+	}
+	if leader != at {
+		if own, _ := leader.status(ctx); own == nil {
+			return nil, true, nil
+		}
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if status.Header.Term >= n.term {
+		n.leader, n.term, n.relay = leader, status.Header.Term, nil
+	}
+	return n.leader, false, nil
 }
 
-// leaderOf notes and returns the leader that a status names; nil if the status is outdated or has no address.
+// isDirect reports whether the leader itself has been reached. If not, it is tried again when that is due.
+func (n *nodes) isDirect(relay *node) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.leader == nil && time.Since(n.asked) > recheckInterval {
+		n.asked = time.Now()
+		go n.ask(context.Background(), relay)
+	}
+	return n.leader != nil
+}
+
+// through returns the context for a call to a node that find has returned, and whether that node relays it.
+func (n *nodes) through(ctx context.Context, at *node) (context.Context, bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if at != n.relay {
+		return ctx, false
+	}
+	return metadata.AppendToOutgoingContext(ctx, relayHeader, "1"), true
+}
+
+// leaderOf returns the leader that a status names; nil if the status is outdated or has no address.
 func (n *nodes) leaderOf(status *kvraftv1.StatusResponse, at *node) *node {
 	address := ""
 	for _, member := range status.Members {
@@ -210,7 +254,6 @@ func (n *nodes) leaderOf(status *kvraftv1.StatusResponse, at *node) *node {
 		}
 		n.others[address] = leader
 	}
-	n.leader, n.term = leader, status.Header.Term
 	return leader
 }
 
@@ -218,8 +261,7 @@ func (n *nodes) leaderOf(status *kvraftv1.StatusResponse, at *node) *node {
 func (at *node) status(ctx context.Context) (*kvraftv1.StatusResponse, *Error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	// Without this header, nodes do not disclose the leader's address to end users.
-	ctx = metadata.AppendToOutgoingContext(ctx, "kvraft-find-leader", "1")
+	ctx = metadata.AppendToOutgoingContext(ctx, findLeaderHeader, "1")
 	status, err := kvraftv1.NewClusterServiceClient(at.conn).Status(ctx, &kvraftv1.StatusRequest{})
 	if err != nil {
 		return nil, broken(err, at.address)
@@ -230,19 +272,27 @@ func (at *node) status(ctx context.Context) (*kvraftv1.StatusResponse, *Error) {
 	return status, nil
 }
 
-// find returns the leader, for what only it does. While there is none it waits for an election.
+// find returns the leader, or a follower that relays to it. While there is no leader, it waits for an election.
 func (n *nodes) find(ctx context.Context) (*node, *Error) {
 	n.mu.Lock()
-	leader := n.leader
+	leader, relay := n.leader, n.relay
 	n.mu.Unlock()
 	if leader != nil {
 		return leader, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, electionTimeout)
+	if relay != nil {
+		n.isDirect(relay)
+		return relay, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, electionTimeout+askTimeout)
 	defer cancel()
 	var rejection atomic.Pointer[Error] // not final yet: a lagging node may not know a new token
+	relays := make(chan *node, len(n.given))
 	leader = n.first(func(each *node) *node {
-		found, err := n.probe(ctx, each)
+		found, canRelay, err := n.probe(ctx, each)
+		if canRelay {
+			relays <- each
+		}
 		if err != nil && (err.Code == codes.Unauthenticated || err.Code == codes.ResourceExhausted) {
 			rejection.Store(err)
 		}
@@ -251,6 +301,17 @@ func (n *nodes) find(ctx context.Context) (*node, *Error) {
 	if leader != nil {
 		return leader, nil
 	}
+	if len(relays) > 0 {
+		for range rand.N(len(relays)) { // spreads the load, and gets past a follower that cannot relay
+			<-relays
+		}
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if n.relay == nil {
+			n.relay = <-relays
+		}
+		return n.relay, nil
+	}
 	if err := rejection.Load(); err != nil {
 		return nil, err
 	}
@@ -258,32 +319,16 @@ func (n *nodes) find(ctx context.Context) (*node, *Error) {
 }
 
 // probe returns the leader according to one node, once an election in progress is over.
-func (n *nodes) probe(ctx context.Context, at *node) (*node, *Error) {
-	// A node holds a linearizable read until a leader is elected. GetLease is the one that needs no permission.
-	_, read := kvraftv1.NewLeaseServiceClient(at.conn).GetLease(ctx, &kvraftv1.GetLeaseRequest{LeaseId: 1})
-	if read != nil {
-		if err := broken(read, at.address); err.repeats() {
-			return nil, err
-		}
+func (n *nodes) probe(ctx context.Context, at *node) (leader *node, canRelay bool, err *Error) {
+	// A node holds a linearizable read until a leader is elected.
+	if err = at.read(ctx, electionTimeout); err != nil {
+		return nil, false, err
 	}
-	found, err := n.ask(ctx, at)
+	leader, canRelay, err = n.ask(ctx, at)
 	if err != nil && err.Code == codes.PermissionDenied {
-		return at, nil // only a gateway's policy forbids Status, and a gateway routes to the leader itself
+		return at, false, nil // only a gateway's policy forbids Status, and a gateway routes to the leader itself
 	}
-	return found, err
-}
-
-// isSuperseded tells whether another node follows the leader of a later term than this one, which may hang.
-func (n *nodes) isSuperseded(ctx context.Context, leader *node) bool {
-	n.mu.Lock()
-	term := n.term
-	n.mu.Unlock()
-	return nil != n.first(func(each *node) *node {
-		if status, _ := each.status(ctx); each != leader && status != nil && status.Header.Term > term {
-			return each
-		}
-		return nil
-	})
+	return leader, canRelay, err
 }
 
 // first asks all given nodes at the same time, and returns the first node that one of them leads to; nil:
@@ -309,10 +354,7 @@ func (n *nodes) pacing() func(context.Context) bool {
 		failures++
 		if failures%len(n.given) == 0 {
 			longest := min(pauseMax, pauseMin<<min(failures/len(n.given)-1, 5))
-			select {
-			case <-time.After(longest/2 + rand.N(longest/2)):
-			case <-ctx.Done():
-			}
+			sleep(ctx, longest/2+rand.N(longest/2))
 		}
 		return ctx.Err() == nil
 	}

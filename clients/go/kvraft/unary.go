@@ -61,6 +61,9 @@ func (n *nodes) attempt(
 		ctx, cancel = context.WithTimeout(ctx, (time.Until(deadline)+waitOf(request))/2)
 		defer cancel()
 	}
+	if isEphemeral(request) {
+		ctx, _ = n.through(ctx, at)
+	}
 	// As conn.Invoke does it; but here it is seen whether there was a connection to send anything over.
 	stream, err := at.conn.NewStream(ctx, &grpc.StreamDesc{}, method, options...)
 	if err != nil {

@@ -35,7 +35,7 @@ func (c *Client) Watch(ctx context.Context, create *kvraftv1.WatchCreate) iter.S
 		until := time.Now().Add(c.nodes.timeout)
 		for !w.isOver {
 			at := c.nodes.current()
-			err := w.follow(ctx, at)
+			err := w.follow(ctx, c.nodes, at)
 			if w.isOver {
 				return
 			}
@@ -72,9 +72,10 @@ type watch struct {
 }
 
 // follow gives what one node brings, until that fails.
-func (w *watch) follow(ctx context.Context, at *node) *Error {
+func (w *watch) follow(ctx context.Context, nodes *nodes, at *node) *Error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	defer nodes.onStall(at, cancel)()
 	silence := time.AfterFunc(watchSilence, cancel)
 	defer silence.Stop()
 	stream, err := kvraftv1.NewKvServiceClient(at.conn).Watch(ctx)

@@ -63,7 +63,7 @@ export class Inbox {
   constructor(
     private readonly all: InboxStream,
     readonly id: bigint,
-    private readonly device: Device & { epoch: bigint },
+    readonly device: Device & { epoch: bigint },
   ) {}
 
   /** Returns the next message that is there. Throws why there will be none any more. */

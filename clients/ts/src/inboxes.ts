@@ -16,8 +16,8 @@ import { anyOf, Change } from "./waiting.js";
 
 /** Of a frame. */
 const COMMANDS_MAX = 1_000;
-/** After which others are asked whether this leader hangs. */
-const SILENCE_MS = 3_000;
+/** A stream that has received something more recently stays at its node, whatever a probe says. */
+const SILENCE_MS = 1_500;
 
 /** Those of all devices for which a client receives, over one stream to the leader. When that ends, each is attached anew. */
 export class Inboxes {
@@ -100,18 +100,19 @@ export class Inboxes {
     this.#attach = [...this.#open.values()];
     this.#due.clear();
     let hasServed = false;
-    // Leaves a leader that hangs: nothing comes from it, and others follow another one.
     let heard = performance.now();
+    const release = this.nodes.stalls.watch(at, () => {
+      if (performance.now() - heard >= SILENCE_MS) left.abort();
+    });
+    const headers = this.nodes.relayHeaders(at);
+    // Leaves a relay once the leader is reachable, unless that would count as a failed delivery.
     const watch = setInterval(() => {
-      const last = heard;
-      if (performance.now() - last < SILENCE_MS) return;
-      void this.nodes.isSuperseded(at).then((is) => {
-        if (is && heard === last) left.abort();
-      });
-    }, SILENCE_MS / 3);
+      if (!headers || !this.nodes.isDirect(at)) return;
+      if (![...this.#open.values()].some((each) => each.device.failOnDisconnect)) left.abort();
+    }, SILENCE_MS);
     try {
       const service = createClient(MessageService, at.transport);
-      for await (const { events } of service.receiveMessages(this.#requests(left, signal), { signal })) {
+      for await (const { events } of service.receiveMessages(this.#requests(left, signal), { signal, headers })) {
         heard = performance.now();
         for (const event of events) {
           hasServed ||= event.event.case === "attached";
@@ -123,6 +124,7 @@ export class Inboxes {
     } catch (error) {
       return this.#open.size ? { hasServed, why: failed(error, at.address).having(false) } : { hasServed };
     } finally {
+      release();
       clearInterval(watch);
       left.abort();
       this.#changed.notify(); // whoever waits for a request of this stream

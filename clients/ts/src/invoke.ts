@@ -48,14 +48,15 @@ export async function invoke<I extends DescMessage, O extends DescMessage>(
       // Time for another node, if that may be asked.
       const sharedMs = Math.min(leftMs, (leftMs + waitOf(request)) / 2);
       const attemptMs = Math.ceil(isRepeatable && nodes.given.length > 1 ? sharedMs : leftMs);
-      return (await at.transport.unary(method, signal, Math.max(attemptMs, 1), headers, request)).message;
+      const sent = (isEphemeral(request) && nodes.relayHeaders(at, headers)) || headers;
+      return (await at.transport.unary(method, signal, Math.max(attemptMs, 1), sent, request)).message;
     } catch (error) {
       last = error instanceof KvraftError ? error : failed(error, at!.address);
     }
     maybeApplied ||= last.maybeApplied && method.idempotency !== Level.NO_SIDE_EFFECTS;
+    if (at && last.repeats && !signal?.aborted) nodes.leave(at); // also for the next call, if this one ends
     if (isOver() && last.repeats) break;
     if (!last.repeats || (maybeApplied && !isRepeatable)) throw last.having(maybeApplied);
-    if (at) nodes.leave(at);
     await pause(signal, until);
     // The retry of a long poll has the rest of its wait, unless a request ID requires the same request.
     if (waitOf(request) && !isNumbered(request)) {

@@ -1,11 +1,15 @@
 import { createClient, type Client as Stub, type Transport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 
+import { failed } from "./errors.js";
 import { ClusterService } from "./gen/kvraft/v1/cluster_pb.js";
 import { KvService } from "./gen/kvraft/v1/kv_pb.js";
+import { LeaseService } from "./gen/kvraft/v1/lease_pb.js";
 import { Link, type TlsFiles } from "./link.js";
 
 const MESSAGE_BYTES_MAX = (4 << 20) + (64 << 10);
+/** Without this header, nodes do not disclose the leader's address to end users. */
+export const FIND_LEADER = { "kvraft-find-leader": "1" };
 
 /** TLS and authentication settings. */
 export interface Access {
@@ -52,6 +56,19 @@ export class Node {
     });
     this.kv = createClient(KvService, this.transport);
     this.cluster = createClient(ClusterService, this.transport);
+  }
+
+  /** Throws KvraftError unless the node serves a linearizable read. GetLease is the one that needs no permission. */
+  async read(timeoutMs: number, signal: AbortSignal): Promise<void> {
+    try {
+      await createClient(LeaseService, this.transport).getLease(
+        { leaseId: 1n },
+        { signal, timeoutMs, headers: FIND_LEADER },
+      );
+    } catch (error) {
+      const failure = failed(error, this.address);
+      if (failure.repeats) throw failure;
+    }
   }
 
   close(): void {

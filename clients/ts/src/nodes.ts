@@ -1,22 +1,26 @@
-import { Code, createClient } from "@connectrpc/connect";
+import { Code } from "@connectrpc/connect";
 
 import { failed, KvraftError } from "./errors.js";
 import type { ResponseHeader } from "./gen/kvraft/v1/common_pb.js";
-import { LeaseService } from "./gen/kvraft/v1/lease_pb.js";
-import { type Access, Node } from "./node.js";
+import { type Access, FIND_LEADER, Node } from "./node.js";
+import { Stalls } from "./stalls.js";
 import { anyOf, sleep } from "./waiting.js";
 
 const PAUSE_MIN_MS = 50;
 const PAUSE_MAX_MS = 1_000;
 const ASK_MS = 1_000;
 const ELECTION_MS = 2_000;
-/** Without this header, nodes do not disclose the leader's address to end users. */
-const FIND_LEADER = { "kvraft-find-leader": "1" };
+/** Between attempts to reach the leader, while a follower relays. */
+const RECHECK_MS = 5_000;
 
 /** The nodes that a client was given. One is used for as long as it works: the leader, if it is among them. */
 export class Nodes {
   readonly given: readonly Node[];
+  readonly stalls: Stalls;
   #used = 0;
+  /** A follower that relays calls, while the leader is unreachable. */
+  #relay: Node | undefined;
+  #recheckAt = 0;
   #leader: Node | undefined;
   /** In which it was found to lead. */
   #term = 0n;
@@ -31,9 +35,11 @@ export class Nodes {
     readonly timeoutMs: number,
   ) {
     this.given = endpoints.map((address) => new Node(address, access, timeoutMs));
+    this.stalls = new Stalls(this.given, (address) => new Node(address, access, timeoutMs));
   }
 
   close(): void {
+    this.stalls.close();
     for (const each of [...this.given, ...this.#elsewhere.values()]) each.close();
   }
 
@@ -48,8 +54,9 @@ export class Nodes {
     if (this.current === left) this.#used = (this.#used + 1) % this.given.length;
   }
 
-  /** Notes that a node does not lead any more. */
+  /** Notes that a node no longer leads or relays. */
   forget(leader: Node): void {
+    if (this.#relay === leader) this.#relay = undefined;
     if (this.#leader === leader) {
       this.#leader = undefined;
       this.#term = 0n; // terms start again after a restore
@@ -64,12 +71,16 @@ export class Nodes {
     this.#heard = header.term;
     if (header.leaderId === header.memberId) {
       this.#leader = at;
+      this.#relay = undefined;
       this.#term = header.term;
     } else if (this.given.length > 1) {
       void this.#ask(at)
         .catch(() => undefined)
         .then((found) => {
-          if (!found) this.#heard = 0n; // so that the next answer asks again
+          if (found) return;
+          setTimeout(() => {
+            this.#heard = 0n; // so that the next response asks again
+          }, ASK_MS).unref();
         });
     }
   }
@@ -86,8 +97,8 @@ export class Nodes {
     return true;
   }
 
-  /** Has a node say who leads, and notes it. */
-  async #ask(at: Node, signal?: AbortSignal): Promise<Node | undefined> {
+  /** Returns and notes the leader that a node names. If that does not respond, the node is added to `relays`. */
+  async #ask(at: Node, signal?: AbortSignal, relays: Node[] = []): Promise<Node | undefined> {
     const status = await at.cluster.status({}, { signal, timeoutMs: ASK_MS, headers: FIND_LEADER });
     const { leaderId = 0n, memberId = 0n, term = 0n } = status.header ?? {};
     if (!leaderId || term < this.#term) return undefined;
@@ -100,9 +111,30 @@ export class Nodes {
         : (this.given.find((each) => each.memberId === leaderId) ??
           this.given.find((each) => each.address === address));
     if (!found && !address) return undefined;
-    this.#leader = found ?? this.#at(address!);
-    this.#term = term;
+    const leader = found ?? this.#at(address!);
+    if (leader !== at && !(await leader.cluster.status({}, { signal, timeoutMs: ASK_MS }).catch(() => undefined))) {
+      relays.push(at);
+      return undefined;
+    }
+    if (term >= this.#term) [this.#leader, this.#term, this.#relay] = [leader, term, undefined];
     return this.#leader;
+  }
+
+  /** Whether the leader itself has been reached. If not, it is tried again when that is due. */
+  isDirect(relay: Node): boolean {
+    if (!this.#leader && performance.now() >= this.#recheckAt) {
+      this.#recheckAt = performance.now() + RECHECK_MS;
+      this.#ask(relay).catch(() => undefined);
+    }
+    return this.#leader !== undefined;
+  }
+
+  /** Returns the headers for a call to a node that `find` has returned, if that node must relay it. */
+  relayHeaders(at: Node, given?: ConstructorParameters<typeof Headers>[0]): Headers | undefined {
+    if (at !== this.#relay) return undefined;
+    const headers = new Headers(given);
+    headers.set("kvraft-relay", "1");
+    return headers;
   }
 
   #at(address: string): Node {
@@ -111,14 +143,19 @@ export class Nodes {
     return found;
   }
 
-  /** Returns the leader, for what only it does. While there is none it waits for an election. Throws KvraftError. */
+  /** Returns the leader, or a follower that relays to it. It waits for an election. Throws KvraftError. */
   async find(signal?: AbortSignal): Promise<Node> {
     if (this.#leader) return this.#leader;
+    if (this.#relay && !this.isDirect(this.#relay)) return this.#relay;
+    const relays: Node[] = [];
     const over = new AbortController();
     const end = anyOf(signal, over.signal);
     try {
-      return await Promise.any(this.given.map((each) => this.#probe(each, end)));
+      return await Promise.any(this.given.map((each) => this.#probe(each, end, relays)));
     } catch (error) {
+      // A random one spreads the load, and gets past a follower that cannot relay.
+      this.#relay ??= relays[Math.floor(Math.random() * relays.length)];
+      if (this.#relay) return this.#relay;
       const failures: KvraftError[] = (error as AggregateError).errors;
       throw (
         failures.find(({ code }) => code === Code.Unauthenticated || code === Code.ResourceExhausted) ??
@@ -130,15 +167,10 @@ export class Nodes {
   }
 
   /** Returns the leader according to one node, once an election in progress is over. Throws KvraftError. */
-  async #probe(at: Node, signal: AbortSignal): Promise<Node> {
-    // A node holds a linearizable read until a leader is elected. GetLease is the one that needs no permission.
-    await createClient(LeaseService, at.transport)
-      .getLease({ leaseId: 1n }, { signal, timeoutMs: Math.min(ELECTION_MS, this.timeoutMs) })
-      .catch((error) => {
-        const failure = failed(error, at.address);
-        if (failure.repeats) throw failure;
-      });
-    const found = await this.#ask(at, signal).catch((error) => {
+  async #probe(at: Node, signal: AbortSignal, relays: Node[]): Promise<Node> {
+    // A node holds a linearizable read until a leader is elected.
+    await at.read(Math.min(ELECTION_MS, this.timeoutMs), signal);
+    const found = await this.#ask(at, signal, relays).catch((error) => {
       const failure = failed(error, at.address);
       // Only a gateway's policy forbids Status, and a gateway routes to the leader itself.
       if (failure.code === Code.PermissionDenied) return at;
@@ -146,21 +178,6 @@ export class Nodes {
     });
     if (!found) throw new KvraftError("NO_LEADER", `${at.address} has no leader`, { code: Code.Unavailable });
     return found;
-  }
-
-  /** Whether another node follows the leader of a later term than the one that was found, which may hang. */
-  async isSuperseded(leader: Node): Promise<boolean> {
-    const term = this.#term;
-    const answers = this.given
-      .filter((each) => each !== leader)
-      .map(async (each) => {
-        const { header } = await each.cluster.status({}, { timeoutMs: ASK_MS });
-        if (!header?.leaderId || header.term <= term) throw new Error("no newer leader");
-      });
-    return Promise.any(answers).then(
-      () => true,
-      () => false,
-    );
   }
 
   /** Returns what waits after each failure: once in each round over all nodes a while, which grows. */

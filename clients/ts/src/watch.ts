@@ -37,7 +37,7 @@ export async function* watch(nodes: Nodes, keys: WatchKeys, signal?: AbortSignal
     const at = nodes.current;
     let failure: KvraftError;
     try {
-      failure = yield* watching.follow(at, signal);
+      failure = yield* watching.follow(nodes, at, signal);
     } catch (error) {
       failure = failed(error, at.address).having(false);
     }
@@ -69,7 +69,7 @@ class Watching {
   }
 
   /** Gives what one node brings, until that fails. Returns why, or throws what gRPC says. */
-  async *follow(at: Node, signal?: AbortSignal): AsyncGenerator<Revision, KvraftError> {
+  async *follow(nodes: Nodes, at: Node, signal?: AbortSignal): AsyncGenerator<Revision, KvraftError> {
     const left = new AbortController();
     let timer = setTimeout(() => left.abort(), SILENCE_MS);
     const request = {
@@ -77,6 +77,7 @@ class Watching {
       value: { ...this.keys, watchId: 1n, startRevision: this.#next, progressNotify: true },
     } as const;
     this.#events = [];
+    const release = nodes.stalls.watch(at, () => left.abort());
     try {
       const responses = at.kv.watch(only({ request }), { signal: anyOf(left.signal, signal) });
       for await (const response of responses) {
@@ -89,6 +90,7 @@ class Watching {
       }
       return new KvraftError("CONNECTION_LOST", `${at.address}: the watch ended`);
     } finally {
+      release();
       clearTimeout(timer);
       left.abort();
     }

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
 from kvraft.client.errors import ClientClosed, KvraftError
@@ -40,9 +42,15 @@ class _CellLeader(LeaderTracker):
         self._used.leave(endpoint)
         self._route.suspect()
 
-    async def is_superseded(self) -> bool:
+    def is_direct(self) -> bool:
+        return self._used.is_direct()
+
+    def is_outdated(self) -> bool:
         self._route.check_if_due()
-        return self._used is not self._route.leader or await self._used.is_superseded()
+        return self._used is not self._route.leader
+
+    def on_stall(self, endpoint: Endpoint, interrupt: Callable[[], object]) -> AbstractContextManager[None]:
+        return self._used.on_stall(endpoint, interrupt)
 
 
 class _RoutedStream(ReceiveStream):

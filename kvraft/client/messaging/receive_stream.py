@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 from typing import Protocol
 
 import grpc.aio
@@ -33,8 +34,8 @@ COMMANDS_MAX = 1_000
 """Of one frame."""
 DETACH_S = 5.0
 """How long an orderly end waits for the node's word."""
-SILENCE_S = 3.0
-"""A stream that brought nothing for so long may be at a node that hangs, or be at rest: others are asked."""
+SILENCE_S = 1.5
+"""A stream that has received something more recently stays at its node, whatever a probe says."""
 _MOVED = frozenset({"NOT_LEADER", "SHUTTING_DOWN", "SLOW_CONSUMER"})
 """Ends that meet all attachments of the stream, after which they attach again."""
 
@@ -46,6 +47,7 @@ class Attachable(Protocol):
     """A device that is to be attached for as long as it is open."""
 
     user_id: str
+    _fail_on_disconnect: bool
 
     def continue_on(self, stream: ReceiveStream) -> None:
         """Attaches the device to another stream, after it was removed from this one."""
@@ -267,18 +269,23 @@ class ReceiveStream:
     def has_devices(self) -> bool:
         return bool(self._devices)
 
+    @property
+    def has_workers(self) -> bool:
+        """Whether leaving the stream would count as a failed delivery."""
+        return any(device._fail_on_disconnect for device in self._devices.values())
+
 
 class _Listening:
     """One stream at one node."""
 
-    __slots__ = ("_endpoint", "_heard_at_s", "_is_superseded", "_leader", "_stream", "has_served", "is_over")
+    __slots__ = ("_endpoint", "_heard_at_s", "_is_leaving", "_leader", "_stream", "has_served", "is_over")
 
     def __init__(self, stream: ReceiveStream, leader: LeaderTracker, endpoint: Endpoint) -> None:
         self._stream = stream
         self._leader = leader
         self._endpoint = endpoint
         self._heard_at_s = 0.0
-        self._is_superseded = False
+        self._is_leaving = False
         self.is_over = False
         self.has_served = False
         """Whether a device was attached."""
@@ -302,11 +309,11 @@ class _Listening:
                 if moved is not None:
                     return moved
         except asyncio.CancelledError:
-            if self.is_over or not self._is_superseded:
+            if self.is_over or not self._is_leaving:
                 raise
             return Unavailable(
-                f"ReceiveMessages at {self._endpoint.address} failed: the stream is idle and the other nodes "
-                "follow a different leader [NOT_LEADER].",
+                f"ReceiveMessages at {self._endpoint.address} failed: the node has stalled, or there is a "
+                "better route to the leader [NOT_LEADER].",
                 reason="NOT_LEADER",
             )
         finally:
@@ -322,20 +329,22 @@ class _Listening:
     async def _look_after(
         self, call: grpc.aio.StreamStreamCall[Message, message_pb2.ReceiveMessagesResponse]
     ) -> None:
-        """Leaves a leader that hangs, or cannot be reached any more, when the others have elected another
-        one: within two seconds, where gRPC's pings would take 15."""
-        loop = asyncio.get_running_loop()
-        self._heard_at_s = loop.time()
-        while True:
-            silent_s = loop.time() - self._heard_at_s
-            await asyncio.sleep(SILENCE_S if silent_s >= SILENCE_S else SILENCE_S - silent_s)
-            heard_at_s = self._heard_at_s
-            if loop.time() - heard_at_s < SILENCE_S or not await self._leader.is_superseded():
-                continue
-            if self._heard_at_s == heard_at_s:
-                self._is_superseded = True
+        """Leaves a node that has stalled, and a relay once the leader is reachable."""
+        clock, leader = asyncio.get_running_loop().time, self._leader
+
+        def leave(*, silence_s: float = SILENCE_S) -> None:
+            if clock() - self._heard_at_s >= silence_s:
+                self._is_leaving = True
                 call.cancel()
-                return
+
+        self._heard_at_s = clock()
+        with suppress(ClientClosed), leader.on_stall(self._endpoint, leave):
+            while True:
+                await asyncio.sleep(SILENCE_S)
+                if self._endpoint.is_relay and leader.is_direct() and not self._stream.has_workers:
+                    leave(silence_s=0)
+                elif leader.is_outdated():
+                    leave()
 
     # The requests. (Not a generator: gRPC lets go of it at any moment.)
 

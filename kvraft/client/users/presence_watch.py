@@ -14,6 +14,7 @@ from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.following import ELECTION_S_MAX
 from kvraft.client.wire.method import Method
+from kvraft.client.wire.stalls import on_stall
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.v1 import session_pb2
 
@@ -75,13 +76,14 @@ class PresenceWatch:
                 reason="CONNECTION_LOST",
             )
             try:
-                while isinstance(
-                    response := await answer(call.read(), patience_s), session_pb2.WatchPresenceResponse
-                ):
-                    has_begun = True
-                    # A node without a leader may be partitioned, so its state may be stale.
-                    patience_s = _SILENCE_S_MAX if response.header.leader_id else ELECTION_S_MAX
-                    yield response
+                with on_stall(endpoint, self._failover.endpoints, call.cancel):
+                    while isinstance(
+                        response := await answer(call.read(), patience_s), session_pb2.WatchPresenceResponse
+                    ):
+                        has_begun = True
+                        # A node without a leader may be partitioned, so its state may be stale.
+                        patience_s = _SILENCE_S_MAX if response.header.leader_id else ELECTION_S_MAX
+                        yield response
             except grpc.aio.AioRpcError as status:
                 error = error_of_attempt(status, _WATCH, endpoint.address)
             finally:

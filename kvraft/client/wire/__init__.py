@@ -7,7 +7,8 @@ binding              checks that a client stays in its process and event loop
 failover             the endpoint list and the current endpoint
 attempts, pacing     the retry policy and backoff
 near                 zone-local routing for reads that need no leader
-leader               leader discovery
+leader               leader discovery, and the relay through a follower
+stalls               detection of a stalled node, for streams
 pipeline             batching of concurrent writes and single-key reads
 cell_map             fetching and trusting a shard map; shared with the gateway
 cell_router, owners  direct routing: refresh of the shard map; the owner of a request

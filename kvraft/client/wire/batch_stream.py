@@ -302,8 +302,8 @@ class BatchStream:
             if len(self._unimplemented) == len(set(self._failover.addresses)) and self._failure is not None:
                 self._unimplemented.clear()
                 self._fail_all(self._failure)
+            self._leader.leave(endpoint)  # first, or `move` could return to a leader that has just failed
             if not self._leader.move():
-                self._leader.leave(endpoint)
                 self._failover.leave(endpoint)
                 self._failed_streams += 1
                 if self._failed_streams % len(self._failover.addresses) == 0:

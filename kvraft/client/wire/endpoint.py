@@ -16,11 +16,13 @@ from google.protobuf.message import Message
 
 from kvraft.api import text_files
 from kvraft.api.addresses import is_loopback
+from kvraft.api.authorization import RELAY
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import ClientClosed, Unavailable
 from kvraft.client.wire import tracing
 from kvraft.client.wire.links import Links
 from kvraft.client.wire.method import Method, ResponseT, serialize
+from kvraft.client.wire.token import Headers
 
 AnswerT = TypeVar("AnswerT")
 
@@ -85,10 +87,13 @@ class Endpoint:
         "_prefix",
         "_streams",
         "address",
+        "is_relay",
     )
 
-    def __init__(self, address: str, links: Links) -> None:
+    def __init__(self, address: str, links: Links, *, is_relay: bool = False) -> None:
         self.address = address
+        self.is_relay = is_relay
+        """Whether the node is asked to relay calls to its leader."""
         self._links = links
         self._prefix = links.path_prefix(address)
         self._credentials: grpc.ChannelCredentials | None = None
@@ -101,10 +106,23 @@ class Endpoint:
         self._handshake: asyncio.Task[bool] | None = None
         """Shared by all calls that wait for the connection, so that they resume in order."""
 
+    @property
+    def _headers(self) -> Headers:
+        return self._links.headers + RELAY if self.is_relay else self._links.headers
+
+    @property
+    def owner(self) -> object:
+        """Identifies the client or pool whose connections it uses."""
+        return self._links.owner
+
+    def unshared(self) -> Endpoint:
+        """Returns an endpoint with a new connection to the same node. It must be closed."""
+        return Endpoint(self.address, self._links.unshared())
+
     async def unary(self, method: Method[ResponseT], request: Message, timeout_s: float) -> ResponseT:
         """Raises AioRpcError, within `timeout_s` and a moment."""
         call = self._connected().unary_unary(self._prefix + method.path, serialize, method.parse)
-        headers, span = self._links.headers + method.headers, tracing.begin(method.name)
+        headers, span = self._headers + method.headers, tracing.begin(method.name)
         if span is None:
             return await answer(call(request, timeout=timeout_s, metadata=headers), timeout_s + _LATE_S)
         headers = (*headers, ("traceparent", span.parent))
@@ -119,7 +137,7 @@ class Endpoint:
         """Without `timeout_s` it has no deadline: the reader sets one for each page."""
         channel = self._connected()
         call = channel.unary_stream(self._prefix + method.path, serialize, method.parse)(
-            request, timeout=timeout_s, metadata=self._links.headers
+            request, timeout=timeout_s, metadata=self._headers
         )
         self._streams.add(call)
         call.add_done_callback(partial(_release, channel))
@@ -131,7 +149,7 @@ class Endpoint:
         """Opens a stream without a deadline."""
         channel = self._connected()
         call = channel.stream_stream(self._prefix + method.path, serialize, method.parse)(
-            requests, metadata=self._links.headers
+            requests, metadata=self._headers
         )
         self._streams.add(call)
         call.add_done_callback(partial(_release, channel))
@@ -141,7 +159,7 @@ class Endpoint:
         """Opens a stream of requests with one response. It has no deadline: the writer sets one per step."""
         channel = self._connected()
         call = channel.stream_unary(self._prefix + method.path, serialize, method.parse)(
-            metadata=self._links.headers
+            metadata=self._headers
         )
         self._streams.add(call)
         call.add_done_callback(partial(_release, channel))
@@ -191,7 +209,7 @@ class Endpoint:
         """Opens a stream of any method, whose messages are passed on as they are."""
         channel = self._connected()
         call: grpc.aio.StreamStreamCall[bytes, bytes] = channel.stream_stream(self._prefix + path)(
-            timeout=timeout_s, metadata=(*self._links.headers, *headers)
+            timeout=timeout_s, metadata=(*self._headers, *headers)
         )
         self._streams.add(call)
         call.add_done_callback(partial(_release, channel))

@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 
 from kvraft.api.authorization import ANONYMOUS
 from kvraft.client.errors import Unavailable
+from kvraft.client.wire import stalls
 from kvraft.client.wire.attempts import Attempts, Route
 from kvraft.client.wire.endpoint import Endpoint, absolute, are_on_this_machine, is_local, parse_endpoints
 from kvraft.client.wire.links import Links
@@ -157,7 +158,7 @@ class Failover:
             if "Connection refused" not in str(error):
                 raise
         # gRPC may have repeated an earlier refusal, even another client's, and the node may be up by now.
-        fresh = Endpoint(address, self.links.unshared())
+        fresh = endpoint.unshared()
         try:
             return await self._call_once(fresh, method, request)
         finally:
@@ -198,6 +199,7 @@ class Failover:
 
     async def close(self) -> None:
         self.binding.close()
+        await stalls.close(self.links)
         for endpoint in self._endpoints:
             await endpoint.close()
 

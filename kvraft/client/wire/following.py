@@ -16,6 +16,7 @@ from google.protobuf.message import Message
 from kvraft.client.errors import Compacted, KvraftError, Unavailable
 from kvraft.client.wire.endpoint import Endpoint, answer
 from kvraft.client.wire.failover import Failover
+from kvraft.client.wire.stalls import on_stall
 from kvraft.client.wire.status import error_from_status
 from kvraft.v1 import kv_pb2, session_pb2
 
@@ -104,26 +105,27 @@ async def follow(
         began = follows = has_followed = False
         patience_s = attempts.time_s
         try:
-            while True:
-                # Cancels the call only when the node is left.
-                response = await answer(call.read(), patience_s)
-                # The stubs have no common base for the two.
-                if not isinstance(response, feed.response_type):
-                    error = _unavailable(feed, endpoint, "the stream ended")
-                    break
-                error = feed.failure(response, endpoint)
-                if error is not None:
-                    break
-                follows = bool(response.header.leader_id)
-                has_followed = has_followed or follows
-                patience_s = SILENCE_S_MAX if follows else ELECTION_S_MAX
-                if began:
-                    for whole in feed.take(response):
-                        yield whole
-                else:
-                    began = True
-                    feed.begin(response)
-                compacted.clear()
+            with on_stall(endpoint, failover.endpoints, call.cancel):
+                while True:
+                    # Cancels the call only when the node is left.
+                    response = await answer(call.read(), patience_s)
+                    # The stubs have no common base for the two.
+                    if not isinstance(response, feed.response_type):
+                        error = _unavailable(feed, endpoint, "the stream ended")
+                        break
+                    error = feed.failure(response, endpoint)
+                    if error is not None:
+                        break
+                    follows = bool(response.header.leader_id)
+                    has_followed = has_followed or follows
+                    patience_s = SILENCE_S_MAX if follows else ELECTION_S_MAX
+                    if began:
+                        for whole in feed.take(response):
+                            yield whole
+                    else:
+                        began = True
+                        feed.begin(response)
+                    compacted.clear()
         except grpc.aio.AioRpcError as status:
             error = error_from_status(status, call=feed.name, writes=False, endpoint=endpoint.address)
             if error.reason == "SLOW_CONSUMER":

@@ -54,7 +54,7 @@ _NUMBER = "kvraft.connection"
 class Links:
     """The settings that all channels of a client share."""
 
-    __slots__ = ("_credentials", "_next_reload_s", "_options", "_token", "_via", "binding")
+    __slots__ = ("__weakref__", "_credentials", "_next_reload_s", "_options", "_token", "_via", "binding")
 
     def __init__(
         self, tls: TlsFiles | None, token: str | Path | None = None, number: int = 0, via: str = ""
@@ -68,6 +68,11 @@ class Links:
         self._token = None if token is None else BearerToken(token)
         self._credentials = None if tls is None else CallerCredentials(tls)
         self._next_reload_s = time.monotonic() + _RELOAD_S
+
+    @property
+    def owner(self) -> object:
+        """The same object for all links that share their connections."""
+        return self
 
     def unshared(self) -> Links:
         """Returns links whose channels share neither connections nor their backoff with others."""

@@ -20,7 +20,11 @@ CORRECTIONS: dict[str, dict[str, Correction]] = {}
 """By the group and the name that `test_last_release` reports. A Python test that is listed without
 parameters does not run."""
 
-OF_INTERNALS: dict[str, str] = {}
+OF_INTERNALS: dict[str, str] = {
+    "unit/client/wire/test_leader.py::test_a_leader_of_a_later_term_supersedes_the_one_that_was_found": (
+        "is_superseded"
+    ),
+}
 """Tests that cannot run, as "cli/test_file.py::test_x" or a library's file, each with the private name that
 is gone."""
 

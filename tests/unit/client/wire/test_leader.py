@@ -66,23 +66,25 @@ def test_an_endpoint_that_does_not_answer_holds_nothing_up() -> None:
     asyncio.run(run())
 
 
-def test_a_leader_of_a_later_term_supersedes_the_one_that_was_found() -> None:
+def test_a_follower_relays_until_the_leader_responds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvraft.client.wire.leader.RECHECK_S", 0)
+
     async def run() -> None:
-        async with asyncio.timeout(PATIENCE_S), one_node() as silent, one_node() as other:
-            failover = Failover(f"{silent.endpoints},{other.endpoints}", timeout_s=PATIENCE_S)
-            leader = LeaderTracker(failover)
-            silent.node.lead()
-            other.node.leader_id = 0
-            assert await leader.find() is failover.endpoints[0]
-            assert not await leader.is_superseded(), "the other one knows nobody"
-            other.node.leader_id = 2
-            assert not await leader.is_superseded(), "it is of the same term"
-            other.node.term += 1
-            assert await leader.is_superseded()
-            await other.servers[0].stop(None)
-            assert not await leader.is_superseded(), "nobody says so"
-            await leader.close()
-            await failover.close()
+        async with asyncio.timeout(6 * PATIENCE_S), one_node() as leading:
+            leading.node.lead()
+            await leading.servers[0].stop(None)
+            async with one_node(members={3: MemberAddresses(leading.endpoints, "")}) as follower:
+                failover = Failover(f"{leading.endpoints},{follower.endpoints}", timeout_s=PATIENCE_S)
+                leader = LeaderTracker(failover)
+                relay = await leader.find()
+                assert (relay.address, relay.is_relay) == (follower.endpoints, True)
+                assert not leader.move(), "a pipeline stays where it is"
+                await leading.serve(leading.endpoints)
+                while not leader.is_direct():  # noqa: ASYNC110 - asking starts the search
+                    await asyncio.sleep(0.05)
+                assert await leader.find() is failover.endpoints[0]
+                await leader.close()
+                await failover.close()
 
     asyncio.run(run())
 

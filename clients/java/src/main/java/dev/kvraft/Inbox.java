@@ -31,7 +31,7 @@ final class Inbox extends Feed<ReceivedMessage> {
     private final Inboxes all;
     private final Nodes nodes;
     private final Device device;
-    private final boolean failOnDisconnect;
+    final boolean failOnDisconnect;
     /** What is in the queue and was handed out, by number. */
     private final TreeMap<Long, ReceivedMessage> messages = new TreeMap<>();
     /** The highest number of this attachment: no later one can be acknowledged. */

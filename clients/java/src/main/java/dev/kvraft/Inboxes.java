@@ -5,7 +5,6 @@ import dev.kvraft.v1.ReceiveCommand;
 import dev.kvraft.v1.ReceiveEvent;
 import dev.kvraft.v1.ReceiveMessagesRequest;
 import dev.kvraft.v1.ReceiveMessagesResponse;
-import io.grpc.Status;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
@@ -18,8 +17,8 @@ import java.util.concurrent.TimeUnit;
 final class Inboxes {
     /** Of a frame. */
     private static final int COMMANDS_MAX = 1_000;
-    /** After which others are asked whether this leader hangs. */
-    private static final long SILENCE_MS = 3_000;
+    /** A stream that has received something more recently stays at its node, whatever a probe says. */
+    private static final long SILENCE_MS = 1_500;
 
     private final Nodes nodes;
     private final Map<Long, Inbox> open = new LinkedHashMap<>();
@@ -134,36 +133,38 @@ final class Inboxes {
 
     /** The devices at one node. */
     private final class Stream extends Link<ReceiveMessagesRequest, ReceiveMessagesResponse> {
-        private boolean isSilent;
+        private final Runnable release = nodes.stalls.watch(at, this::stalled);
+        private long heard = System.nanoTime();
 
-        Stream(Node leader) {
-            super(leader, MessageServiceGrpc.getReceiveMessagesMethod());
-            nodes.loop.schedule(this::watch, SILENCE_MS, TimeUnit.MILLISECONDS);
+        Stream(Node found) {
+            super(found, nodes.through(found), MessageServiceGrpc.getReceiveMessagesMethod());
+            if (nodes.isRelay(found)) {
+                nodes.loop.schedule(this::leaveRelay, SILENCE_MS, TimeUnit.MILLISECONDS);
+            }
         }
 
-        /** Leaves a leader that hangs: nothing comes from it, and others follow another one. */
-        private void watch() {
+        private void stalled() {
+            if (System.nanoTime() - heard >= TimeUnit.MILLISECONDS.toNanos(SILENCE_MS)) {
+                abandon();
+            }
+        }
+
+        /** Leaves a relay once the leader is reachable, unless that would count as a failed delivery. */
+        private void leaveRelay() {
             if (stream != this) {
                 return;
             }
-            if (isSilent) {
-                nodes.isSuperseded(at).thenAccept(isSo -> {
-                    if (isSo && isSilent) {
-                        leave(new KvraftException(
-                                Reason.NOT_LEADER,
-                                Status.Code.UNAVAILABLE,
-                                at.address() + " is not responding",
-                                false));
-                    }
-                });
+            if (nodes.isDirect(at) && open.values().stream().noneMatch(inbox -> inbox.failOnDisconnect)) {
+                leave(null);
+                look();
+            } else {
+                nodes.loop.schedule(this::leaveRelay, SILENCE_MS, TimeUnit.MILLISECONDS);
             }
-            isSilent = true;
-            nodes.loop.schedule(this::watch, SILENCE_MS / 2, TimeUnit.MILLISECONDS);
         }
 
         @Override
         void take(ReceiveMessagesResponse response) {
-            isSilent = false;
+            heard = System.nanoTime();
             for (ReceiveEvent event : response.getEventsList()) {
                 Inbox inbox = open.get(event.getAttachmentId());
                 if (event.hasAttached()) {
@@ -190,6 +191,7 @@ final class Inboxes {
         @Override
         void ended(KvraftException error, boolean wasSent) {
             stream = null;
+            release.run();
             nodes.forget(at);
             if (error != null) {
                 failed(error.withMaybeApplied(false));

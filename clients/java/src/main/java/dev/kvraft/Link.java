@@ -1,6 +1,7 @@
 package dev.kvraft;
 
 import io.grpc.CallOptions;
+import io.grpc.Channel;
 import io.grpc.ClientCall;
 import io.grpc.Grpc;
 import io.grpc.MethodDescriptor;
@@ -16,8 +17,12 @@ abstract class Link<Q, A> implements ClientResponseObserver<Q, A> {
     private boolean isOver;
 
     Link(Node at, MethodDescriptor<Q, A> method) {
+        this(at, at.channel(), method);
+    }
+
+    Link(Node at, Channel channel, MethodDescriptor<Q, A> method) {
         this.at = at;
-        call = at.channel().newCall(method, CallOptions.DEFAULT);
+        call = channel.newCall(method, CallOptions.DEFAULT);
         ClientCalls.asyncBidiStreamingCall(call, this);
     }
 
@@ -49,6 +54,12 @@ abstract class Link<Q, A> implements ClientResponseObserver<Q, A> {
             call.cancel("left", null);
             ended(why, wasSent(call)); // asked now, as nothing goes out any more
         }
+    }
+
+    /** Ends the stream because its node has stalled. */
+    void abandon() {
+        String message = at.address() + " is not responding";
+        leave(new KvraftException(Reason.CONNECTION_LOST, io.grpc.Status.Code.UNAVAILABLE, message, false));
     }
 
     @Override

@@ -28,6 +28,7 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 
 /**
@@ -42,6 +43,11 @@ final class Nodes {
     private static final Metadata.Key<String> FIND_LEADER =
             Metadata.Key.of("kvraft-find-leader", Metadata.ASCII_STRING_MARSHALLER);
 
+    private static final Metadata.Key<String> RELAY = Metadata.Key.of("kvraft-relay", Metadata.ASCII_STRING_MARSHALLER);
+    /** Between attempts to reach the leader, while a follower relays. */
+    private static final Duration RECHECK = Duration.ofSeconds(5);
+
+    final Stalls stalls = new Stalls(this);
     final ScheduledExecutorService loop;
     /** Where the application's code runs. */
     final Executor callbacks;
@@ -55,6 +61,10 @@ final class Nodes {
     private volatile int used;
     /** Null: not known. */
     private Node leader;
+    /** A follower that relays calls, while the leader is unreachable. */
+    private Node relay;
+
+    private long rechecked = System.nanoTime();
     /** In which it was found to lead. */
     private long term;
     /** The term in which its followers were last asked where it is. */
@@ -75,7 +85,7 @@ final class Nodes {
         endpoints.forEach(address -> given.add(connect(address)));
     }
 
-    private Node connect(String address) {
+    Node connect(String address) {
         String target = address.startsWith("unix:") ? address : "dns:///" + address;
         return new Node(
                 address,
@@ -100,6 +110,10 @@ final class Nodes {
         return given.size();
     }
 
+    List<Node> except(Node excluded) {
+        return given.stream().filter(node -> node != excluded).toList();
+    }
+
     /** Returns the node to ask. */
     Node current() {
         return given.get(used);
@@ -114,8 +128,11 @@ final class Nodes {
         current().channel().resetConnectBackoff(); // else gRPC would wait for up to two minutes
     }
 
-    /** Notes that a node does not lead any more. */
+    /** Notes that a node no longer leads or relays. */
     void forget(Node left) {
+        if (relay == left) {
+            relay = null;
+        }
         if (leader == left) {
             leader = null;
             term = 0; // terms start again after a restore
@@ -133,10 +150,11 @@ final class Nodes {
         heard = header.getTerm();
         if (header.getLeaderId() == header.getMemberId()) {
             leader = from;
+            relay = null;
             term = header.getTerm();
         } else if (given.size() > 1) {
-            ask(from).exceptionally(error -> {
-                heard = 0; // so that the next answer asks again
+            ask(from, new ArrayList<>()).exceptionally(error -> {
+                loop.schedule(() -> heard = 0, ASK.toMillis(), TimeUnit.MILLISECONDS); // a later response asks again
                 return null;
             });
         }
@@ -156,16 +174,44 @@ final class Nodes {
         return moves;
     }
 
-    /** Returns the leader, for what only it does. While there is none, waits for an election. */
+    /** Returns whether the leader itself has been reached. If not, it is tried again when that is due. */
+    boolean isDirect(Node follower) {
+        if (leader == null && System.nanoTime() - rechecked >= RECHECK.toNanos()) {
+            rechecked = System.nanoTime();
+            ask(follower, new ArrayList<>());
+        }
+        return leader != null;
+    }
+
+    boolean isRelay(Node found) {
+        return found == relay;
+    }
+
+    /** Returns the channel to the leader through a node that {@link #find} has returned. */
+    Channel through(Node found) {
+        return isRelay(found) ? withHeader(found, RELAY) : found.channel();
+    }
+
+    private static Channel withHeader(Node node, Metadata.Key<String> name) {
+        Metadata headers = new Metadata();
+        headers.put(name, "1");
+        return ClientInterceptors.intercept(node.channel(), MetadataUtils.newAttachHeadersInterceptor(headers));
+    }
+
+    /** Returns the leader, or a follower that relays to it. While there is no leader, waits for an election. */
     CompletableFuture<Node> find() {
         if (leader != null) {
             return CompletableFuture.completedFuture(leader);
         }
+        if (relay != null && !isDirect(relay)) {
+            return CompletableFuture.completedFuture(relay);
+        }
+        List<Node> relays = new ArrayList<>();
         CompletableFuture<Node> found = new CompletableFuture<>();
         // Not final yet: a lagging node may not know a new token.
         List<Throwable> rejections = new ArrayList<>();
         var asked = given.stream()
-                .map(node -> probe(node).whenComplete((told, error) -> {
+                .map(node -> probe(node, relays).whenComplete((told, error) -> {
                     if (given.contains(told)) {
                         found.complete(told);
                     } else if (hasCode(error, Status.Code.PERMISSION_DENIED)) {
@@ -179,7 +225,11 @@ final class Nodes {
                 .toArray(CompletableFuture<?>[]::new);
         CompletableFuture.allOf(asked).whenComplete((all, error) -> {
             if (leader != null) {
-                found.complete(leader); // perhaps at an address that only the nodes can reach
+                found.complete(leader);
+            } else if (!relays.isEmpty() && !found.isDone()) {
+                // A random one spreads the load, and gets past a follower that cannot relay.
+                relay = relays.get(ThreadLocalRandom.current().nextInt(relays.size()));
+                found.complete(relay);
             } else if (!rejections.isEmpty()) {
                 found.completeExceptionally(rejections.get(0));
             } else {
@@ -195,38 +245,52 @@ final class Nodes {
     }
 
     /** Returns the leader according to one node, once an election in progress is over. */
-    private CompletableFuture<Node> probe(Node node) {
+    private CompletableFuture<Node> probe(Node node, List<Node> relays) {
+        // A node holds a linearizable read until a leader is elected.
+        return read(node, ELECTION).thenCompose(read -> ask(node, relays));
+    }
+
+    /** Fails unless a node serves a linearizable read. GetLease is the one that needs no permission. */
+    CompletableFuture<?> read(Node node, Duration patience) {
         node.channel().resetConnectBackoff(); // it may have been down for long
-        // A node holds a linearizable read until a leader is elected. GetLease is the one that needs no permission.
         var any = GetLeaseRequest.newBuilder().setLeaseId(1).build();
-        return attempt(node, LeaseServiceGrpc.getGetLeaseMethod(), any, ELECTION)
+        return attempt(node, withHeader(node, FIND_LEADER), LeaseServiceGrpc.getGetLeaseMethod(), any, patience)
                 .exceptionally(error -> {
                     if (error instanceof KvraftException failure && failure.repeats()) {
                         throw failure;
                     }
                     return null;
-                })
-                .thenCompose(read -> ask(node));
+                });
     }
 
-    /** Has a node say who leads, and notes it. */
-    private CompletableFuture<Node> ask(Node node) {
-        Metadata headers = new Metadata();
-        headers.put(FIND_LEADER, "1");
-        Channel channel =
-                ClientInterceptors.intercept(node.channel(), MetadataUtils.newAttachHeadersInterceptor(headers));
-        return attempt(node, channel, ClusterServiceGrpc.getStatusMethod(), StatusRequest.getDefaultInstance(), ASK)
-                .thenApply(status -> {
-                    ResponseHeader header = status.getHeader();
-                    if (header.getLeaderId() == 0 || header.getTerm() < term) {
-                        throw new IllegalStateException("the node has no leader");
-                    }
-                    if (header.getTerm() > term || !given.contains(leader)) {
-                        term = header.getTerm();
-                        leader = header.getLeaderId() == header.getMemberId() ? node : at(addressOf(status));
-                    }
-                    return leader;
-                });
+    /** Returns and notes the leader that a node names. If that does not respond, the node is added to the relays. */
+    private CompletableFuture<Node> ask(Node node, List<Node> relays) {
+        return status(node).thenCompose(status -> {
+            ResponseHeader header = status.getHeader();
+            if (header.getLeaderId() == 0 || header.getTerm() < term) {
+                throw new IllegalStateException("the node has no leader");
+            }
+            Node named = header.getLeaderId() == header.getMemberId() ? node : at(addressOf(status));
+            var response = named == node ? CompletableFuture.completedFuture(status) : status(named);
+            return response.handle((own, error) -> {
+                if (error != null) {
+                    relays.add(node);
+                    throw new IllegalStateException("the leader does not respond");
+                }
+                if (header.getTerm() > term || (header.getTerm() == term && !given.contains(leader))) {
+                    term = header.getTerm();
+                    leader = named;
+                    relay = null;
+                }
+                return leader;
+            });
+        });
+    }
+
+    private CompletableFuture<StatusResponse> status(Node node) {
+        node.channel().resetConnectBackoff();
+        var request = StatusRequest.getDefaultInstance();
+        return attempt(node, withHeader(node, FIND_LEADER), ClusterServiceGrpc.getStatusMethod(), request, ASK);
     }
 
     private static String addressOf(StatusResponse status) {
@@ -245,23 +309,6 @@ final class Nodes {
                 .orElseGet(() -> elsewhere.computeIfAbsent(address, this::connect));
     }
 
-    /** Tells whether another node follows the leader of a later term than the one that was found, which may hang. */
-    CompletableFuture<Boolean> isSuperseded(Node found) {
-        long since = term;
-        CompletableFuture<Boolean> answer = new CompletableFuture<>();
-        var asked = given.stream()
-                .filter(node -> node != found)
-                .map(node -> attempt(
-                                node, ClusterServiceGrpc.getStatusMethod(), StatusRequest.getDefaultInstance(), ASK)
-                        .handle((status, error) -> error == null
-                                && status.getHeader().getLeaderId() != 0
-                                && status.getHeader().getTerm() > since
-                                && answer.complete(true)))
-                .toArray(CompletableFuture<?>[]::new);
-        CompletableFuture.allOf(asked).thenRun(() -> answer.complete(false));
-        return answer;
-    }
-
     // --- unary calls
 
     /** Makes a call until it is answered, as far as it may be repeated. The future ends in the given executor. */
@@ -273,7 +320,8 @@ final class Nodes {
 
     /** Asks one node once. The future ends in the loop; to cancel it cancels the call. */
     <Q, A> CompletableFuture<A> attempt(Node at, MethodDescriptor<Q, A> method, Q request, Duration patience) {
-        return attempt(at, at.channel(), method, request, patience);
+        boolean needsLeader = request instanceof Message message && Attempts.isEphemeral(message);
+        return attempt(at, needsLeader ? through(at) : at.channel(), method, request, patience);
     }
 
     private <Q, A> CompletableFuture<A> attempt(

@@ -103,6 +103,7 @@ final class Watch extends Feed<Revision> {
         /** Of a revision of which more is to come. */
         private final List<Event> part = new ArrayList<>();
 
+        private final Runnable release = nodes.stalls.watch(at, this::abandon);
         private ScheduledFuture<?> silence;
         private long patienceMs = SILENCE_MS;
         private boolean isPaused;
@@ -113,14 +114,7 @@ final class Watch extends Feed<Revision> {
         }
 
         private void expect() {
-            silence = nodes.loop.schedule(
-                    () -> leave(new KvraftException(
-                            Reason.CONNECTION_LOST,
-                            Status.Code.UNAVAILABLE,
-                            at.address() + " is not responding",
-                            false)),
-                    patienceMs,
-                    TimeUnit.MILLISECONDS);
+            silence = nodes.loop.schedule(this::abandon, patienceMs, TimeUnit.MILLISECONDS);
         }
 
         @Override
@@ -176,6 +170,7 @@ final class Watch extends Feed<Revision> {
         @Override
         void ended(KvraftException error, boolean wasSent) {
             stream = null;
+            release.run();
             silence.cancel(false);
             if (error == null) {
                 return;
