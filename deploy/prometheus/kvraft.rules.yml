@@ -334,3 +334,21 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the cell receives no updates from cell 0."
           runbook: docs/operating/monitoring.md#kvraftshardmapstale
+
+      # The gateway relays through a follower. Check its route to the leader's advertised client address.
+      - alert: KvraftGatewayLeaderUnreachable
+        expr: max by (job, instance) (kvraft_gateway_unreachable_leaders) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the gateway reaches a leader only through a follower."
+          runbook: docs/operating/monitoring.md#kvraftgatewayleaderunreachable
+
+      # A cell has no quorum, or the gateway cannot reach it. The gateway logs its addresses, and stays ready for other cells.
+      - alert: KvraftDevicesDetached
+        expr: max by (job, instance) (kvraft_gateway_detached_devices > 0 or increase(kvraft_gateway_device_timeouts_total[1m]) > 0)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: no leader serves some of the gateway's devices."
+          runbook: docs/operating/monitoring.md#kvraftdevicesdetached

@@ -489,6 +489,29 @@ tests:
               summary: "push: most notifications to apns fail."
               runbook: docs/operating/monitoring.md#kvraftpushfailing
 
+  - name: a gateway cannot reach its leaders, and another sees a short election
+    interval: 15s
+    input_series:
+      - {series: 'kvraft_gateway_unreachable_leaders{job="j", instance="g", worker="1"}', values: 0 1x10}
+      - {series: 'kvraft_gateway_detached_devices{job="j", instance="g"}', values: 0 1 1 0x6}
+      - {series: 'kvraft_gateway_device_timeouts_total{job="j", instance="g"}', values: 0 0 0 1 2 2 3 3 4}
+      - {series: 'kvraft_gateway_detached_devices{job="j", instance="h"}', values: 0 0 0 0 9 0 0 0 0}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: KvraftGatewayLeaderUnreachable
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, instance: g}
+            exp_annotations:
+              summary: "g: the gateway reaches a leader only through a follower."
+              runbook: docs/operating/monitoring.md#kvraftgatewayleaderunreachable
+      - eval_time: 2m
+        alertname: KvraftDevicesDetached
+        exp_alerts:
+          - exp_labels: {severity: critical, job: j, instance: g}
+            exp_annotations:
+              summary: "g: no leader serves some of the gateway's devices."
+              runbook: docs/operating/monitoring.md#kvraftdevicesdetached
+
   - name: the certificate of a gateway has expired
     interval: 1m
     input_series:

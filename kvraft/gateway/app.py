@@ -142,7 +142,12 @@ class Gateway:
         async with asyncio.TaskGroup() as tasks:
             if self.metrics_socket is not None:
                 seen = metrics.GatewaySample(
-                    self._meters, self._streams, self._backend, self._shared.slots, links_of(self._settings)
+                    self._meters,
+                    self._streams,
+                    self._backend,
+                    self._shared.slots,
+                    links_of(self._settings),
+                    self._shared.cells,
                 )
                 tasks.create_task(metrics.serve(self.metrics_socket, seen, ended))
             checking = await self._check_auth(tasks)

@@ -33,7 +33,7 @@ class AuthCheck:
         is_enabled = await self._backend.is_auth_enabled()
         if is_enabled is None or is_enabled == self._is_enabled:
             return
-        self._is_enabled = is_enabled
+        self._is_enabled, self._backend.knows_auth = is_enabled, True
         self._backend.awaits_auth = self._is_required and not is_enabled
         if is_enabled:
             _log.info("auth is enabled")

@@ -14,6 +14,7 @@ from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 
+from kvraft.api.authorization import PROBE_LEASE_ID
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX
 from kvraft.api.operations import Operation, operations
 from kvraft.client.errors import Unauthenticated
@@ -27,6 +28,7 @@ from kvraft.proxy.budget import Budget, Upload
 from kvraft.proxy.callers import is_long_poll
 from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, decompress, invalid
 from kvraft.v1 import change_pb2, message_pb2, push_pb2
+from kvraft.v1.lease_pb2 import GetLeaseRequest
 
 READ_BYTES_MAX = 64 << 10
 """Size limit of a read request. Valid ones are much smaller, and a read may wait for a long time."""
@@ -36,6 +38,9 @@ _QUEUE_TIMEOUT_S = 10.0
 _TIMEOUT_DIGITS_MAX = 10
 
 Headers = Mapping[bytes, bytes]
+
+_PROBE = GetLeaseRequest(lease_id=PROBE_LEASE_ID).SerializeToString()
+"""Client libraries send it periodically, so the rate limit does not count it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +114,10 @@ class GatewayCall:
         """Applies the policy, the memory budget and admission control, and returns the request with its
         idempotency key. `target` is the part of the request that is in the URL."""
         name = self._method.name
-        self.caller = await self._shared.backend.caller(self.token, name)
+        is_probe = name == "GetLease" and body == _PROBE and not target
+        self.caller = await self._shared.backend.caller(self.token, "" if is_probe else name)
+        if is_probe:
+            self.caller.allowance.check_method(name)
         if len(body) <= TRIVIAL_BYTES_MAX and self._slot.try_acquire(self.token):
             request = await decode(body)
         else:

@@ -15,6 +15,7 @@ import grpc
 from prometheus_client.metrics_core import Metric as Family
 from starlette.types import Message, Send
 
+from kvraft.gateway.multiplexing.multiplexer import Multiplexer
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.slots import Slots
 from kvraft.metrics import exposition
@@ -82,6 +83,7 @@ class GatewaySample:
     backend: Backend
     slots: Slots
     links: expiry.Links
+    devices: Multiplexer
 
 
 METRICS: tuple[Metric[GatewaySample], ...] = (
@@ -106,6 +108,24 @@ METRICS: tuple[Metric[GatewaySample], ...] = (
         "Open device connections, gRPC streams, event streams, WebSockets and long polls.",
         lambda seen: {(kind,): count for kind, count in seen.streams.counts.items()},
         ("kind",),
+    ),
+    Metric(
+        Kind.GAUGE,
+        "kvraft_gateway_detached_devices",
+        "Connected devices that no leader has served for at least 3 seconds.",
+        lambda seen: seen.devices.detached_devices,
+    ),
+    Metric(
+        Kind.COUNTER,
+        "kvraft_gateway_device_timeouts_total",
+        "Device connections that were closed because no leader served them in time.",
+        lambda seen: seen.devices.timeouts,
+    ),
+    Metric(
+        Kind.GAUGE,
+        "kvraft_gateway_unreachable_leaders",
+        "Cells in use whose leader the gateway reaches only through a follower.",
+        lambda seen: seen.backend.cells.unreachable_leaders,
     ),
     Metric(
         Kind.GAUGE,

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from functools import partial
 
 import grpc
@@ -53,6 +54,14 @@ _FOR_MEDIA = {_UPLOAD, "/kvraft.v1.MediaService/DownloadMedia"}
 _HEALTH = "/grpc.health.v1.Health/"
 _MULTIPLEX = "/kvraft.v1.GatewayService/Multiplex"
 _PIPELINE = "/kvraft.v1.PipelineService/Pipeline"
+_MONITORED = {
+    _PIPELINE,
+    "/kvraft.v1.KvService/Watch",
+    "/kvraft.v1.LeaseService/KeepAliveLease",
+    "/kvraft.v1.SessionService/WatchPresence",
+    "/kvraft.v1.SessionService/WatchSessions",
+}
+"""Long-lived streams, which end if their node stalls."""
 _INTERIM = PipelineResponse(interim=True).SerializeToString()
 """The start of every interim response."""
 _PASSED_ON = {b"traceparent"}
@@ -92,8 +101,9 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
             relay = _Relay(path, caller, endpoint.relay(path, passed, timeout_s), receive, send)
             end.add_done_callback(partial(_stop, relay))
             leaving = asyncio.create_task(_leave(leader, endpoint, relay)) if leader else None
+            monitor = node.on_stall(endpoint.address, relay.abandon) if path in _MONITORED else nullcontext()
             try:
-                with Upload(shared.budget, receive) as upload:
+                with monitor, Upload(shared.budget, receive) as upload:
                     limit = shared.backend.policy.bytes_max(CLIENT_MESSAGE_BYTES_MAX)
                     await relay.run(partial(next_message, upload, headers, limit), slot.release)
             finally:
@@ -133,9 +143,9 @@ async def accepts_upload(call: Call) -> bool:
 
 
 async def _leave(leader: LeaderRoute, endpoint: Endpoint, relay: _Relay) -> None:
-    """Ends a call once another node leads."""
+    """Ends a call once the route to the leader has changed."""
     await leader.wait_for_successor(endpoint)
-    relay.end(RequestError.of(Reason.CONNECTION_LOST, "the upstream node is no longer the leader"))
+    relay.end(RequestError.of(Reason.CONNECTION_LOST, "the route to the leader has changed"))
 
 
 class _Relay:
@@ -162,6 +172,11 @@ class _Relay:
         """Ends the call with this error."""
         self._refusal = as_node(error, in_flight=self._writes and self._unanswered > 0)
         self._call.cancel()
+
+    def abandon(self) -> None:
+        """Ends the call because its node has stalled."""
+        self.is_lost = True
+        self.end(RequestError.of(Reason.CONNECTION_LOST, "the upstream node has stalled"))
 
     async def run(self, read: Callable[[], Awaitable[bytes | None]], on_open: Callable[[], None]) -> None:
         """Passes on both directions until the node has ended the call, or the caller has gone. `on_open` is

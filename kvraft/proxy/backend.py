@@ -63,6 +63,8 @@ class Backend:
         self.policy = policy or Policy()
         self.awaits_auth = False
         """Whether all callers are refused, because auth is required and not known to be enabled."""
+        self.knows_auth = False
+        """Whether any node has reported the state of auth."""
         self.cached = Totals()
         self._cache = partial(Cache, prefixes=cached, totals=self.cached)
         self._services = OrderedDict({"": self._new_service("")})
@@ -87,6 +89,8 @@ class Backend:
 
     def check_auth(self) -> None:
         """Raises Unavailable while callers are refused."""
+        if self.awaits_auth and not self.knows_auth:
+            raise Unavailable("the gateway has not reached a node yet", reason=Reason.CONNECT_FAILED.name)
         if self.awaits_auth:
             raise Unavailable(Reason.AUTH_DISABLED.what, reason=Reason.AUTH_DISABLED.name)
 

@@ -19,10 +19,10 @@ from functools import partial
 
 import jwt
 
+from kvraft.api.authorization import FIND_LEADER
 from kvraft.client.errors import KvraftError, Unauthenticated
 from kvraft.client.shard_map import Cell, ShardMap
 from kvraft.client.wire.cell_map import fetch_map, is_same_cluster, may_contact
-from kvraft.client.wire.leader import FIND_LEADER
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.health import find_serving
 from kvraft.proxy.routing import Nodes
@@ -97,6 +97,11 @@ class CellDirectory:
     def is_idle(self) -> bool:
         """Whether every request goes to the configured endpoints, and no refresh is due."""
         return self.home is self._configured and not self._map.cells and time.monotonic() < self._due_s
+
+    @property
+    def unreachable_leaders(self) -> int:
+        """The number of cells whose leader is reached only through a follower."""
+        return sum(nodes.leader.is_unreachable for nodes in self._known.values())
 
     def refresh_if_due(self, headers: Headers) -> None:
         """Fetches the map and probes the cells in the background."""

@@ -166,9 +166,13 @@ class Pool:
             self._channels[address] = NodeChannel(address, self._links, self._wide)
         return self._channels[address]
 
-    def endpoint(self, address: str, headers: Headers) -> Endpoint:
+    def new_channel(self, address: str) -> grpc.aio.Channel:
+        """Returns a channel outside the pool, which must be closed."""
+        return self._links.channel(address)
+
+    def endpoint(self, address: str, headers: Headers, *, is_relay: bool = False) -> Endpoint:
         """Returns an endpoint whose calls carry `headers`. It need not be closed."""
-        return Endpoint(address, _PooledLinks(self, headers))
+        return Endpoint(address, _PooledLinks(self, headers), is_relay=is_relay)
 
     async def close(self) -> None:
         """Closes all connections and cancels their calls."""
@@ -193,6 +197,20 @@ class _PooledLinks(Links):
 
     def channel(self, address: str) -> grpc.aio.Channel:
         return cast(grpc.aio.Channel, self._pool.channel(address))
+
+    @property
+    def owner(self) -> object:
+        return self._pool
+
+    def unshared(self) -> Links:
+        return _UnpooledLinks(self._pool, self._headers)
+
+
+class _UnpooledLinks(_PooledLinks):
+    __slots__ = ()
+
+    def channel(self, address: str) -> grpc.aio.Channel:
+        return self._pool.new_channel(address)
 
 
 class PooledFailover(Failover):

@@ -12,14 +12,19 @@ import copy
 import itertools
 import math
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
+from typing import NamedTuple
+
+import structlog
 
 from kvraft.client.errors import KvraftError
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.leader import LeaderTracker, is_rejection
+from kvraft.client.wire.leader import RECHECK_S, LeaderTracker, is_rejection
 from kvraft.client.wire.pacing import Pacing
+from kvraft.client.wire.stalls import monitored
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.health import HealthyNode, health_of
 from kvraft.proxy.pool import Pool, PooledFailover, headers_for
@@ -34,6 +39,17 @@ LEADER_CHECK_S = 3.0
 """How often a stream at the leader checks for a new leader."""
 STREAMS_PER_TURN = 500
 """Consecutive streams that go to one node before the next node takes its turn."""
+RELAY_S = 30.0
+"""How long a relay is used and reported after its last lookup."""
+
+_log = structlog.get_logger(__name__)
+
+
+class Target(NamedTuple):
+    """The leader, or a follower that relays to it."""
+
+    address: str
+    is_relay: bool = False
 
 
 class Nodes:
@@ -71,13 +87,21 @@ class Nodes:
     async def _move_to_leader(self, headers: Headers) -> None:
         try:
             with suppress(KvraftError):
-                address = await self.leader.find(headers)
+                target = await self.leader.find(headers)
                 for endpoint in self.current.endpoints[1:]:
-                    # The followers may reach a leader that the gateway cannot.
-                    if endpoint.address == address and await health_of(endpoint):
+                    if target == Target(endpoint.address) and await health_of(endpoint):
                         self.current.use(endpoint)
         finally:
             self._follow_due_s = time.monotonic() + FOLLOW_S
+
+    def on_stall(
+        self, address: str, headers: Headers, interrupt: Callable[[], object]
+    ) -> AbstractContextManager[None]:
+        """Calls `interrupt` if the node of a stream stalls."""
+        return monitored(self.streams, address, partial(self._probed, address, headers), interrupt)
+
+    def _probed(self, address: str, headers: Headers) -> tuple[Endpoint, Sequence[Endpoint]]:
+        return self.calls.endpoint(address, headers), PooledFailover(self.calls, headers).endpoints
 
     def assign(self) -> HealthyNode:
         """Returns the node for a new stream."""
@@ -109,14 +133,24 @@ class _LeaderCache:
 
     def __init__(self, pool: Pool) -> None:
         self._pool = pool
-        self._address = ""
+        self._target = Target("")
         self._found_s = -math.inf
-        self._lookup: asyncio.Task[str | KvraftError] | None = None
+        self._is_forgotten = False
+        self._lookup: asyncio.Task[Target | KvraftError] | None = None
 
-    async def find(self, headers: Headers) -> str:
-        """Returns the address. Raises Unavailable without a leader, or the error for the caller's token."""
-        if asyncio.get_running_loop().time() - self._found_s < LEADER_S:
-            return self._address
+    @property
+    def is_unreachable(self) -> bool:
+        """Whether a recent lookup has found a leader that only its followers reach."""
+        return self._target.is_relay and asyncio.get_running_loop().time() - self._found_s < RELAY_S
+
+    async def find(self, headers: Headers) -> Target:
+        """Raises Unavailable without a leader, or the error for the caller's token."""
+        age_s = asyncio.get_running_loop().time() - self._found_s
+        if not self._is_forgotten and (age_s < LEADER_S or self.is_unreachable):
+            # A lookup waits for an unreachable leader, so it runs in the background.
+            if age_s >= RECHECK_S and (self._lookup is None or self._lookup.done()):
+                self._lookup = asyncio.create_task(self._look_up(headers))
+            return self._target
         if self._lookup is None or self._lookup.done():
             self._lookup = asyncio.create_task(self._look_up(headers))
             found = await asyncio.shield(self._lookup)
@@ -128,21 +162,26 @@ class _LeaderCache:
             raise copy.copy(found)
         return found
 
-    async def _look_up(self, headers: Headers) -> str | KvraftError:
-        leader = LeaderTracker(PooledFailover(self._pool, headers))
+    async def _look_up(self, headers: Headers) -> Target | KvraftError:
+        leader = LeaderTracker(PooledFailover(self._pool, headers), verifies=True)
         try:
-            self._address = (await leader.find()).address
-            self._found_s = asyncio.get_running_loop().time()
+            found = await leader.find()
         except KvraftError as error:
             return error
         finally:
             await leader.close()
-        return self._address
+        if found.is_relay and not self._target.is_relay:
+            _log.warning("the leader is unreachable; relaying through a follower", follower=found.address)
+        elif self._target.is_relay and not found.is_relay:
+            _log.info("the leader is reachable again", leader=found.address)
+        self._target, self._is_forgotten = Target(found.address, found.is_relay), False
+        self._found_s = asyncio.get_running_loop().time()
+        return self._target
 
     def forget(self, address: str) -> None:
         """Notes that a node has failed or is no longer the leader."""
-        if address == self._address:
-            self._found_s = -math.inf
+        if address == self._target.address:
+            self._is_forgotten = True
 
     async def close(self) -> None:
         """Cancels the lookup in progress."""
@@ -161,9 +200,9 @@ class LeaderRoute:
         self.headers = headers
         """A stream replaces them when its token is renewed."""
 
-    def endpoint_at(self, address: str) -> Endpoint:
+    def endpoint_at(self, target: Target | Endpoint) -> Endpoint:
         """Returns an endpoint with the caller's current token."""
-        return self._nodes.streams.endpoint(address, self.headers)
+        return self._nodes.streams.endpoint(target.address, self.headers, is_relay=target.is_relay)
 
     async def find(self) -> Endpoint:
         """Returns the leader's endpoint. Raises KvraftError."""
@@ -174,12 +213,20 @@ class LeaderRoute:
         self._nodes.leader.forget(endpoint.address)
 
     async def wait_for_successor(self, endpoint: Endpoint) -> None:
-        """Waits until another node leads. The previous leader may hang and never report it."""
-        while True:
-            await asyncio.sleep(LEADER_CHECK_S)
-            with suppress(KvraftError):
-                if await self._nodes.leader.find(self.headers) != endpoint.address:
+        """Waits until a stream should leave its node: that has stalled, another leads, or the leader no
+        longer needs a relay."""
+        has_stalled, used = asyncio.Event(), Target(endpoint.address, endpoint.is_relay)
+        with self._nodes.on_stall(endpoint.address, self.headers, has_stalled.set):
+            while True:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(LEADER_CHECK_S):
+                        await has_stalled.wait()
+                    self.leave(endpoint)
                     return
+                with suppress(KvraftError):
+                    found = await self._nodes.leader.find(self.headers)
+                    if found != used and not found.is_relay:
+                        return
 
 
 class NodeRoute:
@@ -225,6 +272,10 @@ class NodeRoute:
             yield
         finally:
             callbacks.discard(interrupt)
+
+    def on_stall(self, address: str, interrupt: Callable[[], object]) -> AbstractContextManager[None]:
+        """Calls `interrupt` if the node that was just found stalls."""
+        return self._nodes.on_stall(address, self.headers, interrupt)
 
     def to_leader(self) -> LeaderRoute:
         """Returns the route to the leader of the same cell."""

@@ -812,6 +812,24 @@ spec:
       for: 5m
       labels:
         severity: warning
+    - alert: KvraftGatewayLeaderUnreachable
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftgatewayleaderunreachable
+        summary: '{{ $labels.instance }}: the gateway reaches a leader only through
+          a follower.'
+      expr: max by (job, instance) (kvraft_gateway_unreachable_leaders) > 0
+      for: 1m
+      labels:
+        severity: warning
+    - alert: KvraftDevicesDetached
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftdevicesdetached
+        summary: '{{ $labels.instance }}: no leader serves some of the gateway''s devices.'
+      expr: max by (job, instance) (kvraft_gateway_detached_devices > 0 or increase(kvraft_gateway_device_timeouts_total[1m])
+        > 0)
+      for: 1m
+      labels:
+        severity: critical
 
 ---
 # Source: kvraft/templates/monitoring.yaml

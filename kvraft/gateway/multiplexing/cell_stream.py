@@ -1,12 +1,13 @@
 """The stream to one cell's leader, shared by all devices of that cell.
 
 It opens each connection's handle at whichever node leads. The gateway has no permissions, so it finds that
-node with the token of one of its devices.
+node with the token of one of its devices. While the leader is unreachable, a follower relays the stream.
 """
 
 from __future__ import annotations
 
 import asyncio
+import random
 import time
 from collections import OrderedDict, deque
 from collections.abc import Callable, Container
@@ -29,15 +30,17 @@ from kvraft.gateway.slots import kind_of
 from kvraft.proxy.admission import Admission, Kind
 from kvraft.proxy.pool import headers_for
 from kvraft.proxy.problems import Problem, as_node
-from kvraft.proxy.routing import Nodes
+from kvraft.proxy.routing import Nodes, Target
 from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
 
 HEARTBEAT_S = 0.5
 SUSPECT_S = 1.5
-"""After this much silence, the other nodes are asked whether they have elected a leader."""
+"""After this much silence, the other nodes are asked for a route to the leader."""
 SILENCE_S = 10.0
 SLOT_S = 1.0
 """A call that takes longer, such as one for a cell that is down, stops counting against the others."""
+DRAIN_S = 2.0
+"""How long a relayed stream waits for its calls in flight, before it moves to the leader."""
 RETRY_S = (0.02, 0.5)
 LOOKUP_CONNECTIONS_MAX = 10
 """Established devices whose tokens one lookup of the leader tries."""
@@ -83,6 +86,8 @@ class CellStream:
         self._has_requests = asyncio.Event()
         self._is_serving = False
         """Whether there is a stream to a node that leads, as far as is known."""
+        self._is_draining = False
+        """Whether calls wait for the next stream."""
         self._silent_s = 0.0
         self.task: asyncio.Task[None] | None = None
 
@@ -155,7 +160,7 @@ class CellStream:
         connection = call.connection
         if call.is_held or connection.has_ended:  # its `close` may have said that nothing was applied
             return
-        if not connection.is_open:
+        if not connection.is_open or self._is_draining:
             if connection in self._waiting:
                 self._waiting.move_to_end(connection, last=False)
         elif self.admission.try_acquire():
@@ -166,7 +171,8 @@ class CellStream:
             self.admission.submit(start, reject, kind=kind_of(call.method.name))
 
     def _start(self, call: PendingCall, ticket: object) -> None:
-        if call.slot is ticket and call.connection.is_open and not call.connection.has_ended:
+        is_open = call.connection.is_open and not call.connection.has_ended
+        if call.slot is ticket and is_open and not self._is_draining:
             self._send(call)
         else:
             self.admission.release(is_completed=False)
@@ -265,7 +271,7 @@ class CellStream:
                 delay_s = (
                     RETRY_S[0] if time.monotonic() - began_s > SILENCE_S else min(2 * delay_s, RETRY_S[1])
                 )
-                await asyncio.sleep(delay_s)
+                await asyncio.sleep(delay_s * random.uniform(0.5, 1.0))
                 if delay_s == RETRY_S[1]:
                     await self._owner.reconsider(self)
         except Exception as error:  # noqa: BLE001 - a bug; the devices reconnect
@@ -281,8 +287,8 @@ class CellStream:
         alive = [each for each in self.connections.values() if not (each.has_ended or each in excluded)]
         return next((each for each in reversed(alive) if not each.is_new), alive[0] if alive else None)
 
-    async def _find_leader(self) -> str:
-        """Returns the leader's address. Raises KvraftError."""
+    async def _find_leader(self) -> Target:
+        """Returns the leader, or a relay to it. Raises KvraftError."""
         refused: set[Handle] = set()
         while True:
             connection = self.lookup_connection(refused)
@@ -300,14 +306,17 @@ class CellStream:
                     if len(refused) == LOOKUP_CONNECTIONS_MAX:
                         raise
 
-    async def _serve(self, address: str) -> None:
+    async def _serve(self, target: Target) -> None:
         """Serves until the stream fails or has no connections. Raises KvraftError."""
-        call = self.nodes.calls.endpoint(address, headers_for("")).relay(_PATH, (), None)
+        address = target.address
+        call = self.nodes.calls.endpoint(address, headers_for(""), is_relay=target.is_relay).relay(
+            _PATH, (), None
+        )
         self._requests.append(MultiplexRequest(gateway_key=self._owner.key))
         self._request_bytes, self._silent_s = 0, 0.0
         self._has_requests.set()
         tasks = [
-            asyncio.create_task(each) for each in (self._read(call), self._write(call), self._watch(address))
+            asyncio.create_task(each) for each in (self._read(call), self._write(call), self._watch(target))
         ]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -324,7 +333,7 @@ class CellStream:
             await asyncio.gather(*tasks, return_exceptions=True)
 
     def _on_lost(self) -> None:
-        self._is_serving = False
+        self._is_serving = self._is_draining = False
         lost = [each for each in self.connections.values() if each.is_open or each in self._opening]
         for connection in lost:
             connection.is_open = False
@@ -355,9 +364,18 @@ class CellStream:
                     await call.write(self._requests.popleft().SerializeToString())
         await asyncio.sleep(SILENCE_S)
 
-    async def _watch(self, address: str) -> None:
-        """Sends heartbeats. Returns if the node has hung, another one leads, or no connection is left."""
-        lookup: asyncio.Task[str] | None = None
+    async def _drain(self) -> None:
+        """Holds new calls and waits for those in flight, some of which could not be retried."""
+        self._is_draining = True
+        sent = [call for each in self.connections.values() for call in each.calls.values() if call.is_sent]
+        for _ in range(round(DRAIN_S / RETRY_S[0])):
+            if all(call.is_repeatable or call.call_id not in call.connection.calls for call in sent):
+                return
+            await asyncio.sleep(RETRY_S[0])
+
+    async def _watch(self, target: Target) -> None:
+        """Sends heartbeats. Returns if the node has hung, a better route exists, or no connection is left."""
+        lookup: asyncio.Task[Target] | None = None
         try:
             while self._silent_s < SILENCE_S:
                 await asyncio.sleep(HEARTBEAT_S)
@@ -371,10 +389,14 @@ class CellStream:
                 if lookup is not None and lookup.done():
                     found, lookup = lookup, None
                     with suppress(KvraftError):
-                        if found.result() != address and self._silent_s > SUSPECT_S:
+                        if found.result() != target and self._silent_s > SUSPECT_S:
                             return
-                if lookup is None and self._silent_s >= SUSPECT_S:
-                    self.nodes.leader.forget(address)
+                        if target.is_relay and not found.result().is_relay:
+                            await self._drain()
+                            return
+                if lookup is None and (target.is_relay or self._silent_s >= SUSPECT_S):
+                    if self._silent_s >= SUSPECT_S:
+                        self.nodes.leader.forget(target.address)
                     lookup = asyncio.create_task(self._find_leader())
         finally:
             if lookup is not None:

@@ -8,6 +8,8 @@ import time
 from collections.abc import Callable
 from itertools import takewhile
 
+import structlog
+
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.gateway.multiplexing.cell_stream import CellStream
@@ -21,11 +23,16 @@ from kvraft.proxy.routing import Nodes
 
 OUTAGE_S = 30.0
 """How long an established connection stays open without a leader."""
-RELOCATION_S = 0.1
-"""Between attempts while a shard is moving."""
+DETACHED_S = 3.0
+"""A device without a leader is reported after this time, which exceeds an ordinary election."""
+LOG_INTERVAL_S = 30.0
+RELOCATION_S = (0.1, 1.0)
+"""The bounds of the backoff while a shard is moving, or a leader refuses devices."""
 HOLD_S = 0.5
 _TICK_S = 0.25
 _KEY_BYTES = 32
+
+_log = structlog.get_logger(__name__)
 
 
 class Multiplexer:
@@ -45,6 +52,15 @@ class Multiplexer:
         """Those that wait for a newer shard map."""
         self._relocation: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
+        self._log_due_s = 0.0
+        self.timeouts = 0
+        """The connections that were closed for lack of a leader."""
+
+    @property
+    def detached_devices(self) -> int:
+        """The number of devices that have waited `DETACHED_S` for a leader."""
+        now_s = time.monotonic()
+        return sum(now_s - since_s >= DETACHED_S for since_s in self.detached.values())
 
     def add(self, connection: Handle) -> None:
         """Takes a connection whose hello has arrived."""
@@ -95,7 +111,9 @@ class Multiplexer:
                 displaced, self._displaced = self._displaced, {}
                 for connection in displaced:
                     self._cell_of(connection).add(connection)
-                await asyncio.sleep(RELOCATION_S)
+                now_s = time.monotonic()
+                waited_s = min((now_s - self.detached.get(each, now_s) for each in displaced), default=0)
+                await asyncio.sleep(min(max(RELOCATION_S[0], waited_s / 4), RELOCATION_S[1]))
         finally:
             self._relocation = None
 
@@ -113,8 +131,20 @@ class Multiplexer:
         for call in list(takewhile(lambda each: now_s - each.began_s >= timeout_s, self.calls)):
             reason = Reason.OUTCOME_UNKNOWN if call.may_be_applied else Reason.NO_LEADER
             call.fail(RequestError.of(reason, "the cluster did not respond in time"))
+        if now_s >= self._log_due_s and (devices := self.detached_devices):
+            self._log_due_s = now_s + LOG_INTERVAL_S
+            nodes = {
+                address
+                for each in self._cells.values()
+                if not self.detached.keys().isdisjoint(each.connections.values())
+                for address in each.nodes.calls.addresses
+            }
+            _log.warning(
+                "devices are detached from their leader", devices=devices, nodes=",".join(sorted(nodes))
+            )
         for connection, since_s in list(self.detached.items()):
             if now_s - since_s >= (timeout_s if connection.is_new else OUTAGE_S):
+                self.timeouts += not connection.has_ended
                 reason = Reason.SHARD_MOVED if connection.is_misplaced else Reason.NO_LEADER
                 connection.end(
                     RequestError.of(reason, "the gateway cannot reach the leader of the user's cell")

@@ -30,7 +30,7 @@ async def updates(caller: Caller, request: session_pb2.WatchPresenceRequest) -> 
             endpoint = await attempts.next()
             call, timeout_s, has_started = endpoint.stream(method, request), attempts.time_s, False
             try:
-                with route.on_outage(call.cancel):
+                with route.on_outage(call.cancel), route.on_stall(endpoint.address, call.cancel):
                     while isinstance(response := await answer(call.read(), timeout_s), WatchPresenceResponse):
                         timeout_s, has_started = SILENCE_S_MAX, True
                         if response.presences:

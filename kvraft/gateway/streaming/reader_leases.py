@@ -6,6 +6,7 @@ It serves clusters below feature level 3, and users whose leader this gateway ca
 from __future__ import annotations
 
 import asyncio
+import random
 from contextlib import aclosing, suppress
 from typing import Any, NamedTuple
 
@@ -22,7 +23,7 @@ from kvraft.v1 import lease_pb2, session_pb2
 TTL_S = 15
 """How long a session outlives a gateway that crashed."""
 _RENEWALS_PER_TTL = 3
-_RETRY_S = 1.0
+_RETRY_S = (1.0, 8.0)
 _RELEASE_TIMEOUT_S = 2.0
 _OPENINGS = (SessionEventKind.OPENED, SessionEventKind.REPLACED)
 _METHODS = {
@@ -83,15 +84,18 @@ class ReaderSession:
 
     async def _keep(self, current: _Current | None) -> None:
         """Renews the lease, and opens a session whenever the device has none."""
+        delay_s = _RETRY_S[0]
         while True:
             try:
                 current = current or await self._open()
+                delay_s = _RETRY_S[0]
                 async with asyncio.TaskGroup() as tasks:
                     renewing = tasks.create_task(self._renew())
                     await self._until_ended(current)
                     renewing.cancel()
             except* KvraftError:
-                await asyncio.sleep(_RETRY_S)
+                await asyncio.sleep(delay_s * random.uniform(0.5, 1.0))
+                delay_s = min(2 * delay_s, _RETRY_S[1])
             current = None
 
     async def _open(self) -> _Current:

@@ -25,7 +25,7 @@ from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
 
 PROBE_INTERVAL_S = 2.0
 """Interval of comments on such a stream. Over HTTP/1.1, only a write detects that the reader has left."""
-_RETRY_S = (1.0, 3.0)
+_RETRY_S = (2.0, 8.0)
 _NEEDS_OWN_LEASE = (Reason.FEATURE_LEVEL, Reason.UNIMPLEMENTED, Reason.SHARD_MOVED, Reason.NO_LEADER)
 """The last two include leaders that this gateway can reach only through other nodes."""
 _START_S = 1.0
@@ -112,6 +112,7 @@ async def _keep_session(
         if not started.done():
             started.set_result(outcome)
 
+    delay_s = _RETRY_S[0]
     while True:
         reader = _Reader(call.token, request.user_id, request.device_id, is_new=not started.done())
         cells.add(reader)
@@ -120,6 +121,7 @@ async def _keep_session(
                 await reader.has_changed.wait()
                 reader.has_changed.clear()
                 if reader.is_open:
+                    delay_s = _RETRY_S[0]
                     report(None)
         finally:
             cells.remove(reader, is_broken=False)
@@ -130,7 +132,8 @@ async def _keep_session(
         if as_node(reader.error).reason in _NEEDS_OWN_LEASE:
             break
         report(None)
-        await asyncio.sleep(random.uniform(*_RETRY_S))
+        await asyncio.sleep(delay_s * random.uniform(0.5, 1.5))
+        delay_s = min(2 * delay_s, _RETRY_S[1])
     session = reader_leases.ReaderSession(call.caller, request.user_id, request.device_id)
     try:
         await session.start()

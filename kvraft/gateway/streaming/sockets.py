@@ -105,7 +105,7 @@ class _Receiver:
         """Has the leader verify a token, and apply it to the open stream, which has the same client ID.
         Raises AioRpcError, Unauthenticated, Problem."""
         self._leader.headers = self._backend.headers(token, self._client_id)
-        self._endpoint = self._leader.endpoint_at(self._endpoint.address)
+        self._endpoint = self._leader.endpoint_at(self._endpoint)
         verified = await self._who_am_i()
         subject = subject_of(token, verified) if verified.enabled else None
         if subject is not None and self._subject not in (None, subject):

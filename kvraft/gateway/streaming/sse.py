@@ -12,6 +12,7 @@ import json
 import random
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
+from functools import partial
 from itertools import groupby
 from operator import attrgetter
 
@@ -21,7 +22,7 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from kvraft.api.reasons import Reason
-from kvraft.client.errors import KvraftError, ResourceExhausted
+from kvraft.client.errors import KvraftError, ResourceExhausted, Unavailable
 from kvraft.client.kv.keys import KeyRange
 from kvraft.client.kv.watch import Event
 from kvraft.client.wire.attempts import is_retried
@@ -178,9 +179,14 @@ async def _pull(
     so it uses the pool directly: an `Endpoint` for each would cost several KiB. Raises KvraftError."""
     address = await route.find_address()
     try:
-        response = await route.pool.channel(address).unary_unary(method.path, serialize, method.parse)(
-            request, timeout=request.wait.seconds + 1 + route.pool.timeout_s, metadata=route.headers
-        )
+        async with asyncio.timeout(None) as stall:
+            with route.on_stall(address, partial(stall.reschedule, 0)):
+                response = await route.pool.channel(address).unary_unary(
+                    method.path, serialize, method.parse
+                )(request, timeout=request.wait.seconds + 1 + route.pool.timeout_s, metadata=route.headers)
+    except TimeoutError:
+        route.forget(address)
+        raise Unavailable("the node has stalled", reason="CONNECTION_LOST") from None
     except grpc.aio.AioRpcError as status:
         error = error_of_attempt(status, method, address)
         if is_retried(error) or error.reason == Reason.OVERLOADED.name:
