@@ -17,10 +17,10 @@ Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]
 class Listener:
     """Runs a handler for each connection to a loopback port, and aborts the connection when it returns."""
 
-    def __init__(self, handler: Handler, port: int = 0) -> None:
+    def __init__(self, handler: Handler, port: int = 0, host: str = "127.0.0.1") -> None:
         self._handler, self._loop = handler, asyncio.get_running_loop()
         self._tasks: set[asyncio.Task[None]] = set()
-        self.socket = create_server(("127.0.0.1", port))
+        self.socket = create_server((host, port))
         self.socket.setblocking(False)
         self._loop.add_reader(self.socket, self._accept)
         self.port: int = self.socket.getsockname()[1]

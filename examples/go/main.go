@@ -11,13 +11,17 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	_ "google.golang.org/grpc/health" // enables health checks
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/resolver/manual"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -96,44 +100,49 @@ func read(ctx context.Context, service kvraftv1.MessageServiceClient, user, devi
 	return nil
 }
 
-// nodes is a gRPC connection that retries each call on successive nodes.
-type nodes struct {
-	conns []*grpc.ClientConn
-	used  atomic.Int64
-}
-
-func connect(endpoints []string) *nodes {
-	found := &nodes{}
-	for _, endpoint := range endpoints {
-		conn, err := grpc.NewClient(endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
-		if err != nil {
-			log.Fatal(err)
-		}
-		found.conns = append(found.conns, conn)
+// connect returns a channel that spreads its calls over the healthy nodes.
+func connect(endpoints []string) *grpc.ClientConn {
+	config, err := os.ReadFile("../../protos/service_config_failover.json")
+	if err != nil {
+		log.Fatal(err)
 	}
-	return found
+	var state resolver.State
+	for _, endpoint := range endpoints {
+		state.Addresses = append(state.Addresses, resolver.Address{Addr: endpoint})
+	}
+	nodes := manual.NewBuilderWithScheme("kvraft")
+	nodes.InitialState(state)
+	channel, err := grpc.NewClient("kvraft:///kvraft.internal",
+		grpc.WithResolvers(nodes), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(),
+		grpc.WithDefaultServiceConfig(string(config)),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           backoff.Config{BaseDelay: time.Second, Multiplier: 1, Jitter: 0.2, MaxDelay: time.Second},
+			MinConnectTimeout: 20 * time.Second,
+		}),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{
+			Time: 10 * time.Second, Timeout: 3 * time.Second, PermitWithoutStream: true,
+		}),
+		grpc.WithUnaryInterceptor(retry))
+	if err != nil {
+		log.Fatal(err)
+	}
+	return channel
 }
 
-func (n *nodes) Invoke(
-	ctx context.Context, method string, request, reply any, options ...grpc.CallOption,
+// retry gives each call a deadline, and retries it after a timeout or when gRPC's own retries are exhausted.
+func retry(
+	ctx context.Context, method string, request, reply any,
+	channel *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption,
 ) error {
 	for attempt := 1; ; attempt++ {
-		used := n.used.Load()
 		limited, cancel := context.WithTimeout(ctx, patience)
-		err := n.conns[used].Invoke(limited, method, request, reply, options...)
+		err := invoke(limited, method, request, reply, channel, options...)
 		cancel()
 		if err == nil || isAnswer(err) || attempt == attemptsMax || ctx.Err() != nil {
 			return err
 		}
-		n.used.CompareAndSwap(used, (used+1)%int64(len(n.conns)))
 		time.Sleep(pause)
 	}
-}
-
-func (n *nodes) NewStream(
-	ctx context.Context, stream *grpc.StreamDesc, method string, options ...grpc.CallOption,
-) (grpc.ClientStream, error) {
-	return n.conns[n.used.Load()].NewStream(ctx, stream, method, options...)
 }
 
 // isAnswer reports whether an error is final and should not be retried.

@@ -36,6 +36,18 @@
       <version>${grpc.version}</version>
       <scope>runtime</scope>
     </dependency>
+    <dependency>
+      <!-- Without it, the channel silently skips health checks. -->
+      <groupId>io.grpc</groupId>
+      <artifactId>grpc-services</artifactId>
+      <version>${grpc.version}</version>
+      <scope>runtime</scope>
+    </dependency>
+    <dependency>
+      <groupId>com.google.code.gson</groupId>
+      <artifactId>gson</artifactId>
+      <version>2.15.0</version>
+    </dependency>
   </dependencies>
 
   <build>

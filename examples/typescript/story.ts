@@ -14,9 +14,10 @@ const MESSAGES = 300;
 const PATIENCE_MS = 3_000;
 const ATTEMPTS_MAX = 50;
 const PAUSE_MS = 100;
+const KEEPALIVE = { pingIntervalMs: 10_000, pingTimeoutMs: 3_000 };
 
 const endpoints = process.argv.slice(2).flatMap((each) => each.split(/[ ,]/));
-const cluster = oneOf(endpoints.map((endpoint) => createGrpcTransport({ baseUrl: `http://${endpoint}` })));
+const cluster = oneOf(endpoints.map((endpoint) => createGrpcTransport({ baseUrl: `http://${endpoint}`, ...KEEPALIVE })));
 const sessions = createClient(SessionService, cluster);
 const messages = createClient(MessageService, cluster);
 
@@ -54,7 +55,7 @@ async function read(userId: string, deviceId: string): Promise<void> {
   }
 }
 
-/** Returns a transport that retries each call on successive nodes until one responds. */
+/** Returns a transport that retries each call on successive nodes. Connect has no service config or health checks. */
 function oneOf(nodes: Transport[]): Transport {
   let used = 0;
   return {

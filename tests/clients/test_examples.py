@@ -1,15 +1,22 @@
-"""The story of `examples/`, told with plain generated code: Ann writes to Bob while leaders are killed."""
+"""The generated clients of `examples/`: Ann writes to Bob while nodes crash, hang or lose their peers."""
 
 from __future__ import annotations
 
+import asyncio
+import os
 import re
 import shlex
+import signal
 import subprocess
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
 from kvraft.testing import LocalCluster
 from tests.clients.languages import ROOT
+from tests.cluster.support.harness import PATIENCE_S, Cluster
+from tests.cluster.support.wan import Wan
 
 EXAMPLES = {
     "go": "go run . {endpoints}",
@@ -21,8 +28,7 @@ EXAMPLES = {
 EXPECTED = [f"Hello {number}" for number in range(1, 301)]
 KILL_AT = (60, 120, 180)
 
-
-@pytest.mark.parametrize(
+pytestmark = pytest.mark.parametrize(
     "language",
     [
         pytest.param("go", marks=pytest.mark.needs("go")),
@@ -32,6 +38,8 @@ KILL_AT = (60, 120, 180)
         pytest.param("typescript", marks=pytest.mark.needs("node")),
     ],
 )
+
+
 @pytest.mark.release(covered_by="clients/test_one_channel.py::test_a_generated_client_fails_over")
 def test_each_message_comes_once_and_in_order(language: str) -> None:
     with LocalCluster() as cluster:
@@ -50,3 +58,37 @@ def test_each_message_comes_once_and_in_order(language: str) -> None:
                     cluster.start(leader)
     assert story.returncode == 0, output  # Maven prints errors to stdout
     assert read == EXPECTED
+
+
+@pytest.mark.parametrize("fault", ["partition", "hang"])
+@pytest.mark.release(covered_by="clients/test_one_channel.py::test_a_generated_client_fails_over")
+def test_an_example_avoids_a_faulty_node(language: str, fault: str, tmp_path: Path) -> None:
+    """An example that kept calling the node would wait for over 100 timeouts."""
+
+    async def scenario() -> list[str]:
+        async with cluster:
+            for node_id, process in cluster.processes.items():
+                wan.place(process.pid, str(node_id))
+            command = shlex.split(EXAMPLES[language].format(endpoints=cluster.endpoints.replace(",", " ")))
+            story = await asyncio.create_subprocess_exec(
+                *command, cwd=ROOT / "examples" / language, stdout=subprocess.PIPE, process_group=0
+            )
+            try:
+                output = await story.stdout.readuntil(b"Hello 10")
+                if fault == "hang":
+                    cluster.processes[1].send_signal(signal.SIGSTOP)
+                else:
+                    wan.lose("1")
+                output += (await asyncio.wait_for(story.communicate(), PATIENCE_S))[0]
+            finally:
+                with suppress(ProcessLookupError):
+                    os.killpg(story.pid, signal.SIGKILL)
+                await story.wait()
+        assert story.returncode == 0, output
+        return re.findall(r"Hello \d+", output.decode())
+
+    cluster = Cluster(tmp_path)
+    with Wan() as wan:
+        for node_id in cluster.node_ids:
+            wan.expose(cluster, node_id, str(node_id))
+        assert asyncio.run(scenario()) == EXPECTED

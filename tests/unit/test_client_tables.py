@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from kvraft.api.reasons import Reason
@@ -23,6 +25,15 @@ OF_ONE_PLACE = {
 def test_the_tables_are_current() -> None:
     for path, text in client_tables.files().items():
         assert path.read_text() == text, "run `make docs`"
+
+
+@pytest.mark.parametrize("name", ["service_config", "service_config_numbered"])
+def test_failover_is_opt_in_and_retries_the_same_calls(name: str) -> None:
+    released, failover = (
+        json.loads((client_tables.PROTOS / f"{name}{suffix}.json").read_text())
+        for suffix in ("", "_failover")
+    )
+    assert released == {"methodConfig": failover["methodConfig"]}
 
 
 UNASKED = [reason for reason in Reason if reason is not Reason.CANCELED]

@@ -1,9 +1,10 @@
-"""Writes what clients in any language read of our tables, beside the contract: `make docs`.
+"""Generates the tables that clients in any language read: `make docs`.
 
 protos/errors.json                   every reason (`kvraft.api.reasons`)
-protos/service_config.json           what gRPC may repeat by itself (`kvraft.api.operations`)
-protos/service_config_numbered.json  the same for callers whose writes all have a number or a key
-clients/go/kvraft/reasons.go         the reasons as constants of Go
+protos/service_config.json           the calls that gRPC may retry (`kvraft.api.operations`)
+protos/service_config_numbered.json  the same for callers whose writes all have a request ID
+protos/service_config*_failover.json both, with calls spread over the healthy nodes
+clients/go/kvraft/reasons.go         the reasons as Go constants
 """
 
 from __future__ import annotations
@@ -27,6 +28,9 @@ _RETRY_POLICY = {
     "backoffMultiplier": 2,
     "retryableStatusCodes": ["UNAVAILABLE"],
 }
+_FAILOVER = {"loadBalancingConfig": [{"round_robin": {}}], "healthCheckConfig": {"serviceName": ""}}
+"""gRPC's default policy, `pick_first`, ignores health checks. These settings have their own files, because
+they also keep stale reads and status calls from a cluster without a quorum."""
 
 
 def files() -> Mapping[Path, str]:
@@ -40,6 +44,8 @@ def files() -> Mapping[Path, str]:
         PROTOS / "errors.json": _lines({reason.name: _row(reason) for reason in Reason}),
         PROTOS / "service_config.json": _service_config(repeatable),
         PROTOS / "service_config_numbered.json": _service_config([{}]),  # every method
+        PROTOS / "service_config_failover.json": _service_config(repeatable, **_FAILOVER),
+        PROTOS / "service_config_numbered_failover.json": _service_config([{}], **_FAILOVER),
         ROOT / "clients" / "go" / "kvraft" / "reasons.go": _go(),
     }
 
@@ -76,8 +82,9 @@ def _lines(rows: Mapping[str, object]) -> str:
     )
 
 
-def _service_config(names: list[dict[str, str]]) -> str:
-    return json.dumps({"methodConfig": [{"name": names, "retryPolicy": _RETRY_POLICY}]}, indent=2) + "\n"
+def _service_config(names: list[dict[str, str]], **settings: object) -> str:
+    methods = [{"name": names, "retryPolicy": _RETRY_POLICY}]
+    return json.dumps({**settings, "methodConfig": methods}, indent=2) + "\n"
 
 
 _GO = """\

@@ -45,10 +45,15 @@ class Wan:
         """Puts relays in front of a node that has not started yet."""
         member = cluster.members[node_id]
         addresses = {"client": member.client_address, "peer": member.peer_address}
-        for (kind, address), port in zip(addresses.items(), free_ports(2), strict=True):
-            cluster.own_flags.setdefault(node_id, []).append(f"--{kind}-address=127.0.0.1:{port}")
-            listening = self._listen(int(address.rpartition(":")[2]), port, site)
-            asyncio.run_coroutine_threadsafe(listening, self._loop).result()
+        for kind, address in addresses.items():
+            cluster.own_flags.setdefault(node_id, []).append(f"--{kind}-address={self.relay(address, site)}")
+
+    def relay(self, address: str, site: str) -> str:
+        """Listens on an advertised address, and returns the private address to which it relays."""
+        host, _, port = address.rpartition(":")
+        (private,) = free_ports(1)
+        asyncio.run_coroutine_threadsafe(self._listen(host, int(port), private, site), self._loop).result()
+        return f"127.0.0.1:{private}"
 
     def place(self, process_id: int, site: str) -> None:
         """Sets the site from which a process connects, also for its open connections."""
@@ -58,6 +63,12 @@ class Wan:
         """Drops all traffic between a site and the others, without closing a connection."""
         self._lost.add(site)
 
+    def restore(self, site: str) -> None:
+        """Ends a loss. It closes all connections, because the relays cannot retransmit what they dropped."""
+        self._lost.remove(site)
+        for listener in self._listeners:
+            asyncio.run_coroutine_threadsafe(listener.disconnect(), self._loop).result()
+
     async def _run(self) -> None:
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         self._started.set()
@@ -65,7 +76,7 @@ class Wan:
         for listener in self._listeners:
             await listener.aclose()
 
-    async def _listen(self, port: int, target_port: int, site: str) -> None:
+    async def _listen(self, host: str, port: int, target_port: int, site: str) -> None:
         async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             names = _socket_of(writer.get_extra_info("peername")[1], port)
 
@@ -81,7 +92,7 @@ class Wan:
             finally:
                 abort(to_node)
 
-        self._listeners.append(Listener(relay, port))
+        self._listeners.append(Listener(relay, port, host))
 
     async def _forward(
         self,

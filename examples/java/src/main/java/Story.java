@@ -1,5 +1,7 @@
 import static java.util.concurrent.TimeUnit.SECONDS;
 
+import com.google.gson.Gson;
+import com.google.gson.reflect.TypeToken;
 import com.google.protobuf.ByteString;
 import com.google.protobuf.Duration;
 import com.google.rpc.ErrorInfo;
@@ -16,14 +18,18 @@ import io.grpc.Channel;
 import io.grpc.Grpc;
 import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
+import io.grpc.NameResolverRegistry;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
 import io.grpc.protobuf.StatusProto;
 import io.grpc.stub.AbstractStub;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Function;
-import java.util.stream.Stream;
 
 /**
  * Sends messages from Ann to Bob using only generated stubs, once and in order despite node failures.
@@ -37,20 +43,22 @@ public final class Story implements AutoCloseable {
     private static final int ATTEMPTS_MAX = 50;
     private static final long PAUSE_NANOS = 100_000_000;
 
-    private final List<ManagedChannel> nodes;
-    private volatile ManagedChannel used;
+    private final ManagedChannel channel;
 
-    private Story(String... endpoints) {
-        nodes = Stream.of(endpoints)
-                .map(endpoint -> Grpc.newChannelBuilder(endpoint, InsecureChannelCredentials.create())
-                        .keepAliveTime(10, SECONDS)
-                        .keepAliveTimeout(5, SECONDS)
-                        .build())
-                .toList();
-        used = nodes.get(0);
+    /** Opens a channel that spreads its calls over the healthy nodes. */
+    private Story(String... endpoints) throws IOException {
+        String config = Files.readString(Path.of("../../protos/service_config_failover.json"));
+        NameResolverRegistry.getDefaultRegistry().register(new AddressList());
+        channel = Grpc.newChannelBuilder(
+                        "kvraft:///" + String.join(",", endpoints), InsecureChannelCredentials.create())
+                .defaultServiceConfig(new Gson().fromJson(config, new TypeToken<Map<String, Object>>() {}))
+                .keepAliveTime(10, SECONDS)
+                .keepAliveTimeout(3, SECONDS)
+                .keepAliveWithoutCalls(true)
+                .build();
     }
 
-    public static void main(String... endpoints) throws InterruptedException {
+    public static void main(String... endpoints) throws IOException, InterruptedException {
         try (Story story = new Story(endpoints)) {
             story.register("bob", "phone");
             Thread ann = new Thread(() -> story.write("ann", "bob"));
@@ -62,7 +70,7 @@ public final class Story implements AutoCloseable {
 
     @Override
     public void close() {
-        nodes.forEach(ManagedChannel::shutdown);
+        channel.shutdownNow();
     }
 
     private void register(String user, String device) {
@@ -120,18 +128,16 @@ public final class Story implements AutoCloseable {
         }
     }
 
-    /** Retries a call on successive nodes until one responds. */
+    /** Gives a call a deadline, and retries it after a timeout or when gRPC's own retries are exhausted. */
     private <S extends AbstractStub<S>, A> A call(Function<Channel, S> service, Function<S, A> call) {
         for (int attempt = 1; ; attempt++) {
-            ManagedChannel node = used;
             try {
-                return call.apply(service.apply(node).withDeadlineAfter(PATIENCE_S, SECONDS));
+                return call.apply(service.apply(channel).withDeadlineAfter(PATIENCE_S, SECONDS));
             } catch (StatusRuntimeException error) {
                 if (isAnswer(error) || attempt == ATTEMPTS_MAX) {
                     throw error;
                 }
-                used = nodes.get((nodes.indexOf(node) + 1) % nodes.size());
-                used.resetConnectBackoff(); // else gRPC would wait for up to two minutes
+                channel.resetConnectBackoff(); // else gRPC would wait for up to two minutes
                 LockSupport.parkNanos(PAUSE_NANOS);
             }
         }
