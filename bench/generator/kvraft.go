@@ -22,6 +22,11 @@ func connectKvraft(ctx context.Context, w work) (target, error) {
 	})
 }
 
+// ConnectBalanced makes the same calls on all healthy nodes in turn, so that followers forward most of them.
+func connectBalanced(ctx context.Context, w work) (target, error) {
+	return w.toKvraft(ctx, func(string) (grpc.ClientConnInterface, error) { return w.dialAll() })
+}
+
 // ConnectPipeline makes the same calls through the library, which batches them and applies each write exactly once.
 func connectPipeline(ctx context.Context, w work) (target, error) {
 	return w.toKvraft(ctx, func(leader string) (grpc.ClientConnInterface, error) { return w.newClient(leader) })

@@ -35,6 +35,8 @@ type work struct {
 	// Unique per run, so that no message is deduplicated against an earlier run.
 	run      string
 	security security
+	// File with the gRPC service config of "kvraft-balanced".
+	serviceConfig string
 	// Whether kvraft stores each message in the conversation history.
 	keepHistory bool
 }
@@ -58,6 +60,7 @@ var systems = map[string]func(context.Context, work) (target, error){
 	"jetstream":       connectJetStream,
 	"jetstream-dedup": connectJetStreamWithIDs,
 	"kvraft":          connectKvraft,
+	"kvraft-balanced": connectBalanced,
 	"kvraft-pipeline": connectPipeline,
 	"rabbitmq":        connectRabbitMQ,
 	"redis":           connectRedis,
@@ -79,6 +82,7 @@ func parseFlags() work {
 	flag.StringVar(&w.operation, "operation", "put", "put, get, send or deliver (send, receive and acknowledge)")
 	flag.IntVar(&w.callers, "callers", 64, "number of concurrent callers")
 	flag.Uint64Var(&w.mailboxes, "mailboxes", 1, "number of mailboxes")
+	flag.StringVar(&w.serviceConfig, "service-config", "", "file with the gRPC service config of kvraft-balanced")
 	flag.BoolVar(&w.keepHistory, "keep-history", false, "send to kvraft with keep_history")
 	flag.StringVar(&w.security.caFile, "ca-file", "", "CA certificate that verifies kvraft's nodes; enables TLS")
 	flag.StringVar(&w.security.certFile, "cert-file", "", "client certificate for mTLS with kvraft")

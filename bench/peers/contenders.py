@@ -10,6 +10,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 from bench.load import PAYLOAD_BYTES
 from bench.peers import etcd, jetstream, kvraft, rabbitmq, redis
@@ -19,6 +20,7 @@ from bench.peers.workloads import Workload
 _KEYS = ("put", "get")
 _ALL = ("put", "get", "send")
 _WITH_DELIVERY = (*_ALL, "deliver")
+_FAILOVER = Path(__file__).parents[2] / "protos" / "service_config_failover.json"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -107,6 +109,13 @@ CONTENDERS = (
         operations=_WITH_DELIVERY,
     ),
     Contender(
+        key="balanced",
+        name="kvraft, generated client, all nodes in turn",
+        system=kvraft.KVRAFT,
+        load=(*_load("kvraft-balanced"), f"--service-config={_FAILOVER}"),
+        operations=_ALL,
+    ),
+    Contender(
         key="secure",
         name="kvraft, generated client, mTLS and RBAC",
         system=kvraft.SECURED,
@@ -179,6 +188,7 @@ PAIRS = tuple(
     (_NAMES[key], _NAMES[reference])
     for key, references in {
         "unary": ("etcd", "jetstream-ids", "grpcio", "before-unary"),
+        "balanced": ("unary",),
         "secure": ("unary",),
         "lease": ("etcd", "unary"),
         "messenger": ("unary",),
