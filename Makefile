@@ -273,6 +273,10 @@ restore-drill: install tools ## Destroy one of three cells under chat load and t
 year-drill: install ## Chat on an aged cluster through a slow backup, a restore test, erasures, a replacement and kills (needs root; VILLAGES=25)
 	@$(BIN)/python -m pytest -qs tests/cluster/drills/year.py
 
+.PHONY: fault-drill
+fault-drill: install ## Measure failover from partitions, stalled disks and hangs, beside etcd (needs root; FAULTS="hang vanish" OPTIONS=--help)
+	@$(BIN)/python -m tests.cluster.drills.faults $(FAULTS) $(OPTIONS)
+
 ROUND_TRIP_MS ?= 80
 
 .PHONY: region-drill

@@ -100,7 +100,7 @@ def gate(*command: str, failing: str = "") -> tuple[int, dict[str, str]]:
 TARGETS = {
     ".ci/run": "extensions test test-acceptance check sim",
     ".ci/release": "extensions test-release test-fallback test-newest test-oldest mutants year-drill "
-    "bench-replay bench-hub",
+    "fault-drill bench-replay bench-hub",
 }
 
 

@@ -1,0 +1,49 @@
+/* An LD_PRELOAD library that delays durable writes. The file $SLOW_DISK holds the delay in microseconds, as a
+   native int that may change at any time. While it is negative, they block. */
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+#define REAL(name) ({ static __typeof__(name) *real; real ? real : (real = dlsym(RTLD_NEXT, #name)); })
+
+static volatile int *delay_us;
+
+__attribute__((constructor)) static void map_delay(void) {
+    int file = open(getenv("SLOW_DISK"), O_RDONLY);
+    delay_us = mmap(NULL, sizeof *delay_us, PROT_READ, MAP_SHARED, file, 0);
+    if (delay_us == MAP_FAILED) abort();
+    close(file);
+}
+
+static void wait_for_disk(void) {
+    int delay;
+    while ((delay = *delay_us) < 0) usleep(20000);
+    if (delay) usleep(delay);
+}
+
+static void wait_if_durable(int file) {
+    if (*delay_us && fcntl(file, F_GETFL) & O_DSYNC) wait_for_disk();
+}
+
+int fsync(int file) {
+    wait_for_disk();
+    return REAL(fsync)(file);
+}
+
+int fdatasync(int file) {
+    wait_for_disk();
+    return REAL(fdatasync)(file);
+}
+
+ssize_t pwrite(int file, const void *data, size_t size, off_t offset) {
+    wait_if_durable(file);
+    return REAL(pwrite)(file, data, size, offset);
+}
+
+ssize_t pwrite64(int file, const void *data, size_t size, off64_t offset) {
+    wait_if_durable(file);
+    return REAL(pwrite64)(file, data, size, offset);
+}
