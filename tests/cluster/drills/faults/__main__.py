@@ -39,7 +39,7 @@ async def drill(
         for fault, host in zip(faults, itertools.cycle(NODES)):
             results.append(await trial.run(fault, host, deployment, peer))
     finally:
-        print(f"\nSeconds until normal service, with targets in parentheses. {machine()}\n")
+        print(f"\nSeconds until normal service, on {machine()}\n")
         print(trial.table(results), end="\n\n", flush=True)
     return [failure for each in results for failure in each.failures()]
 

@@ -62,8 +62,7 @@ class Result:
 def table(results: Sequence[Result]) -> str:
     rows = [f"| Fault | {' | '.join(COLUMNS)} |", f"|---|{'--:|' * len(COLUMNS)}"]
     for each in results:
-        targets = {column: f" ({target})" for column, target in each.targets.items()}
-        cells = [each.show(each.seconds.get(column)) + targets.get(column, "") for column in COLUMNS]
+        cells = [each.show(each.seconds.get(column)) for column in COLUMNS]
         rows.append(f"| {each.fault.title} | {' | '.join(cells)} |")
     return "\n".join(rows)
 
