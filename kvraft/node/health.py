@@ -161,9 +161,12 @@ class Health:
             rejects = not replica.leads and waited_ms >= self._election_ms
         else:
             rejects = replica.settings.avoid_slow_nodes and self.fault is not None
-        if rejects and self.fault is not None and self.refusal is None:
-            why = f"this node {CAUSES[self.fault]}"
+        if rejects and self.fault is not None:
+            why, has_rejected = f"this node {CAUSES[self.fault]}", self.refusal is not None
+            # Each check replaces the error, because its traceback grows whenever it is raised.
             self.refusal = RequestError(Reason.NO_LEADER, f"{why}; nothing was applied; try another node")
+            if has_rejected:
+                return
             replica.proposals.fail_waiting(self.refusal)
             replica.proposals.give_up(why)
             replica.reads.fail_all(self.refusal)

@@ -144,6 +144,15 @@ class Leading:
         if reads.has_new:
             self._request_read_index(self._replica.node_id, reads.begin_request(now_ms), now_ms)
 
+    def request_forwarded_reads(self, now_ms: int) -> None:
+        """Starts the forwarded reads, and leaves the other forwarded requests queued."""
+        queued, self._forwarded = self._forwarded, deque()
+        for follower, request in queued:
+            if isinstance(request, ForwardedRead):
+                self._request_read_index(follower, request.read_id, now_ms)
+            else:
+                self._forwarded.append((follower, request))
+
     def _request_read_index(self, origin: NodeId, read_id: int, now_ms: int) -> None:
         raft = self._replica.raft
         ticket = self.new_ticket()

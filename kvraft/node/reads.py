@@ -1,7 +1,8 @@
 """Holds the reads of this node's clients until the state is fresh enough.
 
 Linearizable reads that wait together share one read index (dissertation 6.4): from this node if it leads,
-else from its leader. A lost request is retried under a new ID; duplicates are harmless.
+else from its leader. A read index also serves the reads of all earlier requests. A request that may be lost
+is therefore followed by another but stays valid, since its response may only be slow.
 """
 
 from __future__ import annotations
@@ -48,7 +49,16 @@ class _Waiting:
 class Reads:
     """The waiting reads of one node."""
 
-    __slots__ = ("_asked", "_by_index", "_by_revision", "_new", "_next_id", "_settings", "in_flight")
+    __slots__ = (
+        "_asked",
+        "_by_index",
+        "_by_revision",
+        "_must_retry",
+        "_new",
+        "_next_id",
+        "_settings",
+        "in_flight",
+    )
 
     def __init__(self, settings: NodeSettings, first_read_id: int) -> None:
         """`first_read_id` must differ at every start. A late response to the previous process could otherwise
@@ -57,6 +67,7 @@ class Reads:
         self._next_id = first_read_id
         self._new: list[Reader] = []
         self._asked: dict[int, _Asked] = {}
+        self._must_retry = False
         self._by_index: list[_Waiting] = []
         self._by_revision: list[_Waiting] = []
         self.in_flight = 0
@@ -64,7 +75,8 @@ class Reads:
 
     @property
     def has_new(self) -> bool:
-        return bool(self._new)
+        """Whether a request for a read index is due."""
+        return bool(self._new) or self._must_retry
 
     @property
     def waits(self) -> bool:
@@ -92,18 +104,19 @@ class Reads:
         """Groups all new reads under one request for a read index, and returns its ID."""
         read_id = self._take_id()
         self._asked[read_id] = _Asked(now_ms, self._new)
-        self._new = []
+        self._new, self._must_retry = [], False
         return read_id
 
     def answered(self, read_id: int, index: Index) -> None:
-        """Lets a request's reads run once `index` is applied. Ignores a request that has been given up."""
-        asked = self._asked.pop(read_id, None)
-        if asked is not None:
-            deadline_ms = asked.asked_ms + self._settings.revision_timeout_ms
-            heapq.heappush(self._by_index, _Waiting(index, self._take_id(), deadline_ms, asked.readers))
+        """Lets the reads of this request and of earlier ones run once `index` is applied."""
+        while read_id in self._asked:
+            asked = self._asked.pop(next(iter(self._asked)))
+            if asked.readers:
+                deadline_ms = asked.asked_ms + self._settings.revision_timeout_ms
+                heapq.heappush(self._by_index, _Waiting(index, self._take_id(), deadline_ms, asked.readers))
 
     def refused(self, read_id: int) -> None:
-        """Requeues the reads of a request that was refused or lost."""
+        """Requeues the reads of a request that was refused."""
         asked = self._asked.pop(read_id, None)
         if asked is not None:
             self._new = asked.readers + self._new
@@ -118,14 +131,14 @@ class Reads:
     def expire(self, now_ms: int, leaderless_ms: int, revision: int) -> None:
         """Retries lost requests, and fails the reads that have timed out. `leaderless_ms`: for how long no
         leader has been known."""
-        for read_id, asked in list(self._asked.items()):
-            if now_ms - asked.asked_ms >= self._settings.read_retry_ms:
-                self.refused(read_id)
         leaderless = leaderless_ms >= self._settings.leaderless_timeout_ms
         limit_ms = self._settings.admission_timeout_ms
         late = [reader for reader in self._new if leaderless or now_ms - reader.accepted_ms >= limit_ms]
         if late:
             self._new = [] if leaderless else [r for r in self._new if now_ms - r.accepted_ms < limit_ms]
+        # The election timeout reflects the round-trip time, of which a follower's read takes up to three.
+        response_ms = max(limit_ms, self._settings.leaderless_timeout_ms // 2)
+        late += self._take_unanswered(now_ms, 0 if leaderless else response_ms)
         if leaderless:
             # Without a leader, the entries that these reads wait for will not arrive.
             late.extend(reader for waiting in self._by_index for reader in waiting.readers)
@@ -138,6 +151,21 @@ class Reads:
         for waiting in _take_expired(self._by_revision, now_ms):
             for reader in waiting.readers:
                 self._answer(reader, errors.revision_not_reached(waiting.until, revision))
+
+    def _take_unanswered(self, now_ms: int, limit_ms: int) -> list[Reader]:
+        """Returns the reads of overdue requests that have waited for `limit_ms`, and retries the others."""
+        late: list[Reader] = []
+        self._must_retry = False
+        for read_id, asked in list(self._asked.items()):
+            if now_ms - asked.asked_ms < self._settings.read_retry_ms:
+                self._must_retry = False  # this request serves as the retry
+                break
+            late += [each for each in asked.readers if now_ms - each.accepted_ms >= limit_ms]
+            asked.readers[:] = [each for each in asked.readers if now_ms - each.accepted_ms < limit_ms]
+            self._must_retry |= bool(asked.readers)
+            if not self._must_retry:
+                del self._asked[read_id]
+        return late
 
     def fail_all(self, error: RequestError) -> None:
         """Fails every waiting read."""

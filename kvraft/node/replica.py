@@ -407,6 +407,7 @@ class Replica:
         """Proposes the waiting commands and requests read indexes, or forwards both to the leader."""
         if self.leads and not self.growth.takes_writes:
             # Reads need no disk space. Writes wait until `_run_periodic_checks` rejects them.
+            self._leading.request_forwarded_reads(now_ms)
             self._leading.request_local_reads(now_ms)
             return
         if self.leads:

@@ -54,7 +54,7 @@ class ProgressRun(Simulation):
         assert kind_of(seed) is Kind.KEYS
         super().__init__(seed, duration_s=0)
         self.world.settings = replace(NodeSettings(avoid_slow_nodes=True), **settings)
-        self.world.raft_settings = Settings()
+        self.world.raft_settings = Settings(election_timeout_ms=self.world.settings.leaderless_timeout_ms)
         self.world.work_us, self.world.contended, self.world.transfer_cuts = 0, None, 0.0
         self.hosts = list(self.world.hosts.values())
         self.cpu_delay_s: Callable[[Host], float] = lambda _: 0.0
@@ -66,7 +66,7 @@ class ProgressRun(Simulation):
             host.replica.health.start(lambda host=host: self.ever_unhealthy.add(host))
         if self.world.settings.avoid_slow_nodes:
             self._sample_delays()
-        self.wait(4)
+        self.wait(4 * self.world.raft_settings.election_timeout_ms / Settings().election_timeout_ms)
         self.ever_unhealthy.clear()
 
     def _sample_delays(self) -> None:
@@ -104,6 +104,11 @@ class ProgressRun(Simulation):
         self._workload.check(self.journal)
 
     # --- faults -------------------------------------------------------------------------------
+
+    def set_round_trip(self, round_trip_ms: int) -> None:
+        for host in self.hosts:
+            for way in self._outbound(host):
+                self._network.links[way].delay_us = round_trip_ms * MS_US // 2
 
     def _outbound(self, host: Host) -> list[tuple[int, int]]:
         return [(host.node_id, other.node_id) for other in self.hosts if other is not host]

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.node import succession
 from kvraft.node.alarms import Alarms, name_of
@@ -99,12 +100,42 @@ def test_a_leader_whose_flush_stalls_hands_over_when_its_memory_is_used_up() -> 
     assert "disk" in failed_checks(victim)
 
 
+def test_a_lasting_refusal_does_not_keep_the_frames_of_rejected_calls() -> None:
+    run = ProgressRun(THREE, is_idle=True)
+    run.isolate(victim := run.followers[0])
+    run.wait(5)
+    with pytest.raises(RequestError):
+        raise victim.replica.health.refusal
+    run.wait(1)
+    assert victim.replica.health.refusal.__traceback__ is None
+
+
 def test_writes_keep_waiting_while_all_disks_stall() -> None:
     run = ProgressRun(THREE)
     for host in run.hosts:
         run.stall_disk(host)
     run.wait(4)
     assert [host.replica.health.refusal for host in run.hosts] == [None] * 3
+
+
+@pytest.mark.parametrize(("round_trip_ms", "election_ms"), [(400, 600), (400, 4_000), (1_200, 12_000)])
+def test_distant_nodes_stay_healthy_and_serve_reads(round_trip_ms, election_ms) -> None:
+    run, outcomes = ProgressRun(THREE, is_idle=True, leaderless_timeout_ms=election_ms), []
+    run.set_round_trip(round_trip_ms)
+    assert transfers(run, 40) == 0
+    assert not run.ever_unhealthy
+    for host in run.hosts:
+        host.replica.read(now_ms=host.now_ms(), on_fresh=outcomes.append)
+    run.wait(5)
+    assert outcomes == [None] * 3
+
+
+def test_followers_serve_reads_and_blame_no_network_while_all_disks_are_full() -> None:
+    run = ProgressRun(THREE)
+    for host in run.hosts:
+        host.disk.log_is_full = True
+    assert {name for name, _ in lasting_alarms(run, run.leader)} == {"no-space"}
+    assert [failed_checks(host) for host in run.hosts] == [set()] * 3
 
 
 def test_a_lagging_follower_stays_in_service_by_default() -> None:

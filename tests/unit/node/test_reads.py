@@ -48,21 +48,36 @@ def test_reads_that_wait_together_share_one_question(client: Client) -> None:
     assert client.reads.in_flight == 1
 
 
-def test_a_lost_question_is_repeated_and_its_late_answer_counts_for_nothing(client: Client) -> None:
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_an_overdue_request_is_repeated_and_serves_only_its_own_reads(client: Client, is_lost: bool) -> None:
     client.reads.accept(client.reader("a"))
     first = client.reads.begin_request(0)
     client.reads.expire(499, 0, 0)
     assert not client.reads.has_new
     client.reads.expire(500, 0, 0)
     assert client.reads.has_new
+    client.reads.accept(client.reader("b", 500))
     second = client.reads.begin_request(500)
     assert second != first
-    client.reads.answered(first, Index(1))
-    client.reads.run(Index(9), 0)
-    assert client.told == []
+    if not is_lost:
+        client.reads.answered(first, Index(1))
+        client.reads.run(Index(9), 0)
+        assert client.told == [("a", None)]
     client.reads.answered(second, Index(9))
     client.reads.run(Index(9), 0)
-    assert client.told == [("a", None)]
+    assert client.told == [("a", None), ("b", None)]
+
+
+def test_a_read_without_any_response_is_retried_until_its_timeout(client: Client) -> None:
+    client.reads.accept(client.reader("a"))
+    sent_ms = []
+    for now_ms in range(0, 4_000, 100):
+        client.reads.expire(now_ms, 0, 0)
+        if client.reads.has_new:
+            client.reads.begin_request(now_ms)
+            sent_ms.append(now_ms)
+        assert client.told == ([("a", Reason.NO_LEADER)] if now_ms >= 2_000 else [])
+    assert sent_ms == [0, 500, 1_000, 1_500]
 
 
 def test_a_refused_question_waits_for_the_next_leader_within_its_time(client: Client) -> None:
