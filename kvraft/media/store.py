@@ -65,6 +65,7 @@ class MediaStore:
         self._threads = DaemonThreads(_THREADS, "media")
         self._is_probed = self._sends_checksums = False
         self._slow_client: S3Store | None = None
+        self._slow_bytes = 0
 
     def close(self) -> None:
         """Drops the requests that have not started. The process can exit during the others."""
@@ -151,19 +152,24 @@ class MediaStore:
 
     def _transfer(self, size_bytes: int, request: Callable[[LocalStore | S3Store], T]) -> T:
         """obstore reports no progress, so a small request distinguishes a slow link from a hung bucket.
-        Transfers then have the longer timeout, until one fails."""
+        Transfers then have the longer timeout, until one fails or one of the same size is quick."""
         if self._directory is not None or size_bytes <= _SMALL_BYTES:
             return request(self._opened())
         slow, began_s = self._slow_client, time.monotonic()
         try:
-            return request(slow or self._opened())
+            result = request(slow or self._opened())
         except _library_error():
             if slow is not None or time.monotonic() - began_s < TIMEOUT_S:
                 self._slow_client = None
                 raise
+        else:
+            if size_bytes >= self._slow_bytes and time.monotonic() - began_s < TIMEOUT_S / 4:
+                self._slow_client = None
+            return result
         with contextlib.suppress(FileNotFoundError):
             self._bucket(_PROBE_S).head("PROBE/0")
         self._slow_client = slow = self._bucket(SLOW_TIMEOUT_S)
+        self._slow_bytes = size_bytes
         return request(slow)
 
     def _put(self, path: str, data: bytes | memoryview) -> None:

@@ -163,6 +163,9 @@ def test_a_transfer_that_times_out_gets_longer_only_if_the_bucket_responds(
                 for part in range(2):
                     asyncio.run(store.put(STORE_ID, NAME, part, bytes(100_000)))
                 assert len(probes) == 1
+                monkeypatch.setattr("kvraft.media.store.TIMEOUT_S", 1_000)  # as if the link had recovered
+                asyncio.run(store.put(STORE_ID, NAME, 2, bytes(100_000)))
+                assert store._slow_client is None
         finally:
             released.set()
             server.shutdown()
