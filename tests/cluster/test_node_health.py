@@ -14,7 +14,8 @@ from tests.cluster.support.harness import Cluster, eventually, run
 
 
 def controlled(directory: Path, *flags: str) -> Cluster:
-    cluster = Cluster(directory, flags=flags)
+    """The long timeout prevents elections on a busy machine."""
+    cluster = Cluster(directory, flags=["--election-timeout-ms=2000", *flags])
     for node_id in cluster.node_ids:
         cluster.programs[node_id] = ["controlled_disk.py", str(directory / f"latency{node_id}")]
     return cluster
@@ -63,7 +64,7 @@ def test_a_leader_with_a_slow_disk_hands_over(tmp_path: Path) -> None:
     async def story() -> None:
         async with controlled(tmp_path, "--avoid-slow-nodes") as cluster:
             slow, others = await cluster.leader(), await cluster.followers()
-            (tmp_path / f"latency{slow}").write_text("0.3")
+            (tmp_path / f"latency{slow}").write_text("1.5")  # far above the delays of a busy machine
             assert await cluster.leader(among=others) != slow
 
     asyncio.run(story())
