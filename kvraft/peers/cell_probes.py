@@ -92,7 +92,7 @@ class Probes:
 
     def _is_member(self, route: Route, address: str) -> bool:
         return (
-            self._cells.node_refusal is None  # first: a node that has stopped has no state to read
+            not self._cells.has_stopped  # first: a node that has stopped has no state to read
             and address in route.addresses
             and any(each.cell_id == route.cell_id for each in directory.live_cells(self._cells.shard_map()))
         )
@@ -113,7 +113,7 @@ class Probes:
     async def _watch(self, route: Route, address: str) -> None:
         tunnels, indirect_s = self._tunnels.of(address), self._cells.now_s()
         try:
-            while tunnels.open and self._cells.node_refusal is None:
+            while tunnels.open and not self._cells.has_stopped:
                 frames = tunnels.frames
                 await asyncio.sleep(QUIET_S)
                 if route.is_indirect:

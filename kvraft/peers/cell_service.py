@@ -219,8 +219,8 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
             raise RequestError.of(Reason.NO_LEADER, "this node has not joined the cluster yet")
         if node.is_stopping:
             raise RequestError.of(Reason.SHUTTING_DOWN)
-        if node.refusal is not None:
-            raise node.refusal
+        if (refusal := node.cells.node_refusal) is not None:
+            raise refusal
         if node.leader_id is None or (needs_leader and not node.knows_all_committed):
             raise RequestError.of(Reason.NOT_LEADER)
 

@@ -20,6 +20,7 @@ from kvraft.machine.users.core import outbox
 from kvraft.node.cells import batch_limit, courier, frames, host, mover
 from kvraft.node.cells.retry import Retries
 from kvraft.peers.cell_relay import Relay
+from kvraft.rpc.cells import rejoins
 from kvraft.v1.message_pb2 import Message
 from tests.sim.cells import progress
 from tests.sim.cells.mutants import LINK_MUTANTS
@@ -250,6 +251,40 @@ def test_a_follower_relays_nothing_for_another_cluster() -> None:
         for each in (await tunnel.read(), response):
             assert each.reply.error.reason == Reason.CELL_CHANGE_REFUSED.name
         assert site.world.network.links[1, 1].sent_bytes == 0
+
+    play(story)
+
+
+def make_unhealthy(node):
+    node.health.refusal = RequestError(Reason.NO_LEADER, "this node has a stalled disk")
+    return node
+
+
+def test_an_unhealthy_node_lets_its_writers_fail_over_at_once() -> None:
+    async def story(site: ThreeCells) -> None:
+        node, outcomes = make_unhealthy(site.world.cells[1].nodes[1]), []
+        node.write(send(BOB, "1").SerializeToString(), outcomes.append)
+        await within(1, lambda: outcomes)
+        assert (outcomes[0].reason, outcomes[0].applied) == (Reason.NO_LEADER, "no")
+
+    play(story)
+
+
+def test_an_unhealthy_node_does_not_take_its_cell_for_lost() -> None:
+    async def story(site: ThreeCells) -> None:
+        with pytest.raises(RequestError, match="stalled disk"):
+            await rejoins._check_is_lost(make_unhealthy(site.world.cells[1].nodes[1]).cells, 1)
+
+    play(story)
+
+
+def test_tunnels_leave_an_unhealthy_follower() -> None:
+    async def story(site: ThreeCells) -> None:
+        cells, follower = site.node(0).cells, make_unhealthy(site.world.cells[1].nodes[1])
+        cells.links.introduce(1, [address_of(follower), address_of(site.node(1))])
+        tunnel = await Retries(cells).run(partial(cells.links.tunnel, 1, TunnelRequest()))
+        tunnel.put(TunnelRequest())
+        assert (await tunnel.read()).response.decode() == address_of(site.node(1))
 
     play(story)
 

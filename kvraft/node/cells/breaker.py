@@ -86,7 +86,7 @@ class Breaker:
         """Returns whether a cell is still failing and still in the cluster."""
         cells = self._cells
         return (
-            cells.node_refusal is None  # first: a node that has stopped has no state to read
+            not cells.has_stopped  # first: a node that has stopped has no state to read
             and cells.links.failing_since_s(cell_id) is not None
             and any(cell.cell_id == cell_id for cell in directory.live_cells(cells.shard_map()))
         )

@@ -137,7 +137,12 @@ class Cells:
 
     @property
     def node_refusal(self) -> RequestError | None:
-        return errors.shutting_down() if self._node.replica.stopping else self._node.refusal
+        replica = self._node.replica
+        return errors.shutting_down() if replica.stopping else self._node.refusal or replica.health.refusal
+
+    @property
+    def has_stopped(self) -> bool:
+        return self._node.replica.stopping or self._node.refusal is not None
 
     @property
     def has_frozen_shards(self) -> bool:

@@ -130,6 +130,11 @@ class RoutingHost(Host, RetryHost, Protocol):
     """Those in progress, by source and destination shard."""
 
     @property
+    def has_stopped(self) -> bool:
+        """Whether this node is stopping or has diverged, so that its background tasks must end."""
+        ...
+
+    @property
     def feature_level(self) -> int: ...
 
     @property

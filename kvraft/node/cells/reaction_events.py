@@ -211,7 +211,7 @@ class ReactionEvents:
         cells = self._cells
         while self._missed or self._missed_groups or self._recent_s:
             await asyncio.sleep(RETRY_S)
-            if cells.node_refusal is not None:
+            if cells.has_stopped:
                 return
             for group_id, seen_s in list(self._recent_s.items()):
                 if cells.is_leading:

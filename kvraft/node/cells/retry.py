@@ -44,7 +44,7 @@ class RetryHost(Protocol):
 
     @property
     def node_refusal(self) -> RequestError | None:
-        """The error for every call while this node is stopping or has diverged."""
+        """The error for every call while this node is stopping, has diverged or is unhealthy."""
         ...
 
     def now_s(self) -> float:

@@ -258,6 +258,7 @@ class Node:
         self.replica = self.applying = self.upkeep = self
         self.on_cells_changed, self._is_collecting = None, False
         self.deliveries = SimpleNamespace(reaction_devices={})
+        self.health = SimpleNamespace(refusal=None)
         self._start()
 
     def _start(self) -> None:
@@ -356,6 +357,8 @@ class Node:
         return answer
 
     async def fresh(self) -> None:
+        if self.health.refusal:
+            raise self.health.refusal
         index, is_served = len(self.cell.log), self.cell.is_up and not self.is_isolated
         await asyncio.sleep(self.world.latency_s() / 4)
         if not is_served or self.is_isolated:
@@ -373,7 +376,7 @@ class Node:
     def submit(self, command: bytes, *, grows_state: bool, on_answer: Callable, **_: object) -> None:
         """Proposes a command in this cell, like `Replica.submit`."""
         world, cell, later = self.world, self.cell, self.world.loop.call_later
-        if refusal := size_refusal(command):
+        if refusal := size_refusal(command) or self.health.refusal:
             on_answer(refusal)
         elif self.is_isolated or not cell.is_up:
             later(0.1, on_answer, errors.no_leader(100))

@@ -17,7 +17,7 @@ from tests.sim.cells.virtual_loop import VirtualLoop
 
 def links_to(cell: dict) -> CellLinks:
     cells = SimpleNamespace(shard_map=lambda: ShardMap(cells=[cell]), state={}, now_s=time.monotonic)
-    cells.spawn, cells.node_refusal = asyncio.create_task, None
+    cells.spawn, cells.has_stopped = asyncio.create_task, False
     links = CellLinks(cells, "test", None, "auto")
     links._probes.close()  # these nodes do not exist
     return links

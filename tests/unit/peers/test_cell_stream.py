@@ -89,7 +89,7 @@ class Peer(CellPeerServiceServicer):
             await self.server.start()
             shard_map = ShardMap(cells=[{"cell_id": 1, "members": [{"peer_address": address}]}])
             cells = SimpleNamespace(shard_map=lambda: shard_map, state={}, now_s=time.monotonic)
-            cells.spawn, cells.node_refusal = asyncio.create_task, None
+            cells.spawn, cells.has_stopped = asyncio.create_task, False
             self.links = CellLinks(cells, "test", None, self.transport)
             try:
                 async with asyncio.timeout(PATIENCE_S):

@@ -195,6 +195,7 @@ class FakeNode:
         """What the node was told to fail with, each once."""
         self.replica: Any = self
         self.stopping = False
+        self.health = SimpleNamespace(refusal=None)
         self.applying = SimpleNamespace()
         self.cells = Cells(self.replica)
 

@@ -46,6 +46,8 @@ async def pull(
                 await node.cells.read_turns.take()
                 if node.is_stopping:
                     raise errors.shutting_down()
+                if (refusal := node.cells.node_refusal) is not None:
+                    raise refusal
                 response = _read_queue(node, request, size)
         except TimeoutError:
             pass  # it stays empty

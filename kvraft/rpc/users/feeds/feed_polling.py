@@ -50,6 +50,8 @@ async def poll(
             await asyncio.sleep(POLL_S)
         if node.is_stopping:
             break
+        if (refusal := node.cells.node_refusal) is not None:
+            raise refusal
     raise errors.shutting_down()
 
 

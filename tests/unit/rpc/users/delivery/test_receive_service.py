@@ -12,6 +12,7 @@ import pytest
 from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
+from kvraft.api import errors
 from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.rpc.users.delivery import pulling
 from kvraft.v1 import lease_pb2, lease_pb2_grpc, message_pb2, message_pb2_grpc, session_pb2, session_pb2_grpc
@@ -314,6 +315,22 @@ def test_a_stop_ends_streams_and_waiting_pulls() -> None:
             await pulling_
         assert info(failed.value).reason == "SHUTTING_DOWN"
         assert not waiters.limit.taken
+
+    with_world(scenario)
+
+
+def test_an_unhealthy_node_ends_waiting_pulls() -> None:
+    async def scenario(world: World) -> None:
+        await world.device("phone")
+        pull = message_pb2.PullMessagesRequest(user_id="bob", device_id="phone", wait={"seconds": 60})
+        waiting = asyncio.ensure_future(world.messages.PullMessages(pull))
+        while not world.node.queue_waiters.limit.taken:
+            await world.messages.GetQueue(message_pb2.GetQueueRequest(user_id="bob", device_id="phone"))
+        world.node.health.refusal = errors.no_leader(0)
+        world.node.queue_waiters.wake_all()
+        with pytest.raises(grpc.aio.AioRpcError) as failed:
+            await waiting
+        assert info(failed.value).reason == "NO_LEADER"
 
     with_world(scenario)
 
