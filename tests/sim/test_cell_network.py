@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -21,6 +22,7 @@ from kvraft.node.cells import batch_limit, courier, frames, host, mover
 from kvraft.node.cells.retry import Retries
 from kvraft.peers.cell_relay import Relay
 from kvraft.rpc.cells import rejoins
+from kvraft.rpc.cluster.cell_service import CellServicer
 from kvraft.v1.message_pb2 import Message
 from tests.sim.cells import progress
 from tests.sim.cells.mutants import LINK_MUTANTS
@@ -274,6 +276,18 @@ def test_an_unhealthy_node_does_not_take_its_cell_for_lost() -> None:
     async def story(site: ThreeCells) -> None:
         with pytest.raises(RequestError, match="stalled disk"):
             await rejoins._check_is_lost(make_unhealthy(site.world.cells[1].nodes[1]).cells, 1)
+
+    play(story)
+
+
+def test_an_unhealthy_node_lists_its_cell_as_unavailable_only_without_a_leader() -> None:
+    async def story(site: ThreeCells) -> None:
+        headers = SimpleNamespace(at=lambda _: None)
+        home, other = (CellServicer(make_unhealthy(each.nodes[1]), headers) for each in site.world.cells[:2])
+        with pytest.raises(RequestError, match="stalled disk"):
+            await other.ListCells(None, None)
+        site.world.cells[0].elect(100)
+        assert [bool(each.error) for each in (await home.ListCells(None, None)).cells] == [True, False, False]
 
     play(story)
 

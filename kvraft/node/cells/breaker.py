@@ -68,7 +68,7 @@ class Breaker:
         task = self._cells.spawn(read())
         if not (await asyncio.wait((task,), timeout=left_s))[0]:
             self._overdue[cell_id] = task
-        if not results and (refusal := self._cells.node_refusal) is not None:
+        if not results and self._cells.has_stopped and (refusal := self._cells.node_refusal) is not None:
             raise refusal
         return results[0] if results else None
 

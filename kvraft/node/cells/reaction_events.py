@@ -105,7 +105,7 @@ class ReactionEvents:
         await asyncio.sleep(DISPLACEMENTS_S)
         self._displacing.remove((owner_id, group_id))
         await asyncio.sleep(_TRANSIT_S)
-        if self._cells.node_refusal is None:
+        if not self._cells.has_stopped:
             self._distribute(owner_id, Message(group_id=group_id, event=_SYNCHRONIZE.event))
 
     def have_reached(self, user_id: str, for_s: float) -> bool:

@@ -58,6 +58,8 @@ class CellServicer(PlacementMethods):
         self, _request: cell_pb2.ListCellsRequest, _context: Context
     ) -> cell_pb2.ListCellsResponse:
         cells = self._node.cells
+        if cells.node_refusal is not None and not cells.has_stopped and self._node.leader_id is not None:
+            raise cells.node_refusal  # only this node is unhealthy, not its cell
         await cells.optional(0, self._current_map)  # the other cells are worth listing while cell 0 is down
         shard_map = cells.shard_map()
         owners = list(shard_map.owners) or [0] * SHARDS
