@@ -71,6 +71,8 @@ class Health:
         """Whether a probe has succeeded since the start, or since the last `Fault.NO_LEADER`."""
         self.refusal: RequestError | None = None
         """The error for writes and for reads that would have to wait."""
+        self.is_slow = False
+        """Whether this follower's disk or CPU is much slower than its leader's. `succession` sets it."""
         self.test_write: object = None
         """Identifies the write in flight with which the server tests an idle disk."""
         self._write: object = None
@@ -128,8 +130,10 @@ class Health:
             self.has_caught_up, self._waiting_since_ms, self._lag = False, None, None
         if self._is_disk_stalled(now_ms):
             self.fault = Fault.DISK_STALLED
+        elif is_leaderless:
+            self.fault = Fault.NO_LEADER
         else:
-            self.fault = Fault.NO_LEADER if is_leaderless else self._lag
+            self.fault = Fault.BEHIND if self.is_slow and not replica.leads else self._lag
         self._update_refusal(waited_ms)
         self._probe_if_due(now_ms)
         if self.fault is not before and self._on_change is not None:

@@ -53,7 +53,7 @@ from kvraft.raft.events import (
     TimePassed,
     TransferLeadership,
 )
-from kvraft.raft.messages import HeartbeatResponse, InstallSnapshot, Message
+from kvraft.raft.messages import Heartbeat, HeartbeatResponse, InstallSnapshot, Message
 from kvraft.raft.progress import LONG_AGO_MS
 from kvraft.raft.ready import Ready, RoleChange
 from kvraft.raft.settings import Settings
@@ -199,6 +199,8 @@ class Replica:
         # It also carries the follower's clock and free space, which Raft ignores (`_note_followers`).
         if isinstance(message, HeartbeatResponse):
             self._heartbeat_responses.append(message)
+        elif isinstance(message, Heartbeat):
+            self.succession.leader_delay_ms = message.delay_ms
         self._inbox.append(Received(message))
 
     def receive_snapshot(self, message: InstallSnapshot, generation: int, on_installed: OnInstalled) -> None:
@@ -501,13 +503,15 @@ class Replica:
             self.reads.run(self.state.applied.index, self.machine.revision)
 
     def _send_all(self, messages: tuple[Message, ...] | list[Message]) -> None:
-        """Sends Raft messages. Adds to heartbeat responses what Raft cannot know, as it has no clock or
-        I/O."""
+        """Sends Raft messages. Adds to heartbeats and their responses what Raft cannot know, as it has no
+        clock or I/O."""
         for message in messages:
             if isinstance(message, HeartbeatResponse):
                 message.wall_ms, message.fullness = self._wall_ms, self.growth.own
                 message.follows_commits = self._follows_commits
                 message.fault, message.delay_ms = self.health.fault, self.succession.delay_ms
+            elif isinstance(message, Heartbeat):
+                message.delay_ms = self.succession.delay_ms
             self._peers.send(message)
 
     def _collect_write(self, ready: Ready) -> None:

@@ -7,7 +7,8 @@ another can take over. Priorities never affect votes, so any remaining voter can
 
 With `avoid_slow_nodes`, every node measures its delay and reports it to the leader. A leader transfers to a
 voter that has been several times faster for `SLOW_MS`, and never to one that is several times slower. The
-comparison is relative, so leadership stays where it is when all nodes are slow.
+comparison is relative, so leadership stays where it is when all nodes are slow. A follower that is much
+slower than its leader counts as behind, so that its callers leave it too.
 """
 
 from __future__ import annotations
@@ -31,6 +32,8 @@ PAUSE_MS = 60_000
 SLOW_MS = 10_000
 SLOW_FACTOR, SLOW_DELAY_MS_MIN = 4, 40
 """A node is slower than another if its delay is this many times as long, and at least the minimum."""
+FOLLOWER_DELAY_MS_MIN = 100
+"""The minimum for a follower is higher, because it raises an alarm and takes the node out of service."""
 SAMPLES = 15
 """A delay is the median of this many samples, which take about 4 s."""
 STARVED_MEMORY_MS = 3_600_000
@@ -60,6 +63,9 @@ class Succession:
         self._cpu_ms = self._starved_ms = self._starved_until_ms = 0
         self.delay_ms = 0
         """How much this node's disk and CPU delay a write; 0 if that is not measured."""
+        self.leader_delay_ms = 0
+        self._slow_since_ms: int | None = None
+        """Since when this follower has been slower than its leader."""
 
     def note_delays(self, disk_ms: int, cpu_ms: int) -> None:
         """Records a sample of the delays by the disk and by the lack of CPU time."""
@@ -67,6 +73,20 @@ class Succession:
         disk_ms, self._cpu_ms = (sorted(kind)[len(kind) // 2] for kind in zip(*self._samples, strict=True))
         remembers = not self._replica.leads and self._replica.now_ms < self._starved_until_ms
         self.delay_ms = max(1, disk_ms + max(self._cpu_ms, self._starved_ms if remembers else 0))
+        self._compare_with_leader(disk_ms + self._cpu_ms)
+
+    def _compare_with_leader(self, delay_ms: int) -> None:
+        replica = self._replica
+        if (
+            replica.leads
+            or delay_ms < FOLLOWER_DELAY_MS_MIN
+            or not _is_slower(delay_ms, self.leader_delay_ms)
+        ):
+            self._slow_since_ms, replica.health.is_slow = None, False
+        elif self._slow_since_ms is None:
+            self._slow_since_ms = replica.now_ms
+        else:
+            replica.health.is_slow = replica.now_ms - self._slow_since_ms >= SLOW_MS
 
     def tick(self, now_ms: int) -> None:
         """Starts a transfer if this node leads and a preferred voter is ready. Must be called often, because

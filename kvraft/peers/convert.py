@@ -157,6 +157,7 @@ def streamed_to_proto(message: StreamedRequest) -> raft_pb2.AppendEntriesRequest
         case Heartbeat():
             heartbeat = frame.heartbeat
             heartbeat.commit_index, heartbeat.round = message.commit_index, message.round
+            heartbeat.delay_ms = message.delay_ms
         case TimeoutNow():
             frame.timeout_now.SetInParent()
     return frame
@@ -184,6 +185,7 @@ def streamed_from_proto(
                 target=target,
                 term=term,
                 commit_index=Index(request.heartbeat.commit_index),
+                delay_ms=request.heartbeat.delay_ms,
                 round=request.heartbeat.round,
             )
         case "timeout_now":

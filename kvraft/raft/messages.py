@@ -89,6 +89,8 @@ class Heartbeat:
     """The leader's commit index, capped at the follower's match index."""
     round: int
     """`Leader.round`. The response echoes it, which confirms reads (dissertation 6.4)."""
+    delay_ms: int = 0
+    """As in `HeartbeatResponse`. The node fills it in."""
 
 
 @dataclass(slots=True, kw_only=True)

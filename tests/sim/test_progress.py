@@ -201,6 +201,18 @@ def test_a_leader_with_a_slow_disk_hands_over_once_despite_its_priority() -> Non
     assert (transfers(run, 40), run.leader) == (1, slow)
 
 
+def test_a_slow_former_leader_sends_its_callers_away_within_30_seconds() -> None:
+    run = ProgressRun(THREE, is_idle=True)
+    slow = run.leader
+    slow.disk.slowness = FSYNC_200_MS
+    run.wait(28)
+    assert not readiness.is_serving(as_node(slow))
+    assert slow.replica.health.refusal.reason is Reason.NO_LEADER
+    slow.disk.heal()
+    run.wait(5)
+    assert readiness.is_serving(as_node(slow))
+
+
 def test_a_slow_leader_stays_by_default() -> None:
     run = ProgressRun(THREE, is_idle=True, avoid_slow_nodes=False)
     run.leader.disk.slowness = FSYNC_200_MS
@@ -211,7 +223,7 @@ def test_leadership_stays_when_all_disks_are_slow() -> None:
     run = ProgressRun(THREE, is_idle=True)
     for host in run.hosts:
         host.disk.slowness = FSYNC_200_MS
-    assert transfers(run, 60) == 0
+    assert (transfers(run, 60), run.ever_unhealthy) == (0, set())
 
 
 def test_nodes_that_starve_only_as_leaders_do_not_take_turns() -> None:

@@ -149,12 +149,14 @@ class AppendEntriesRequest(_message.Message):
         parent: str
         def __init__(self, index: _Optional[int] = ..., parent: _Optional[str] = ...) -> None: ...
     class Heartbeat(_message.Message):
-        __slots__ = ("commit_index", "round")
+        __slots__ = ("commit_index", "round", "delay_ms")
         COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
         ROUND_FIELD_NUMBER: _ClassVar[int]
+        DELAY_MS_FIELD_NUMBER: _ClassVar[int]
         commit_index: int
         round: int
-        def __init__(self, commit_index: _Optional[int] = ..., round: _Optional[int] = ...) -> None: ...
+        delay_ms: int
+        def __init__(self, commit_index: _Optional[int] = ..., round: _Optional[int] = ..., delay_ms: _Optional[int] = ...) -> None: ...
     class TimeoutNow(_message.Message):
         __slots__ = ()
         def __init__(self) -> None: ...

@@ -142,7 +142,7 @@ const (
 	AlarmKind_ALARM_KIND_DISK_STALLED AlarmKind = 19
 	// The voter receives the leader's heartbeats, but no response to its own requests.
 	AlarmKind_ALARM_KIND_LEADER_UNREACHABLE AlarmKind = 20
-	// The voter applies the leader's commits more than 2 s late.
+	// The voter applies the leader's commits more than 2 s late, or is much slower than the leader.
 	AlarmKind_ALARM_KIND_MEMBER_BEHIND AlarmKind = 21
 	// This member cannot reach the leader of another cell, and calls it through a follower. Advisory.
 	AlarmKind_ALARM_KIND_CELL_LEADER_UNREACHABLE AlarmKind = 22
