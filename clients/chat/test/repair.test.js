@@ -509,3 +509,23 @@ test("a request that hangs delays no message, even after a reconnection", async 
   await gateway.deliver(fromCyd(3, "after"));
   assert.deepEqual([texts, gateway.acknowledged], [["before", "after"], 3]);
 });
+
+for (const isReceiptLate of [false, true]) {
+  test(`with newDevices, a device ID that returns gets nothing that it had received (${isReceiptLate})`, async (t) => {
+    const { gateway, open, send, change, answers, repair } = setUp(t);
+    repair.newDevices = true;
+    const others = [device("ann/phone"), device("bob/unused")];
+    change(...others, device("bob/phone"));
+    const { bob } = await open();
+    const received = await send(bob, "received");
+    const receipt = { ...addressOf("bob/phone"), acknowledgeTime: timestamp(Date.now()) };
+    const acknowledge = () => gateway.deliver(entry(99, "", { contentType: 6, receipt }));
+    if (!isReceiptLate) await acknowledge();
+    change(...others);
+    const waiting = await send(bob, "waiting");
+    if (isReceiptLate) await acknowledge();
+    change(...others, device("bob/phone", "other"));
+    await gateway.deliver(report([received, waiting], { key: "other" }));
+    assert.deepEqual(answers(), ["bob/phone: waiting,refused"]);
+  });
+}

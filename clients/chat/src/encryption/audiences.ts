@@ -16,6 +16,8 @@ type Member = [name: string, keyDigest: string, since: { user: number; device: n
 
 /** By conversation key. The digests are in order, and the last has the number `count`. */
 const AUDIENCES: Table<{ count: number; digests: string[]; members: Member[] }> = "audiences";
+/** By device: true from its first receipt on, and false once it has left its user's devices or has had another key. */
+export const IS_FIRST_LOGIN: Table<boolean> = "isFirstLogin";
 const AUDIENCES_KEPT = 1_000;
 
 export const nameOf = ({ userId, deviceId }: DeviceAddress) => JSON.stringify([userId, deviceId]);
@@ -49,6 +51,13 @@ export class Audiences {
       const since = { user: users.get(device.userId) ?? now, device: old?.device ?? now };
       return [name, keyDigest, { ...since, key: oldKey === keyDigest ? old!.key : now }];
     });
+    const [keys, userIds] = [
+      new Map(current.map(([name, key]) => [name, key])),
+      new Set(devices.map((each) => each.userId)),
+    ];
+    for (const [name, keyDigest] of members)
+      if (keys.get(name) !== keyDigest && userIds.has(JSON.parse(name)[0]))
+        this.#store.set(IS_FIRST_LOGIN, name, false);
     this.#store.set(AUDIENCES, key, {
       count: now,
       digests: [...digests.slice(1 - AUDIENCES_KEPT), digest],

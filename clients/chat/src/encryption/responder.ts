@@ -22,7 +22,7 @@ import { NOT_A_MEMBER, type Session } from "../session.js";
 import type { Store } from "../store.js";
 import type { DeviceIdentity, Directory } from "../types.js";
 import { millisOf, PAYLOAD_BYTES_MAX, rowOf, silentTo, targetOf, timeOf } from "../wire.js";
-import { type Audiences, nameOf } from "./audiences.js";
+import { type Audiences, IS_FIRST_LOGIN, nameOf } from "./audiences.js";
 import { encodeAnswer, ITEMS_MAX, joinParts, MARKER, pack, type Report } from "./envelope.js";
 import type { DeviceAddress, RepairHooks } from "./hooks.js";
 import { DAY_MS, isTrusted, type Keyring } from "./keyring.js";
@@ -32,7 +32,7 @@ import { type Lane, Lanes, TRUST_POLL_MS } from "./lanes.js";
 /** The time of the last receipt. */
 const RECEIPTS: Table<number> = "receipts";
 /** The last report's key and offer, in base64, and the time of the last receipt before the first report with that key. */
-const REPORTERS: Table<{ key: string; offer: string; receiptTime: number; hadOtherKey?: boolean }> = "reporters";
+const REPORTERS: Table<{ key: string; offer: string; receiptTime: number }> = "reporters";
 
 /** For one message and device. */
 const ANSWERS_PER_DAY = 5;
@@ -78,8 +78,10 @@ export class Responder {
   }
 
   receipt(device: DeviceAddress, time: number): void {
-    const name = nameOf(device);
-    if (this.#hooks && time > (this.#store.get(RECEIPTS, name) ?? 0)) this.#store.set(RECEIPTS, name, time);
+    const [store, name] = [this.#store, nameOf(device)];
+    const last = store.get(RECEIPTS, name) ?? 0;
+    if (this.#hooks?.newDevices && !last) store.set(IS_FIRST_LOGIN, name, store.get(IS_FIRST_LOGIN, name) ?? true);
+    if (this.#hooks && time > last) store.set(RECEIPTS, name, time);
   }
 
   report(key: string, device: DeviceAddress, { identityKey, offer, messages }: Report): void {
@@ -105,8 +107,7 @@ export class Responder {
     if (!isAccepted) return;
     const [known, reported] = [store.get(REPORTERS, name), base64Encode(identityKey)];
     const receiptTime = known?.key === reported ? known.receiptTime : (store.get(RECEIPTS, name) ?? 0);
-    const hadOtherKey = known && (known.hadOtherKey || known.key !== reported);
-    store.set(REPORTERS, name, { key: reported, offer: base64Encode(offer), receiptTime, hadOtherKey });
+    store.set(REPORTERS, name, { key: reported, offer: base64Encode(offer), receiptTime });
   }
 
   /**
@@ -256,11 +257,10 @@ export class Responder {
     return Math.max(...times, millisOf(createTime) ?? Infinity, millisOf(revokeTime) ?? 0, millisOf(lastSeenTime) ?? 0);
   }
 
-  /** Returns the time of the last receipt from the other devices of a new device's user, and from its earlier keys. */
+  /** Returns the time of the last receipt from the other devices of a new device's user, and from its earlier logins. */
   #lastReceiptBefore(device: DeviceAddress): number {
     const [own, prefix] = [nameOf(device), `[${JSON.stringify(device.userId)},`];
-    const reporter = this.#store.get(REPORTERS, own);
-    let last = reporter?.hadOtherKey ? reporter.receiptTime : 0;
+    let last = this.#store.get(IS_FIRST_LOGIN, own) ? 0 : (this.#store.get(REPORTERS, own)?.receiptTime ?? 0);
     for (const [name, time] of this.#store.rows(RECEIPTS))
       if (name !== own && name.startsWith(prefix)) last = Math.max(last, time);
     return last;
