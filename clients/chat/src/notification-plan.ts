@@ -154,7 +154,7 @@ class Reader {
     const refresh = async (old: ChatNotification) => {
       // The old text may have been deleted, so it does not survive a failure.
       const bare = { ...old, type: undefined, text: "", disappearTime: undefined };
-      const found = await this.#refresh(bare).catch((error) => this.#fail(error) ?? bare);
+      const found = await this.#refresh(bare, Boolean(push.revision)).catch((error) => this.#fail(error) ?? bare);
       return found && !this.isRefused ? [await this.#named(found, old)] : [];
     };
     return (await Promise.all([...known.values()].map(refresh))).flat();
@@ -197,7 +197,7 @@ class Reader {
   }
 
   /** Returns nothing if the conversation is read or muted. */
-  async #refresh(old: ChatNotification): Promise<ChatNotification | undefined> {
+  async #refresh(old: ChatNotification, isAlert: boolean): Promise<ChatNotification | undefined> {
     const summary = (await this.#summary(old)) ?? {};
     if (Date.parse(summary.settings?.muteUntil ?? "") > Date.now()) return undefined;
     let count = Number(summary.unreadCount ?? 0);
@@ -212,6 +212,8 @@ class Reader {
         // A message that has overtaken its own push is announced now.
         const silent = old.silent && revision <= (old.revision ?? Infinity);
         if (!hasDisappeared(entry)) return { ...old, ...previewOf(entry), count, revision, disappearTime, silent };
+        // This device's clock may be ahead. Otherwise an update follows.
+        if (isAlert) return { ...old, ...previewOf(entry), count, revision, silent };
         count--;
       }
       const request = { ...targetOf(old), fromRevision: entries.at(-1)!.revision, pageSize: PAGE_SIZE };

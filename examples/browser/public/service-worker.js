@@ -13,9 +13,10 @@ function bodyOf({ count, groupId, senderName, type, text }) {
   return groupId && senderName ? `${senderName}: ${summary}` : summary;
 }
 
-async function update(push) {
+async function update(push, mustShow) {
   const open = await registration.getNotifications();
-  const { show, close } = await planNotifications(push, { url: gateway, getToken, userId, shown: open.map(({ data }) => data) });
+  const shown = open.map(({ data }) => data);
+  const { show, close } = await planNotifications(push, { url: gateway, getToken, userId, shown, mustShow });
   for (const each of open) if (close.includes(each.tag)) each.close();
   for (const data of show) {
     const { tag, title, count, silent } = data;
@@ -25,9 +26,10 @@ async function update(push) {
 }
 
 // One update runs at a time, so that an older one cannot overwrite a newer one.
-const enqueue = (event, push) => event.waitUntil(navigator.locks.request(registration.scope, () => update(push)));
-addEventListener("push", (event) => enqueue(event, event.data.json()));
-addEventListener("message", (event) => enqueue(event));
+const enqueue = (event, action) => event.waitUntil(navigator.locks.request(registration.scope, action));
+addEventListener("push", (event) => enqueue(event, () => update(event.data.json(), true)));
+// Only a visible page closes the notifications of messages without history.
+addEventListener("message", (event) => enqueue(event, () => update(event.data === "hidden" ? { userId } : undefined, false)));
 addEventListener("notificationclick", (event) => {
   const { peerId, groupId } = event.notification.data;
   const conversation = new URLSearchParams(groupId ? { groupId } : peerId ? { peerId } : {});

@@ -48,7 +48,8 @@ export function setUpNotifications(chat, deviceId, applicationServerKey) {
   chat.status.subscribe(({ state }) => state === "closed" && unsubscribe().catch(toast));
   // An open page gets no pushes, so it has the notifications updated itself. The delay lets a read marker reach the server.
   let timer;
-  const update = async () => (await find())?.active?.postMessage("update");
+  const update = async () => (await find())?.active?.postMessage(document.visibilityState);
+  document.addEventListener("visibilitychange", () => document.hidden || update().catch(toast));
   chat.conversations.subscribe(() => {
     clearTimeout(timer);
     timer = setTimeout(() => update().catch(toast), 2_000);
