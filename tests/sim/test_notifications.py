@@ -1,6 +1,6 @@
 """A model of a phone's notifications, behind the real worker and feed, in virtual time.
 
-Bob and his direct chats are in one cell, and his group in another. As on iOS, a push can add only the
+Bob and his group start in different cells, and their shards move. As on iOS, a push can add only the
 notification of its own conversation. Like `planNotifications`, it also refreshes those that are shown.
 """
 
@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 import pytest
 
+from kvraft.api.errors import RequestError
 from kvraft.client import PushEntry
 from kvraft.client.messaging.push import LeasePushResult
 from kvraft.machine.users.push.notifications import Notifications
@@ -19,7 +20,8 @@ from kvraft.machine.users.queues import absence, queues
 from kvraft.push import apns, worker
 from kvraft.push.config import Policy
 from kvraft.push.provider import Notification, Outcome, Provider, Result
-from kvraft.v1 import history_pb2, message_pb2, push_pb2
+from kvraft.v1 import admin_pb2, group_pb2, history_pb2, message_pb2, push_pb2
+from tests.sim import test_cell_restore
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
 from tests.sim.test_cell_push import servicer, set_token
 from tests.unit.push.mocks import check_apple
@@ -54,9 +56,11 @@ class Story(Provider):
 
     async def lease(self, *, lease_s, wait_s, **fields) -> LeasePushResult:
         await asyncio.sleep(wait_s)
-        response = await servicer(self.chat, 1).LeasePushEntries(
-            push_pb2.LeasePushEntriesRequest(**fields), None
-        )
+        feed = servicer(self.chat, self.chat.site.node(0).cells.owner_of(BOB))
+        try:
+            response = await feed.LeasePushEntries(push_pb2.LeasePushEntriesRequest(**fields), None)
+        except RequestError:  # the shard is moving
+            return LeasePushResult(None, ())
         return LeasePushResult(None, tuple(map(PushEntry.of, response.entries)))
 
     async def acknowledge(self, results) -> None:
@@ -112,7 +116,17 @@ class Story(Provider):
     def start_worker(self) -> asyncio.Task[None]:
         return asyncio.create_task(worker.Worker(self, {"apns": self}, 3_600, POLICY).run(asyncio.Event()))
 
-    async def run(self, *, is_absent: bool) -> None:
+    async def check(self, after_s: int) -> None:
+        await asyncio.sleep(after_s)
+        assert self.screen == self.expected(), "wrong notifications"
+        assert self.badge == sum(count for count, *_ in self.expected().values()), "wrong badge"
+
+    async def serve_and_check(self) -> None:
+        running = self.start_worker()
+        await self.check(65)
+        await kill(running)
+
+    async def set_up(self) -> None:
         site = self.chat.site
         await self.chat.create_team()
         await site.apply(0, register_device={"user_id": BOB, "device_id": "laptop"})
@@ -120,6 +134,10 @@ class Story(Provider):
         for name in CHATS:
             await self.act("send", name)
         await asyncio.sleep(5)
+
+    async def run(self, *, is_absent: bool) -> None:
+        site = self.chat.site
+        await self.set_up()
         assert bool(queues.find(site.node(1).state, BOB, "phone").absent_seq) == is_absent
         running = self.start_worker()
         for actions in (10, 1, 15, 2):
@@ -131,10 +149,9 @@ class Story(Provider):
                 if self.random.random() < 0.1:
                     await kill(running)
                     running = self.start_worker()
+            await site.move(self.random.choice((BOB, BOB, "team")), self.random.randrange(3))
             self.failure_rate = 0
-            await asyncio.sleep(100)  # a killed worker's lease, and then the delay of an update
-            assert self.screen == self.expected(), "wrong notifications"
-            assert self.badge == sum(count for count, *_ in self.expected().values()), "wrong badge"
+            await self.check(100)  # a killed worker's lease, and then the delay of an update
         await kill(running)
         await self.chat.settle()
 
@@ -165,3 +182,31 @@ def test_the_model_detects_a_mutant(monkeypatch: pytest.MonkeyPatch, omitted: st
     monkeypatch.setattr(Notifications, omitted, lambda *_, **__: None)
     with pytest.raises(AssertionError, match=r"wrong (notifications|badge)"):
         any(run(monkeypatch, seed) for seed in range(0, 40, 2))
+
+
+@test_cell_restore.story
+async def test_notifications_follow_restores_an_erasure_and_a_deleted_group(chat) -> None:
+    await (phone := Story(chat, 0)).set_up()
+    await phone.act("mute", CY)
+    await phone.serve_and_check()
+
+    backup = await chat.back_up(0)
+    await phone.act("send", "team")
+    await phone.serve_and_check()
+    await chat.roll_back(0, backup)
+    phone.unread["team"].pop()
+    await phone.serve_and_check()
+
+    await phone.act("read", ANN)
+    await phone.lease(lease_s=30, wait_s=1, per_conversation=True, badge_excludes_muted=True)
+    await chat.roll_back(1, await chat.back_up(1))  # with the timer of an update
+    await phone.serve_and_check()
+
+    await phone.act("mute", CY)
+    await phone.act("send", "team")
+    await phone.write(admin_pb2.EraseUserRequest(user_id=CY))  # Bob keeps the message
+    await phone.serve_and_check()
+
+    await phone.write(group_pb2.DeleteGroupRequest(group_id="team"))
+    phone.unread["team"].clear()
+    await phone.serve_and_check()

@@ -86,7 +86,7 @@ class UserRow(_message.Message):
 class PushRow(_message.Message):
     __slots__ = ("token", "create_ms", "ready_ms", "return_ms", "lease_revision", "leased_seq", "notified_seq", "attempts", "voip_token", "registration", "voip_registration", "last_attempt_ms", "last_outcome", "last_alerted", "notified_revision", "is_unreachable", "last_dropped", "notifications")
     class Notifications(_message.Message):
-        __slots__ = ("scanned_seq", "chats", "badge", "update_ms", "retracts", "last_update_ms", "wake_ms", "is_leased", "leased_name", "is_behind", "excludes_muted")
+        __slots__ = ("scanned_seq", "chats", "badge", "update_ms", "retracts", "last_update_ms", "wake_ms", "is_leased", "leased_name", "is_behind", "excludes_muted", "start_revision")
         SCANNED_SEQ_FIELD_NUMBER: _ClassVar[int]
         CHATS_FIELD_NUMBER: _ClassVar[int]
         BADGE_FIELD_NUMBER: _ClassVar[int]
@@ -98,6 +98,7 @@ class PushRow(_message.Message):
         LEASED_NAME_FIELD_NUMBER: _ClassVar[int]
         IS_BEHIND_FIELD_NUMBER: _ClassVar[int]
         EXCLUDES_MUTED_FIELD_NUMBER: _ClassVar[int]
+        START_REVISION_FIELD_NUMBER: _ClassVar[int]
         scanned_seq: int
         chats: _containers.RepeatedCompositeFieldContainer[PushRow.Chat]
         badge: int
@@ -109,7 +110,8 @@ class PushRow(_message.Message):
         leased_name: bytes
         is_behind: bool
         excludes_muted: bool
-        def __init__(self, scanned_seq: _Optional[int] = ..., chats: _Optional[_Iterable[_Union[PushRow.Chat, _Mapping]]] = ..., badge: _Optional[int] = ..., update_ms: _Optional[int] = ..., retracts: _Optional[bool] = ..., last_update_ms: _Optional[int] = ..., wake_ms: _Optional[int] = ..., is_leased: _Optional[bool] = ..., leased_name: _Optional[bytes] = ..., is_behind: _Optional[bool] = ..., excludes_muted: _Optional[bool] = ...) -> None: ...
+        start_revision: int
+        def __init__(self, scanned_seq: _Optional[int] = ..., chats: _Optional[_Iterable[_Union[PushRow.Chat, _Mapping]]] = ..., badge: _Optional[int] = ..., update_ms: _Optional[int] = ..., retracts: _Optional[bool] = ..., last_update_ms: _Optional[int] = ..., wake_ms: _Optional[int] = ..., is_leased: _Optional[bool] = ..., leased_name: _Optional[bytes] = ..., is_behind: _Optional[bool] = ..., excludes_muted: _Optional[bool] = ..., start_revision: _Optional[int] = ...) -> None: ...
     class Chat(_message.Message):
         __slots__ = ("name", "is_due", "first_seq", "last_seq", "shown_revision", "announced_revision", "seen_number", "read_revision", "disappear_ms", "is_edited", "is_closing", "was_muted")
         NAME_FIELD_NUMBER: _ClassVar[int]

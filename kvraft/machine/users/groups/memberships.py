@@ -30,6 +30,7 @@ from kvraft.machine.users.history import (
     versions,
 )
 from kvraft.machine.users.media import media_links
+from kvraft.machine.users.queues import push_feed
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2, message_pb2
 
@@ -188,6 +189,7 @@ def _left(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator
             versions.note_departure(space, user_id, effect.body, int.from_bytes(listed), effect.revision)
             _note_membership(space, user_id, effect.body)
             conversation_settings.leave(space, user_id, effect.body)
+            push_feed.note_removal(space, user_id, conversation_rows.name_of("", effect.body))
             departures.add_to_user(space, user_id, effect.body, int.from_bytes(listed))
         yield _LOOKUP_WORK
 

@@ -14,6 +14,7 @@ from kvraft.machine.users.history.history_rows import (
     Thread,
     decode_thread,
 )
+from kvraft.machine.users.queues import push_feed
 from kvraft.v1.message_pb2 import Message
 
 
@@ -65,6 +66,7 @@ def store_or_delete(space: UserSpace, place: Place, thread: Thread, due_ms: int,
     if place.name:
         space.delete(place.activity(thread.listed_revision()), keys.NO_ROW)
         journal.add(space, place.owner, place.name, journal.RESET)
+        push_feed.note_removal(space, keys.owner_of_row(place.owner), place.name)
     for tag in (MARKER, MEMBERSHIPS, RECENT):
         for row_key, row in list(space.state.scan(*place.all(tag))):
             space.delete(row_key, row)

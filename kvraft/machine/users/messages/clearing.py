@@ -16,7 +16,7 @@ from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversations, history, history_rows, journal, removals
 from kvraft.machine.users.messages import cleared_rows
-from kvraft.machine.users.queues import collapse_keys, missed, outcomes, queues
+from kvraft.machine.users.queues import collapse_keys, missed, outcomes, push_feed, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.machine.users.queues.queued_copies import Copy
@@ -65,6 +65,7 @@ def clear(space: UserSpace, request: ClearConversationRequest) -> Steps:
     cleared_rows.add(space, user_id, (peer_id, group_id), last, request.through_revision or space.revision)
     if last:
         journal.add(space, place.owner, place.name, journal.RESET)
+        push_feed.note_removal(space, user_id, place.name)
         event = fanout.new_event(space, user_id, request.device_id, peer_id, group_id)
         event.event.cleared.through_revision = last
         order = Order(collapse_key=collapse_keys.internal("clear", peer_id, group_id))

@@ -18,7 +18,7 @@ from kvraft.machine import work
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import calendar_time, keys, placement
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversation_rows, history_rows
+from kvraft.machine.users.history import conversation_rows, conversations, history_rows
 from kvraft.machine.users.history.conversation_rows import ids_of, name_of
 from kvraft.machine.users.push import alerts, badges
 from kvraft.machine.users.push.alerts import Alert
@@ -44,7 +44,7 @@ class Notifications:
     def __init__(self, space: UserSpace, push: OpenPush) -> None:
         self._space, self._row, self._user_id = space, push.row, push.user_id
         self._queue_key = keys.queue_key(push.user_id, push.device_id)
-        self._tracked = push.row.notifications
+        self._device_id, self._tracked = push.device_id, push.row.notifications
         self._muted: dict[bytes, bool] = {}
         self._arrived = Counter[bytes]()
 
@@ -52,9 +52,10 @@ class Notifications:
         """Fills an entry whose badge count is set, in steps. Returns whether it is to be sent."""
         tracked, now_ms = self._tracked, self._space.clock_ms
         if not self._row.HasField("notifications"):
-            tracked.scanned_seq = self._row.notified_seq
+            self._start()
         tracked.wake_ms, tracked.leased_name, tracked.is_behind = 0, b"", False
         tracked.excludes_muted = excludes_muted
+        yield from self._note_acknowledged()
         yield from self._scan()
         for chat in tracked.chats:
             self._review(chat)
@@ -88,13 +89,19 @@ class Notifications:
     def restart(self) -> None:
         """Follows a change of reachability. A reachable app maintains its own notifications and badge."""
         tracked = self._tracked
+        tracked.update_ms = tracked.wake_ms = 0
         for chat in tracked.chats:
             _clear_due(chat)
-            chat.seen_number, chat.is_closing = self._view(chat.name).seen_number, False
-            if self._is_muted(chat.name) or not self._unread(chat.name):
+            view = self._view(chat.name)  # only a lease may read a group's log
+            chat.seen_number, is_unread = view.seen_number, view.seen_number < view.last_number
+            chat.is_closing = chat.is_edited = False
+            if self._is_muted(chat.name) or not is_unread:
                 chat.shown_revision = 0
+            if self._is_muted(chat.name):
+                chat.is_due, chat.announced_revision = True, 0
+                self._await_unmute(chat, is_unread=is_unread)
         tracked.ClearField("badge")
-        tracked.scanned_seq = tracked.update_ms = tracked.wake_ms = 0
+        self._start()
         tracked.is_leased, tracked.retracts, tracked.leased_name = False, False, b""
         self._drop_finished()
 
@@ -105,6 +112,26 @@ class Notifications:
         return min(filter(None, (tracked.wake_ms, tracked.update_ms, *disappear_times)), default=0)
 
     # --- new queue entries ------------------------------------------------------------------------
+
+    def _start(self) -> None:
+        self._tracked.scanned_seq = max(self._row.notified_seq, self._ack_floor())
+        self._tracked.start_revision = self._space.revision
+
+    def _note_acknowledged(self) -> Iterator[int]:
+        """Finds the messages that left the queue before a lease. An app in the background acknowledges them
+        during an outage."""
+        tracked, floor = self._tracked, self._ack_floor()
+        if floor <= tracked.scanned_seq:
+            return
+        tracked.scanned_seq = floor
+        after = max(self._row.notified_revision, tracked.start_revision)
+        active = conversations.active_from(self._space.state, self._user_id, after + 1)
+        for _, name in list(islice(active, badges.CONVERSATIONS_MAX)):
+            if self._unread(name):
+                chat = self._make_due(name, floor)
+                if not chat.was_muted:
+                    chat.announced_revision = max(chat.announced_revision, tracked.start_revision)
+            yield 0
 
     def _scan(self) -> Iterator[int]:
         """Reads the queue's new entries, until the row is full of conversations to announce."""
@@ -203,7 +230,7 @@ class Notifications:
             if is_suspended or (chat.was_muted and self._has_left(chat.name)):  # leaving ends a mute
                 _clear_due(chat)
             elif self._is_muted(chat.name):
-                self._await_unmute(chat)
+                self._await_unmute(chat, is_unread=bool(self._unread(chat.name)))
             elif entry.HasField("alert"):
                 self._wake(space.clock_ms)
             elif (alert := (yield from self._alert(chat))) is None:
@@ -217,10 +244,10 @@ class Notifications:
                     chat.seen_number, chat.read_revision = view.seen_number, view.read_revision
             yield 0
 
-    def _await_unmute(self, chat: Chat) -> None:
+    def _await_unmute(self, chat: Chat, *, is_unread: bool) -> None:
         state, now_ms = self._space.state, self._space.clock_ms
         settings = conversation_rows.find(state, self._user_id, *ids_of(chat.name))
-        if settings is not None and self._unread(chat.name):
+        if settings is not None and is_unread:
             chat.was_muted = True
             self._wake(now_ms + settings.mute_until.ToMilliseconds() - calendar_time.at(state, now_ms))
         else:
@@ -305,6 +332,9 @@ class Notifications:
                 encoded = queues.encoded_message(space.state, queued)
                 space.looked_at += 1 + work.of_row(encoded)
                 yield seq, queued, Message.FromString(encoded)
+
+    def _ack_floor(self) -> int:
+        return queues.find(self._space.state, self._user_id, self._device_id).ack_floor
 
     def _is_unread(self, queued: EntryRow, message: Message) -> bool:
         space, user_id = self._space, self._user_id

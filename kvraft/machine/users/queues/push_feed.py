@@ -232,6 +232,17 @@ def note_edit(space: UserSpace, user_id: str, device_id: str, event: Message) ->
             _wake(space, push)
 
 
+def note_removal(space: UserSpace, user_id: str, name: bytes) -> None:
+    """Has a conversation's notifications updated when its history may be gone, which queues no deletion."""
+    if space.level >= features.PUSH_PER_CONVERSATION:
+        for device_id, _ in list(of_user(space.state, user_id)):
+            push = OpenPush(space, user_id, device_id)
+            for chat in push.row.notifications.chats:
+                if chat.name == name:
+                    chat.is_edited = True
+                    _wake(space, push)
+
+
 def _wake(space: UserSpace, push: OpenPush) -> None:
     """Uses the timer, because the device's queue may be open."""
     row = push.row

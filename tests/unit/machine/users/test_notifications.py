@@ -214,3 +214,57 @@ def test_a_waiting_update_ends_with_its_token(phone, command) -> None:
     phone.pushes()
     phone.call(command, **{"user_id": "bob"} if command == "erase_user" else WEB)
     assert phone.pushes(60) == []
+
+
+@DESTINATIONS
+def test_a_message_that_a_background_app_received_during_an_outage_is_announced(phone, to) -> None:
+    phone.chat("announced", sender_id="cyd")
+    phone.pushes()
+    epoch = phone.connect()
+    phone.chat("seen in the app", sender_id="dan")
+    phone.call("set_reachability", **WEB, epoch=epoch, is_unreachable=True)
+    phone.chat("a", **to)
+    phone.receive(**WEB, epoch=epoch)
+    assert (phone.pushes(), phone.pushes(900)) == (["a 3"], [])
+
+
+def test_a_mute_that_ends_after_a_visit_announces_the_chat(phone) -> None:
+    phone.mute(600, group_id="g")
+    phone.chat("a", group_id="g")
+    phone.pushes()
+    phone.receive(**WEB)
+    phone.visit()
+    assert (phone.pushes(590), phone.pushes(11)) == ([], ["a 1"])
+
+
+@pytest.mark.parametrize("alerts_only", [False, True])
+@pytest.mark.parametrize("cause", ["delete_group", "clear_conversation", "erase_user", "retention"])
+def test_text_is_retracted_when_its_history_is_removed(phone, cause, alerts_only) -> None:
+    phone.call("set_push_token", **WEB, token={"token": "t", "alerts_only": alerts_only})
+    if cause == "retention":
+        settings = {"history_retention": {"max_age": {"seconds": 3_600}}}
+        phone.call("update_user_settings", user_id="bob", settings=settings)
+    phone.chat("a", **{} if cause == "retention" else {"group_id": "g"})
+    assert phone.pushes() == ["a 1"]
+    if cause == "retention":
+        phone.wait(7_200_000)
+    elif cause == "erase_user":  # of the last member
+        phone.call("remove_group_members", group_id="g", user_ids=["bob"])
+        phone.pushes()
+        phone.call(cause, user_id="ada")
+    else:
+        phone.call(cause, group_id="g", **LAPTOP if cause == "clear_conversation" else {})
+    assert (phone.pushes(60), phone.pushes(900)) == (["retract 0"], [])
+
+
+def test_the_next_owner_of_an_erased_id_inherits_no_notification(phone) -> None:
+    phone.mute(600, group_id="g")
+    phone.chat("a", group_id="g")
+    phone.chat("b")
+    [entry] = phone.call("lease_push_entries", **phone.options).entries
+    phone.call("erase_user", user_id="bob")
+    assert not [key for key, row in phone.rows().items() if b"web" in key or b"uada" in row]
+    phone.register(**WEB)
+    phone.call("set_push_token", **WEB, token={"token": "t"})
+    late = phone.call("acknowledge_push_entries", results=[WEB | {"lease_revision": entry.lease_revision}])
+    assert (late.acknowledged, phone.pushes(900)) == (0, [])
