@@ -39,8 +39,6 @@ class Gateway:
         """By handle."""
         self.streams = 0
         self.stream_numbers = count()
-        self.newest_stream = 0
-        """The highest number of a stream that has opened a handle."""
         self._closing: list[CloseSessionRequest] = []
         self._closer: asyncio.Task[None] | None = None
         self._tasks: list[asyncio.Task[None]] = []

@@ -208,17 +208,19 @@ class _Stream:
         if handle in self._devices:
             raise invalid("handle", "is already open")
         refusal = None
-        # After a partition, commands arrive on a stream that the gateway has left. They must not take a
-        # handle back from its successor.
-        self._gateway.newest_stream = max(self._gateway.newest_stream, self._number)
-        if self._is_deposed or self._number < self._gateway.newest_stream:
+        earlier = self._gateway.devices.get(handle)
+        if earlier is not None and isinstance(other := earlier.carrier, _Stream):
+            # Of two streams with one handle, the gateway has left the older. After a partition, its delayed
+            # commands must not take handles back. Streams that share no handle may both be in use.
+            (self if self._number < other._number else other).depose()
+        if self._is_deposed:
             refusal = RequestError.of(Reason.NOT_LEADER)
         elif len(self._opening) >= 2 * MULTIPLEX_OPENING_MAX:
             refusal = errors.overloaded("too many devices are connecting")
         if refusal is not None:
             self.output.event(Event(handle=handle, closed_status=encode_status(refusal)))
             return
-        if (earlier := self._gateway.devices.get(handle)) is not None:
+        if earlier is not None:
             # The gateway has moved the handle here from a stream whose end this node has not noticed yet.
             earlier.abandon()
         device = (Reader if request.is_reader else Device)(self, handle, request.hello.token)
@@ -226,6 +228,10 @@ class _Stream:
         task = device.open(request)
         self._opening.add(task)
         task.add_done_callback(self._opening.discard)
+
+    def depose(self) -> None:
+        """Refuses further handles, and ends the stream soon."""
+        self._is_deposed = True
 
     def forget(self, device: Device, *, closes_session: bool) -> None:
         """Drops a device whose connection has ended, unless a newer connection has taken its handle."""

@@ -17,7 +17,7 @@ from kvraft.v1.device_pb2 import ConnectDeviceResponse
 from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
 from kvraft.wire.status import from_status
 from tests.unit.rpc.auth.test_end_users import ISSUER, clock, signed
-from tests.unit.rpc.secured_port import SecuredPort, secured_port, until
+from tests.unit.rpc.secured_port import SecuredPort, outcome, secured_port, until
 
 __all__ = ["clock"]
 
@@ -56,6 +56,23 @@ def test_a_delayed_command_takes_no_handle_from_a_newer_stream() -> None:
             assert await (newer := await Stream.to(port)).open(1) == ""
             assert await left.open(1) == "NOT_LEADER"
             assert (await newer.ask(1, close={})).closed_status
+
+    asyncio.run(story())
+
+
+def test_two_streams_of_one_gateway_both_open_handles() -> None:
+    """A gateway has two after the addresses of a cell have changed."""
+
+    async def story() -> None:
+        async with secured_port() as port:
+            older = await Stream.to(port)
+            await older.call.read()
+            assert await (newer := await Stream.to(port)).open(1) == ""
+            assert await older.open(2) == await newer.open(3) == ""
+            assert await newer.open(2) == ""
+            while isinstance(end := await outcome(older.call), MultiplexResponse):
+                pass
+            assert end.reason == "NOT_LEADER", "the stream that has lost a handle ends"
 
     asyncio.run(story())
 
