@@ -12,8 +12,8 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_peer_pb2 import TunnelRequest, TunnelResponse
 from kvraft.node.cells.tunnel import Write
-from kvraft.rpc.admission.callers import LatestCredentials, credentials_of_token
-from kvraft.rpc.admission.calls import CALL, Call
+from kvraft.rpc.admission.callers import LatestCredentials, credentials_of, credentials_of_token
+from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.admission.gate import Gate
 from kvraft.transport.listeners import LOCAL
 from kvraft.wire.status import DETAILS_TRAILER
@@ -102,14 +102,19 @@ class _Context:
             await self._write(TunnelResponse(wants_requests=True))
 
     def _start_reading(self) -> None:
-        self._reader = self._reader or asyncio.create_task(self._read_frames(CALL.get()))
+        if self._reader is None:
+            call = CALL.get()
+            call.latest = LatestCredentials(credentials_of(self), has_client_id=False)
+            self._reader = asyncio.create_task(self._read_frames(call.latest))
 
-    async def _read_frames(self, call: Call) -> None:
+    async def _read_frames(self, latest: LatestCredentials) -> None:
         """Queues the tunnel's requests, and applies the tokens that the client has renewed."""
         async for frame in self._frames:
             if frame.renewed_token:
-                credentials = credentials_of_token(frame.renewed_token)
-                call.latest = LatestCredentials(credentials, frame.has_client_id)
+                latest.credentials = credentials_of_token(frame.renewed_token)
+                latest.has_client_id = frame.has_client_id
+                for on_change in latest.on_change:  # a follower's call may continue to another cell
+                    on_change()
             if frame.HasField("request"):
                 await self._requests.put(frame.request)
             if frame.is_last:
