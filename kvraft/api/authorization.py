@@ -23,7 +23,7 @@ RELAY_HEADER = "kvraft-relay"
 """Asks a follower to relay a call that needs the leader, instead of refusing it with NOT_LEADER."""
 RELAY = ((RELAY_HEADER, "1"),)
 PROBE_LEASE_ID = 1
-"""Read by clients to wait for an election and to detect a stalled node. No rate limit counts that read."""
+"""Read by clients to wait for an election and to detect a stalled node. That read has its own rate limit."""
 LEADER_PROBE_KEY = b"\x00"
 """Read by released client libraries to wait for an election, and by gateways to detect disabled auth."""
 AUTH_DISABLED_WARNING = (

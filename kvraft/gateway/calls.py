@@ -40,7 +40,7 @@ _TIMEOUT_DIGITS_MAX = 10
 Headers = Mapping[bytes, bytes]
 
 _PROBE = GetLeaseRequest(lease_id=PROBE_LEASE_ID).SerializeToString()
-"""Client libraries send it periodically, so the rate limit does not count it."""
+"""Client libraries send it periodically, so it has its own rate limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +118,7 @@ class GatewayCall:
         self.caller = await self._shared.backend.caller(self.token, "" if is_probe else name)
         if is_probe:
             self.caller.allowance.check_method(name)
+            self.caller.allowance.count(1, is_probe=True)
         if len(body) <= TRIVIAL_BYTES_MAX and self._slot.try_acquire(self.token):
             request = await decode(body)
         else:

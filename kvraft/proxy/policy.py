@@ -92,11 +92,11 @@ class Allowance:
         if hides or (allowed is not None and method not in allowed):
             raise PermissionDenied(f"this gateway does not serve {method}", reason=Reason.FORBIDDEN.name)
 
-    def count(self, requests: int) -> None:
+    def count(self, requests: int, *, is_probe: bool = False) -> None:
         """Charges requests to the rate limit. Raises ResourceExhausted."""
         if self._pace is not None:
             try:
-                self._pace.take(requests)
+                (self._pace.probes if is_probe else self._pace).take(requests)
             except RequestError as error:
                 raise _too_much(error.reason, "the gateway's request rate limit was exceeded") from None
 

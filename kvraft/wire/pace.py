@@ -11,11 +11,13 @@ from collections.abc import Callable
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 
+PROBES_PER_SECOND_MIN = 50
+
 
 class Pace:
     """That of one caller at one node."""
 
-    __slots__ = ("__weakref__", "_clock_s", "_left", "_left_max", "_looked_s", "per_second")
+    __slots__ = ("__weakref__", "_clock_s", "_left", "_left_max", "_looked_s", "_probes", "per_second")
 
     def __init__(
         self, per_second: int, clock_s: Callable[[], float] = time.monotonic, *, burst: int = 0
@@ -25,6 +27,14 @@ class Pace:
         self._clock_s = clock_s
         self._left = self._left_max = float(burst or per_second)
         self._looked_s = clock_s()
+        self._probes: Pace | None = None
+
+    @property
+    def probes(self) -> Pace:
+        """The separate limit on the caller's probes, so that idle clients do not use up this one."""
+        if self._probes is None:
+            self._probes = Pace(max(self.per_second, PROBES_PER_SECOND_MIN), self._clock_s)
+        return self._probes
 
     def take(self, count: int) -> None:
         """Lets so many operations in. Raises RequestError (RATE_LIMITED)."""

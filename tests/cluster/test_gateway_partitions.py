@@ -191,7 +191,7 @@ def test_devices_outlast_a_lasting_fault(site: Site, fault: str) -> None:
         print(f"devices {fault} {time.monotonic() - began_s:.1f} s")
 
 
-def test_probes_count_against_no_rate_limit(site: Site, tmp_path: Path) -> None:
+def test_probes_do_not_use_up_a_rate_limit(site: Site, tmp_path: Path) -> None:
     (policy := tmp_path / "policy.toml").write_text("requests_per_second = 1")
     with SyncClient(site.cluster.endpoints, tls=site.cluster.auth.admin_tls, timeout_s=PATIENCE_S) as admin:
         admin.auth.update_principal("limited", roles=["admin"], operations_per_second=1)

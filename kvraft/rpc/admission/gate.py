@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, cast
 
@@ -62,6 +63,8 @@ _UPLOAD = _OPERATIONS[media_pb2.UploadMediaRequest]
 _MULTIPLEX = _OPERATIONS[gateway_pb2.MultiplexRequest].name
 """Has no credentials of its own. Its handler authenticates each device that it carries."""
 _SEND_FAILURES = (Reason.SLOW_READER, Reason.OVERLOADED)
+_IS_LEASE_PROBE = ContextVar("is_lease_probe", default=False)
+"""Idle clients probe all the time and expect an error, which would hide real ones in the metrics."""
 
 
 async def _no_audit(_: Operation, __: Message) -> None: ...
@@ -183,10 +186,13 @@ class Gate(grpc.GenericRpcHandler):
         response. Credentials are verified again after each wait, because they can lapse during it."""
         may_wait = operation == _PULL
         is_adapted = operation.name in old_clients.ADAPTED_RPCS
+        reads_lease = operation.name == "GetLease"
 
         async def serve(_: object, context: Context) -> bytes:
             call = await self._begin_call(context, operation)
             request = decode(await _read_one(context))
+            if reads_lease:
+                _IS_LEASE_PROBE.set(policy.is_lease_probe(request))
             call.verify()
             if not (is_probe := policy.is_unprivileged_probe(operation, request, call)):
                 policy.admit(operation, request, call)
@@ -302,7 +308,10 @@ class Gate(grpc.GenericRpcHandler):
                 aborted.__context__ = None
                 raise aborted.with_traceback(None)  # noqa: B904 - chaining would keep the frames
             finally:
-                meter.end(outcome, running)
+                if name == "GetLease" and _IS_LEASE_PROBE.get():
+                    meter.discard(running)
+                else:
+                    meter.end(outcome, running)
 
         return serve_with_status
 

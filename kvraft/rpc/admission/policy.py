@@ -42,13 +42,8 @@ def admit(operation: Operation, request: Message, call: Call, count: int = 1) ->
     call.meters.operations[operation.name] += count
     authorize(operation, request, call)
     permissions: Any = call.permissions
-    if (
-        permissions is not None
-        and permissions.pace is not None
-        and operation.is_limited
-        and not _is_lease_probe(request)
-    ):
-        permissions.pace.take(count)
+    if permissions is not None and permissions.pace is not None and operation.is_limited:
+        (permissions.pace.probes if is_lease_probe(request) else permissions.pace).take(count)
     if call.is_end_user and operation.stores:
         permissions.charge(operation, request)
     if operation.access == operation_pb2.ACCESS_NODE:
@@ -92,7 +87,8 @@ def _log_refusal(call: Call, operation: Operation, refusal: RequestError) -> Non
     _log.warning(event, principal=principal, method=operation.name, reason=refusal.reason.name)
 
 
-def _is_lease_probe(request: Message) -> bool:
+def is_lease_probe(request: Message) -> bool:
+    """Returns whether a request is the read with which clients detect a stalled node."""
     return (
         type(request) is lease_pb2.GetLeaseRequest and request.lease_id == PROBE_LEASE_ID and not request.keys
     )

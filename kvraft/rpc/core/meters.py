@@ -91,6 +91,12 @@ class CallMeter:
         if running.traced is not None:
             running.traced.end(outcome)
 
+    def discard(self, running: Running) -> None:
+        """Ends a call without counting it."""
+        self.in_flight -= 1
+        if running.traced is not None:
+            running.traced.end(SUCCEEDED)
+
     def _log_slow(self, outcome: str, took_s: float) -> None:
         _log.warning(
             "slow call",
