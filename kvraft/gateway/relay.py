@@ -44,8 +44,10 @@ from kvraft.gateway.slots import Slot
 from kvraft.proxy.admission import Kind
 from kvraft.proxy.backend import Caller
 from kvraft.proxy.budget import Upload
+from kvraft.proxy.parsing import decode
 from kvraft.proxy.problems import as_node, stopping
 from kvraft.proxy.routing import LeaderRoute
+from kvraft.v1.message_pb2 import ReceiveMessagesRequest
 from kvraft.v1.pipeline_pb2 import PipelineResponse
 
 _FOR_LEADER = {"/kvraft.v1.MessageService/ReceiveMessages"}
@@ -105,7 +107,10 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
             try:
                 with monitor, Upload(shared.budget, receive) as upload:
                     limit = shared.backend.policy.bytes_max(CLIENT_MESSAGE_BYTES_MAX)
-                    await relay.run(partial(next_message, upload, headers, limit), slot.release)
+                    read = partial(next_message, upload, headers, limit)
+                    if leader and endpoint.is_relay:
+                        read = partial(_read_relayed, read, leader)
+                    await relay.run(read, slot.release)
             finally:
                 if leaving is not None:
                     leaving.cancel()
@@ -140,6 +145,13 @@ async def reached(route: Route, pacing: Callable[[], Pacing]) -> Endpoint:
 async def accepts_upload(call: Call) -> bool:
     """Waits for the response headers, and returns whether the node asks for the content of an upload."""
     return media_uris.ACCEPTED in tuple(await call.initial_metadata() or ())
+
+
+async def _read_relayed(read: Callable[[], Awaitable[bytes | None]], leader: LeaderRoute) -> bytes | None:
+    """Returns the next request of a receive stream that a follower relays."""
+    if (request := await read()) is not None:
+        leader.note_request(await decode(ReceiveMessagesRequest, request))
+    return request
 
 
 async def _leave(leader: LeaderRoute, endpoint: Endpoint, relay: _Relay) -> None:

@@ -23,12 +23,13 @@ from kvraft.api.operations import carried, operations
 from kvraft.client.errors import Unavailable
 from kvraft.client.results import Header
 from kvraft.client.wire.attempts import Attempts
-from kvraft.client.wire.endpoint import Endpoint
+from kvraft.client.wire.endpoint import Endpoint, failed
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import LeaderTracker
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.owners import owners_of
 from kvraft.client.wire.pipeline import Pipeline
+from kvraft.client.wire.stalls import on_stall
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.batch_calls import BatchCalls
@@ -394,9 +395,14 @@ async def _long_poll(
         elif wait_s - left_s > _WAIT_PRECISION_S:
             request.wait.FromMilliseconds(round(left_s * 1_000))
         try:
-            return await endpoint.unary(
-                method, request, min(call_ends_s - clock(), left_s + failover.timeout_s / 2)
-            )
+            async with asyncio.timeout(None) as stall:
+                with on_stall(endpoint, failover.endpoints, partial(stall.reschedule, 0)):
+                    return await endpoint.unary(
+                        method, request, min(call_ends_s - clock(), left_s + failover.timeout_s / 2)
+                    )
+        except TimeoutError:
+            stalled = failed(grpc.StatusCode.DEADLINE_EXCEEDED, "the node has stalled")
+            attempts.failed(error_of_attempt(stalled, method, endpoint.address))
         except grpc.aio.AioRpcError as status:
             attempts.failed(error_of_attempt(status, method, endpoint.address))
 

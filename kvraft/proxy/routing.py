@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 import structlog
 
+from kvraft.api.authorization import CLIENT_HEADER
 from kvraft.client.errors import KvraftError
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
@@ -27,9 +28,10 @@ from kvraft.client.wire.pacing import Pacing
 from kvraft.client.wire.stalls import monitored
 from kvraft.client.wire.token import Headers
 from kvraft.proxy.health import HealthyNode, health_of
-from kvraft.proxy.pool import Pool, PooledFailover, headers_for
+from kvraft.proxy.pool import Pool, PooledFailover, headers_for, new_client_id
 from kvraft.tls.files import TlsFiles
 from kvraft.v1.common_pb2 import ResponseHeader
+from kvraft.v1.message_pb2 import ReceiveMessagesRequest
 
 LEADER_S = 1.0
 """How long the leader's address is cached."""
@@ -95,12 +97,16 @@ class Nodes:
             self._follow_due_s = time.monotonic() + FOLLOW_S
 
     def on_stall(
-        self, address: str, headers: Headers, interrupt: Callable[[], object]
+        self, address: str, route: LeaderRoute | NodeRoute, interrupt: Callable[[], object]
     ) -> AbstractContextManager[None]:
         """Calls `interrupt` if the node of a stream stalls."""
-        return monitored(self.streams, address, partial(self._probed, address, headers), interrupt)
+        return monitored(self.streams, address, partial(self._probed, address, route), interrupt)
 
-    def _probed(self, address: str, headers: Headers) -> tuple[Endpoint, Sequence[Endpoint]]:
+    def _probed(self, address: str, route: LeaderRoute | NodeRoute) -> tuple[Endpoint, Sequence[Endpoint]]:
+        # With the stream's client ID, a probe that is overtaken by a renewal would restore the old token.
+        headers = tuple(
+            (name, new_client_id() if name == CLIENT_HEADER else value) for name, value in route.headers
+        )
         return self.calls.endpoint(address, headers), PooledFailover(self.calls, headers).endpoints
 
     def assign(self) -> HealthyNode:
@@ -193,12 +199,17 @@ class _LeaderCache:
 class LeaderRoute:
     """One caller's `Route` to the leader of a cell."""
 
-    __slots__ = ("_nodes", "headers")
+    __slots__ = ("_has_workers", "_nodes", "headers")
 
     def __init__(self, nodes: Nodes, headers: Headers) -> None:
         self._nodes = nodes
         self.headers = headers
         """A stream replaces them when its token is renewed."""
+        self._has_workers = False
+
+    def note_request(self, request: ReceiveMessagesRequest) -> None:
+        """Keeps a relayed stream at its follower if leaving would count as a failed delivery."""
+        self._has_workers |= any(each.attach.fail_on_disconnect for each in request.commands)
 
     def endpoint_at(self, target: Target | Endpoint) -> Endpoint:
         """Returns an endpoint with the caller's current token."""
@@ -216,7 +227,7 @@ class LeaderRoute:
         """Waits until a stream should leave its node: that has stalled, another leads, or the leader no
         longer needs a relay."""
         has_stalled, used = asyncio.Event(), Target(endpoint.address, endpoint.is_relay)
-        with self._nodes.on_stall(endpoint.address, self.headers, has_stalled.set):
+        with self._nodes.on_stall(endpoint.address, self, has_stalled.set):
             while True:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(LEADER_CHECK_S):
@@ -225,7 +236,7 @@ class LeaderRoute:
                     return
                 with suppress(KvraftError):
                     found = await self._nodes.leader.find(self.headers)
-                    if found != used and not found.is_relay:
+                    if found != used and not found.is_relay and not (used.is_relay and self._has_workers):
                         return
 
 
@@ -275,7 +286,7 @@ class NodeRoute:
 
     def on_stall(self, address: str, interrupt: Callable[[], object]) -> AbstractContextManager[None]:
         """Calls `interrupt` if the node that was just found stalls."""
-        return self._nodes.on_stall(address, self.headers, interrupt)
+        return self._nodes.on_stall(address, self, interrupt)
 
     def to_leader(self) -> LeaderRoute:
         """Returns the route to the leader of the same cell."""

@@ -158,6 +158,7 @@ class _Receiver:
         while True:
             if text is not None and not await self._presence.handle(text):
                 request = await read_off_loop(text, message_pb2.ReceiveMessagesRequest())
+                self._leader.note_request(request)
                 self.has_acknowledged |= any(each.HasField("acknowledge") for each in request.commands)
                 for command in request.commands:
                     if command.attach.silent_messages:
