@@ -63,3 +63,48 @@ func TestEachAttemptOfALongPollOutlastsItsWait(t *testing.T) {
 		t.Error("the caller's request has changed")
 	}
 }
+
+// oldNode has version 0.6.0, whose rate limits count GetLease. It can hang after its first Status.
+type oldNode struct {
+	hangs  bool
+	isHung atomic.Bool
+}
+
+func (n *oldNode) serve(_ any, stream grpc.ServerStream) error {
+	method, _ := grpc.MethodFromServerStream(stream)
+	if method == kvraftv1.ClusterService_Status_FullMethodName && !n.isHung.Swap(n.hangs) {
+		return stream.SendMsg(&kvraftv1.StatusResponse{Header: &kvraftv1.ResponseHeader{LeaderId: 1}, Version: "0.6.0"})
+	}
+	if method == kvraftv1.LeaseService_GetLease_FullMethodName && !n.isHung.Load() {
+		return stream.SendMsg(&kvraftv1.GetLeaseResponse{})
+	}
+	if n.hangs {
+		<-stream.Context().Done()
+	}
+	return stream.SendMsg(&kvraftv1.PullMessagesResponse{})
+}
+
+func TestALongPollLeavesAHungNode(t *testing.T) {
+	var endpoints []string
+	for _, each := range []*oldNode{{hangs: true}, {}} {
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		endpoints = append(endpoints, listener.Addr().String())
+		node := grpc.NewServer(grpc.UnknownServiceHandler(each.serve))
+		defer node.Stop()
+		go func() { _ = node.Serve(listener) }()
+	}
+	client, err := New(Config{Endpoints: endpoints})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 25*time.Second)
+	defer cancel()
+	request := &kvraftv1.PullMessagesRequest{Wait: durationpb.New(time.Minute)}
+	if _, err := client.Messages.PullMessages(ctx, request); err != nil {
+		t.Fatal(err)
+	}
+}

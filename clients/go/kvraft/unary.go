@@ -35,14 +35,16 @@ func (n *nodes) invoke(
 		if errors.Is(ctx.Err(), context.Canceled) {
 			return late(ctx, nil, maybeApplied) // which is no fault of the node
 		}
+		if ctx.Err() != nil || err.repeats() { // also for the next call, if this one ends
+			if isEphemeral(request) {
+				n.forget(at)
+			} else {
+				n.leave(at)
+			}
+		}
 		if ctx.Err() == nil && (!err.repeats() || (maybeApplied && !repeatable)) {
 			err.MaybeApplied = maybeApplied // a refusal says nothing of an attempt before it
 			return err
-		}
-		if isEphemeral(request) {
-			n.forget(at)
-		} else {
-			n.leave(at)
 		}
 		if !pause(ctx) {
 			return late(ctx, err, maybeApplied)
@@ -60,6 +62,12 @@ func (n *nodes) attempt(
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, (time.Until(deadline)+waitOf(request))/2)
 		defer cancel()
+	}
+	if waitOf(request) > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(ctx)
+		defer cancel()
+		defer n.onStall(at, cancel)()
 	}
 	if isEphemeral(request) {
 		ctx, _ = n.through(ctx, at)

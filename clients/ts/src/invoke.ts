@@ -14,6 +14,7 @@ import { SendMessageRequestSchema } from "./gen/kvraft/v1/message_pb.js";
 import { RevokeSessionsRequestSchema } from "./gen/kvraft/v1/session_pb.js";
 import type { Node } from "./node.js";
 import type { Nodes } from "./nodes.js";
+import { anyOf } from "./waiting.js";
 
 /** The longest wait that a node accepts. */
 const WAIT_MS_MAX = 60_000;
@@ -42,6 +43,7 @@ export async function invoke<I extends DescMessage, O extends DescMessage>(
   let maybeApplied = false;
   while (!isOver()) {
     let at: Node | undefined;
+    let release: (() => void) | undefined;
     try {
       at = isEphemeral(request) ? await nodes.find(signal) : nodes.current;
       const leftMs = until - performance.now();
@@ -49,9 +51,17 @@ export async function invoke<I extends DescMessage, O extends DescMessage>(
       const sharedMs = Math.min(leftMs, (leftMs + waitOf(request)) / 2);
       const attemptMs = Math.ceil(isRepeatable && nodes.given.length > 1 ? sharedMs : leftMs);
       const sent = (isEphemeral(request) && nodes.relayHeaders(at, headers)) || headers;
-      return (await at.transport.unary(method, signal, Math.max(attemptMs, 1), sent, request)).message;
+      let end = signal;
+      if (waitOf(request)) {
+        const stalled = new AbortController();
+        release = nodes.stalls.watch(at, () => stalled.abort());
+        end = anyOf(signal, stalled.signal);
+      }
+      return (await at.transport.unary(method, end, Math.max(attemptMs, 1), sent, request)).message;
     } catch (error) {
       last = error instanceof KvraftError ? error : failed(error, at!.address);
+    } finally {
+      release?.();
     }
     maybeApplied ||= last.maybeApplied && method.idempotency !== Level.NO_SIDE_EFFECTS;
     if (at && last.repeats && !signal?.aborted) nodes.leave(at); // also for the next call, if this one ends

@@ -6,6 +6,8 @@ import { durationMs } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { Client } from "kvraft";
+import { ClusterService } from "kvraft/v1/cluster";
+import { LeaseService } from "kvraft/v1/lease";
 import { MessageService } from "kvraft/v1/message";
 
 test("each attempt of a long poll outlasts its wait", async (context) => {
@@ -32,4 +34,32 @@ test("each attempt of a long poll outlasts its wait", async (context) => {
   assert.equal(first?.waitMs, 20_000);
   assert.ok(retry && retry.waitMs > 10_000 && retry.waitMs < 20_000);
   for (const { waitMs, leftMs } of attempts) assert.ok(leftMs > waitMs, `${leftMs} ms for a wait of ${waitMs}`);
+});
+
+test("a long poll leaves a hung node", async (context) => {
+  /** @returns {Promise<never>} */
+  const hang = () => new Promise(() => undefined);
+  let statuses = 0;
+  // The rate limits of 0.6.0 count GetLease. This node hangs after its first Status.
+  const old = connectNodeAdapter({
+    routes: (router) =>
+      router
+        .rpc(MessageService.method.pullMessages, hang)
+        .rpc(ClusterService.method.status, () => (statuses++ ? hang() : { header: { leaderId: 1n }, version: "0.6.0" }))
+        .rpc(LeaseService.method.getLease, () => (statuses ? hang() : {})),
+  });
+  const healthy = connectNodeAdapter({
+    routes: (router) =>
+      router.rpc(MessageService.method.pullMessages, () => ({})).rpc(LeaseService.method.getLease, () => ({})),
+  });
+  const nodes = [createServer(old), createServer(healthy)];
+  await Promise.all(nodes.map((node) => once(node.listen(0, "127.0.0.1"), "listening")));
+  const ports = nodes.map((node) => /** @type {import("node:net").AddressInfo} */ (node.address()).port);
+  const client = new Client({ endpoints: ports.map((port) => `127.0.0.1:${port}`) });
+  for (const node of nodes) node.on("session", (session) => context.after(() => session.destroy()));
+  context.after(async () => {
+    await client.close();
+    for (const node of nodes) node.close();
+  });
+  await client.messages.pullMessages({ wait: { seconds: 60n } }, { timeoutMs: 25_000 });
 });

@@ -287,7 +287,7 @@ final class Nodes {
         });
     }
 
-    private CompletableFuture<StatusResponse> status(Node node) {
+    CompletableFuture<StatusResponse> status(Node node) {
         node.channel().resetConnectBackoff();
         var request = StatusRequest.getDefaultInstance();
         return attempt(node, withHeader(node, FIND_LEADER), ClusterServiceGrpc.getStatusMethod(), request, ASK);
@@ -334,6 +334,10 @@ final class Nodes {
                 call.cancel("the call was abandoned", null);
             }
         });
+        if (request instanceof Message message && !LongPolls.waitOf(message).isZero()) {
+            Runnable release = stalls.watch(at, () -> call.cancel("the node has stalled", null));
+            result.whenCompleteAsync((answer, error) -> release.run(), loop);
+        }
         ClientCalls.asyncUnaryCall(call, request, new StreamObserver<A>() {
             private A answer;
 

@@ -24,6 +24,8 @@ final class Stalls {
 
     private final Nodes nodes;
     private final Map<Node, Set<Runnable>> streams = new HashMap<>();
+    /** The nodes that are known not to have an old version. */
+    private final Set<Node> upgraded = new HashSet<>();
 
     Stalls(Nodes nodes) {
         this.nodes = nodes;
@@ -49,7 +51,7 @@ final class Stalls {
             return;
         }
         CompletableFuture<Boolean> isStalled = new CompletableFuture<>();
-        nodes.read(at, PROBE).thenRun(() -> isStalled.complete(false));
+        probe(at).thenRun(() -> isStalled.complete(false));
         var suspicion = nodes.loop.schedule(() -> compare(at, isStalled), SUSPECT_MS, TimeUnit.MILLISECONDS);
         isStalled.thenAccept(isSo -> {
             suspicion.cancel(false);
@@ -58,6 +60,21 @@ final class Stalls {
             }
             schedule(at);
         });
+    }
+
+    /** The periodic probe. Before 0.7.0, GetLease uses up the caller's rate limit, but Status does not. */
+    private CompletableFuture<?> probe(Node at) {
+        if (upgraded.contains(at)) {
+            return nodes.read(at, PROBE);
+        }
+        CompletableFuture<Boolean> serves = nodes.status(at).handle((status, error) -> {
+            boolean isOld = status != null && status.getVersion().matches("0\\.[0-6]\\..*");
+            if (!isOld && !(error instanceof KvraftException failure && failure.repeats())) {
+                upgraded.add(at);
+            }
+            return isOld && status.getHeader().getLeaderId() != 0;
+        });
+        return serves.thenCompose(isSo -> isSo ? serves : nodes.read(at, PROBE).thenApply(read -> true));
     }
 
     /** Compares a slow node with the others. */

@@ -3,9 +3,16 @@ package dev.kvraft;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.kvraft.v1.ClusterServiceGrpc;
+import dev.kvraft.v1.GetLeaseRequest;
+import dev.kvraft.v1.GetLeaseResponse;
+import dev.kvraft.v1.LeaseServiceGrpc;
+import dev.kvraft.v1.MessageServiceGrpc;
 import dev.kvraft.v1.MessageServiceGrpc.MessageServiceImplBase;
 import dev.kvraft.v1.PullMessagesRequest;
 import dev.kvraft.v1.PullMessagesResponse;
+import dev.kvraft.v1.StatusRequest;
+import dev.kvraft.v1.StatusResponse;
 import io.grpc.Context;
 import io.grpc.Grpc;
 import io.grpc.InsecureServerCredentials;
@@ -38,6 +45,67 @@ class LongPollsTest {
             }
             answer.onNext(PullMessagesResponse.getDefaultInstance());
             answer.onCompleted();
+        }
+    }
+
+    /** Has version 0.6.0, whose rate limits count GetLease. It can hang after its first Status. */
+    private static final class OldNode
+            implements MessageServiceGrpc.AsyncService, LeaseServiceGrpc.AsyncService, ClusterServiceGrpc.AsyncService {
+        private volatile boolean hangs;
+        private volatile boolean isHung;
+
+        Server start(boolean willHang) throws IOException {
+            hangs = willHang;
+            return Grpc.newServerBuilderForPort(0, InsecureServerCredentials.create())
+                    .addService(MessageServiceGrpc.bindService(this))
+                    .addService(LeaseServiceGrpc.bindService(this))
+                    .addService(ClusterServiceGrpc.bindService(this))
+                    .build()
+                    .start();
+        }
+
+        @Override
+        public void pullMessages(PullMessagesRequest request, StreamObserver<PullMessagesResponse> answer) {
+            if (!hangs) {
+                respond(answer, PullMessagesResponse.getDefaultInstance());
+            }
+        }
+
+        @Override
+        public void getLease(GetLeaseRequest request, StreamObserver<GetLeaseResponse> answer) {
+            respond(answer, GetLeaseResponse.getDefaultInstance());
+        }
+
+        @Override
+        public void status(StatusRequest request, StreamObserver<StatusResponse> answer) {
+            var status = StatusResponse.newBuilder().setVersion("0.6.0");
+            status.getHeaderBuilder().setLeaderId(1);
+            respond(answer, status.build());
+            isHung = hangs;
+        }
+
+        private <A> void respond(StreamObserver<A> answer, A response) {
+            if (!isHung) {
+                answer.onNext(response);
+                answer.onCompleted();
+            }
+        }
+    }
+
+    @Test
+    @Timeout(45)
+    void aLongPollLeavesAHungNode() throws IOException {
+        Server hung = new OldNode().start(true);
+        Server healthy = new OldNode().start(false);
+        String[] endpoints = {"127.0.0.1:" + hung.getPort(), "127.0.0.1:" + healthy.getPort()};
+        try (Client client = Client.builder(endpoints).build()) {
+            client.messages()
+                    .pullMessages(pull -> pull.getWaitBuilder().setSeconds(60))
+                    .orTimeout(25, TimeUnit.SECONDS)
+                    .join();
+        } finally {
+            hung.shutdownNow();
+            healthy.shutdownNow();
         }
     }
 
