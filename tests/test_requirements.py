@@ -108,6 +108,7 @@ def test_no_test_searches_for_programs() -> None:
     }
     assert found - {"requirements.py", "test_requirements.py"} == {
         "clients/languages.py",
+        "cluster/drills/faults/__main__.py",
         "crashpoints/strace.py",
         "deploy/image.py",
         "docs/console_pictures.py",
