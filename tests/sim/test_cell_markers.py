@@ -19,6 +19,7 @@ from kvraft.machine.users.groups import memberships
 from kvraft.machine.users.history import history, journal, recent
 from kvraft.machine.users.messages import read_markers
 from kvraft.node.cells import parts, router
+from kvraft.node.cells.cells import Cells
 from kvraft.v1 import history_pb2
 from tests.sim.cells import rollbacks
 from tests.sim.cells.chatting import ANN, BOB, CY
@@ -119,6 +120,32 @@ async def deletion_after_the_node_has_decided(team: Team) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(parts, "_is_local_marker", lambda *_: True)
         await deletion(team)
+
+
+async def deletion_by_a_blocked_sender(team: Team) -> None:
+    for each in READERS:
+        await team.do("block_user", user_id=each, blocked_id=ANN, scope=2)
+    await deletion(team)
+
+
+async def erasure_of_a_sender(team: Team) -> None:
+    await team.post(2, CY)
+    await team.do("erase_user", user_id=CY)
+    await team.expect(0, (0, 5))
+
+
+async def own_deletions_with_a_slow_courier(team: Team) -> None:
+    await team.do("set_group_member_role", group_id="team", user_id=BOB, role="GROUP_ROLE_OWNER")
+    actor = {"group_id": "team", "actor_id": BOB}
+    for command, result in (
+        ({"delete_message": {"sender_id": ANN, "message_id": "m4", **actor}}, (0, 3)),
+        ({"delete_group": actor}, NOT_FOUND),
+    ):
+        await team.post(1)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Cells, "_send_entries", lambda *_: None)
+            await team.site.apply(0, **command)
+            await team.expect(0 if "delete_message" in command else -1, result)
 
 
 async def retention_by_age(team: Team) -> None:
@@ -224,7 +251,18 @@ MUTANTS = {
 }
 
 
-@pytest.mark.parametrize("steps", [*MUTANTS, retention_by_age, long_backlog, lower_feature_level])
+@pytest.mark.parametrize(
+    "steps",
+    [
+        *MUTANTS,
+        deletion_by_a_blocked_sender,
+        erasure_of_a_sender,
+        own_deletions_with_a_slow_courier,
+        retention_by_age,
+        long_backlog,
+        lower_feature_level,
+    ],
+)
 def test_a_marker_has_the_result_that_the_log_gives(steps) -> None:
     play(steps)
 

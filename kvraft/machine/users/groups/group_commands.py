@@ -109,7 +109,7 @@ def _default_paths(space: UserSpace, group: group_pb2.Group) -> Sequence[str]:
     return [*group_rows.FIELDS, *controls] if group.title or group.data else controls
 
 
-@command("delete_group", work=MEMBERS_MAX)
+@command("delete_group", work=MEMBERS_MAX, awaits=_actor)
 def delete(space: UserSpace, request: group_pb2.DeleteGroupRequest) -> Steps:
     """Deletes a group and its memberships, if it exists."""
     if group_rows.find(space.state, request.group_id) is None:
