@@ -150,3 +150,5 @@ PUSH_PER_CONVERSATION = 6
 RECENT_MESSAGES = 6
 """A member's view lists the newest messages of a group in another cell, so read markers need no other
 rows."""
+JOURNAL_WATCHES = 6
+"""A connected device can ask for an event when its conversations change without a delivery."""

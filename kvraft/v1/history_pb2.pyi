@@ -379,23 +379,25 @@ class ListConversationSettingsResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., conversations: _Optional[_Iterable[_Union[ListConversationSettingsResponse.Item, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class SynchronizeRequest(_message.Message):
-    __slots__ = ("user_id", "cursor", "page_size", "snapshot", "reactions", "periodic")
+    __slots__ = ("user_id", "cursor", "page_size", "snapshot", "reactions", "periodic", "watching_device_id")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
     REACTIONS_FIELD_NUMBER: _ClassVar[int]
     PERIODIC_FIELD_NUMBER: _ClassVar[int]
+    WATCHING_DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     cursor: str
     page_size: int
     snapshot: bool
     reactions: bool
     periodic: bool
-    def __init__(self, user_id: _Optional[str] = ..., cursor: _Optional[str] = ..., page_size: _Optional[int] = ..., snapshot: _Optional[bool] = ..., reactions: _Optional[bool] = ..., periodic: _Optional[bool] = ...) -> None: ...
+    watching_device_id: str
+    def __init__(self, user_id: _Optional[str] = ..., cursor: _Optional[str] = ..., page_size: _Optional[int] = ..., snapshot: _Optional[bool] = ..., reactions: _Optional[bool] = ..., periodic: _Optional[bool] = ..., watching_device_id: _Optional[str] = ...) -> None: ...
 
 class SynchronizeResponse(_message.Message):
-    __slots__ = ("header", "changes", "cursor", "has_more", "reload", "incomplete", "snapshot")
+    __slots__ = ("header", "changes", "cursor", "has_more", "reload", "incomplete", "snapshot", "watching")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
@@ -403,6 +405,7 @@ class SynchronizeResponse(_message.Message):
     RELOAD_FIELD_NUMBER: _ClassVar[int]
     INCOMPLETE_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
+    WATCHING_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     changes: _containers.RepeatedCompositeFieldContainer[ConversationChange]
     cursor: str
@@ -410,7 +413,8 @@ class SynchronizeResponse(_message.Message):
     reload: bool
     incomplete: bool
     snapshot: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., changes: _Optional[_Iterable[_Union[ConversationChange, _Mapping]]] = ..., cursor: _Optional[str] = ..., has_more: _Optional[bool] = ..., reload: _Optional[bool] = ..., incomplete: _Optional[bool] = ..., snapshot: _Optional[bool] = ...) -> None: ...
+    watching: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., changes: _Optional[_Iterable[_Union[ConversationChange, _Mapping]]] = ..., cursor: _Optional[str] = ..., has_more: _Optional[bool] = ..., reload: _Optional[bool] = ..., incomplete: _Optional[bool] = ..., snapshot: _Optional[bool] = ..., watching: _Optional[bool] = ...) -> None: ...
 
 class ConversationChange(_message.Message):
     __slots__ = ("peer_id", "group_id", "conversation", "settings", "group", "reset_timeline", "removed_through_revision", "entries", "updated_entries", "read_markers", "unchanged_through_revision")

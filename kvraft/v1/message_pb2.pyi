@@ -191,14 +191,16 @@ class MessageEvent(_message.Message):
         __slots__ = ()
         def __init__(self) -> None: ...
     class Synchronize(_message.Message):
-        __slots__ = ("peer_id", "group_id", "after_revision")
+        __slots__ = ("peer_id", "group_id", "after_revision", "deferrable")
         PEER_ID_FIELD_NUMBER: _ClassVar[int]
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]
         AFTER_REVISION_FIELD_NUMBER: _ClassVar[int]
+        DEFERRABLE_FIELD_NUMBER: _ClassVar[int]
         peer_id: str
         group_id: str
         after_revision: int
-        def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., after_revision: _Optional[int] = ...) -> None: ...
+        deferrable: bool
+        def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., after_revision: _Optional[int] = ..., deferrable: _Optional[bool] = ...) -> None: ...
     class GroupUpdate(_message.Message):
         __slots__ = ("fields", "title")
         FIELDS_FIELD_NUMBER: _ClassVar[int]

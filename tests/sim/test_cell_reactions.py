@@ -53,7 +53,9 @@ class Connected:
             for node in cell.nodes:
                 devices = {user_id: [(user_id, "phone")]}
                 node.deliveries = SimpleNamespace(
-                    reaction_devices=devices, hand_over_event=self.hand_over_event
+                    reaction_devices=devices,
+                    hand_over_event=self.hand_over_event,
+                    notify=lambda each: self._events[each].append("deferrable"),
                 )
 
     def hand_over_event(self, encoded: bytes, devices: list[tuple[str, str]]) -> None:

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from kvraft.api.limits import DAY_MS
+from kvraft.machine import features
 from kvraft.node.cells.remote_rows import RemoteRows
 from kvraft.v1.history_pb2 import SynchronizeRequest, SynchronizeResponse
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
@@ -82,16 +83,61 @@ async def test_a_changed_group_takes_one_fetch(chat: Chat) -> None:
 
 
 @chatting
-async def test_devices_learn_within_30_s_that_messages_have_displaced_others(chat: Chat) -> None:
+async def test_members_are_notified_that_messages_have_displaced_others(chat: Chat) -> None:
     await chat.create_team()
-    limit = {"history_retention": {"max_messages": 1}}
-    await chat.site.apply(0, update_user_settings={"user_id": BOB, "settings": limit})
     quota = {"group_history_bytes": 100_000}
     await chat.site.apply(0, update_quotas={"quotas": quota, "update_mask": {"paths": list(quota)}})
     devices = Connected(chat)
-    for to, asked in ((CY, []), (BOB, [BOB]), ("team", [ANN, BOB, CY])):
+    for size_bytes, notified in ((1, []), (60_000, [ANN, BOB, CY])):
         for number in range(3):
-            request = chat.request(ANN, to, f"m{number}")
-            request.message.payload = bytes(60_000)
+            request = chat.request(ANN, "team", f"m{size_bytes}-{number}")
+            request.message.payload = bytes(size_bytes)
             await chat.client.write(request)
-        assert await devices.take(30) == {each: ["synchronize"] for each in asked}
+        assert await devices.take(10) == {each: ["deferrable"] for each in notified}
+
+
+@chatting
+async def test_changes_without_a_delivery_notify_and_chatting_does_not(chat: Chat) -> None:
+    await chat.create_team()
+    await chat.drain()
+    cells, notified = chat.site.node(1).cells, list[str]()
+    cells.reaction_events.publish = lambda touched: notified.extend(
+        user_id for (user_id, _), event in touched.receipts if not event
+    )
+
+    async def notifies(**command: object) -> bool:
+        notified.clear()
+        await chat.site.apply(0, **command)
+        await asyncio.sleep(3)
+        return BOB in notified
+
+    for sender, reader in ((ANN, BOB), (BOB, ANN)):
+        for to, target in ((reader, {"peer_id": sender}), ("team", {"group_id": "team"})):
+            assert not await notifies(send_message=chat.request(sender, to, to, copy_to_sender=to != "team"))
+            assert not await notifies(mark_read={"user_id": reader, "through_revision": 1 << 60, **target})
+    assert await notifies(send_message=chat.request(BOB, ANN, "without-copy"))
+    limit = {"history_retention": {"max_messages": 1}}
+    for fields in ({"title": "New"}, limit):
+        mask = {"paths": list(fields)}
+        assert await notifies(update_group={"group": {"group_id": "team", **fields}, "update_mask": mask})
+    assert await notifies(remove_group_members={"group_id": "team", "user_ids": [CY]})
+    assert await notifies(update_user_settings={"user_id": BOB, "settings": limit})
+    assert await notifies(send_message=chat.request(ANN, BOB, "displacing"))
+    chat.site.world.epoch_ms += 400 * DAY_MS
+    assert await notifies(register_device={"user_id": CY, "device_id": "web"})
+
+
+@chatting
+async def test_a_watch_is_confirmed_only_at_its_feature_level(chat: Chat) -> None:
+    Connected(chat)
+    node = chat.site.node(1)
+    node.deliveries.watch = lambda device: device == (BOB, "phone")
+    call = _handlers(node)["SynchronizeRequest"]
+    request = SynchronizeRequest(user_id=BOB, periodic=True, watching_device_id="phone")
+    for _ in ("complete", "idle"):
+        response = await call(request, None)
+        assert response.watching
+        request.cursor = response.cursor
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(features, "JOURNAL_WATCHES", features.LATEST + 1)
+        assert not (await call(request, None)).watching

@@ -47,6 +47,10 @@ func (d *protocolDevice) synchronize(ctx context.Context, isPeriodic bool) error
 		var response kvraftv1.SynchronizeResponse
 		request := &kvraftv1.SynchronizeRequest{
 			UserId: d.id, Cursor: d.cursor, Snapshot: true, Reactions: true, Periodic: isPeriodic,
+			WatchingDeviceId: deviceID,
+		}
+		if d.isTablet {
+			request.WatchingDeviceId = "tablet"
 		}
 		if err := d.query(ctx, "Synchronize", request, &response); err != nil {
 			return err
@@ -66,7 +70,8 @@ func (d *protocolDevice) settle(ctx context.Context) error {
 	return err
 }
 
-// NoteChange schedules the call after a message or an event. The caller holds the mutex.
+// NoteChange schedules the call after a message or an event. Unlike the SDK, it defers no `synchronize` event. The
+// caller holds the mutex.
 func (d *protocolDevice) noteChange(m *kvraftv1.Message, lacksCount bool) {
 	d.due = min(d.due, d.now+*synchronizeAfter)
 	d.isRequested = d.isRequested || m.Event.GetSynchronize() != nil || lacksCount && m.Receipt == nil

@@ -125,12 +125,17 @@ export class Inbox {
       } else if (!encrypted && !event) batch.arrivals.push({ key, seq, silent: { ...silent, data: payload } });
       return;
     }
+    const event = message.event?.event;
+    if (event?.case === "synchronize" && event.value.deferrable) {
+      this.#synchronizer.endWatch();
+      return;
+    }
     let isIncomplete = false;
     model.live(() => {
       isIncomplete = model.deliver(delivery);
     });
     if (isIncomplete) this.#synchronizer.schedulePaced();
-    else if (seq && !message.receipt && message.event?.event.case !== "read") this.#synchronizer.noteChange(key);
+    else this.#synchronizer.noteChange(!seq || message.receipt || event?.case === "read" ? undefined : key);
     const row = isFromOther && !message.receipt ? rowOf(delivery) : undefined;
     if (row?.body) {
       this.#setTyping(key, message.senderId, false);

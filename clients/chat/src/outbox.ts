@@ -237,6 +237,7 @@ export class Outbox {
     const known: Plaintext["reactions"] = [...new Map(plaintext?.reactions).set(base64Encode(value), text)];
     if (plaintext) model.plaintexts.set(key, revision, { ...plaintext, reactions: known });
     model.live(() => model.react(key, revision, reactions, reactions?.ownValue));
+    this.#synchronizer.noteChange();
   }
 
   #nextRead(key: string): Promise<void> | undefined {

@@ -71,6 +71,10 @@ export class Synchronizer {
   readonly #unsynchronized = new Map<string, number>();
   /** Whether the next call has no reason but its period. */
   #isPeriodic = false;
+  /** Whether the server will report the next change that deliveries do not show. */
+  #isWatching = false;
+  /** When a call is due without a watch: `AFTER_CHANGE_MS` after the first delivery or write since the last one. */
+  #unwatchedTime = Infinity;
   #trimTime = Infinity;
   #dueTime = 0;
   #pacedTime = 0;
@@ -137,8 +141,17 @@ export class Synchronizer {
     this.#scheduleIn(time - now);
   }
 
-  /** Notes a changed entry that the device already has, and that the cursor has yet to pass. */
-  noteChange(key: string): void {
+  /** Notes that the server may have a change that it will not report. */
+  endWatch(): void {
+    this.#isWatching = false;
+    this.#scheduleIn(this.#unwatchedTime - Date.now());
+  }
+
+  /** Notes a change that the device already has. `key` is the conversation, if one of its entries has changed. */
+  noteChange(key?: string): void {
+    this.#unwatchedTime = Math.min(this.#unwatchedTime, Date.now() + AFTER_CHANGE_MS);
+    if (!this.#isWatching) this.#scheduleIn(AFTER_CHANGE_MS);
+    if (!key) return;
     const count = (this.#unsynchronized.get(key) ?? 0) + 1;
     this.#unsynchronized.set(key, count);
     if (count >= UNSYNCHRONIZED_MAX) this.#scheduleIn(AFTER_CHANGE_MS);
@@ -247,6 +260,9 @@ export class Synchronizer {
   async #synchronize(replay: () => void): Promise<void> {
     const periodic = this.#isPeriodic;
     this.#isPeriodic = true;
+    // The event that ends the watch can overtake the response that confirms it.
+    this.#isWatching = true;
+    this.#unwatchedTime = Infinity;
     this.#dueTime = Date.now() + PERIOD_MS;
     this.#unsynchronized.clear();
     try {
@@ -275,12 +291,13 @@ export class Synchronizer {
 
   /** Applies one response together with its cursor, and returns whether there is more. */
   async #synchronizePage(replay: () => void, periodic: boolean): Promise<boolean> {
-    const { socket, model, userId, deviceRevision } = this.#session;
+    const { socket, model, userId, deviceId, deviceRevision } = this.#session;
     const stored = model.store.get(SYNC_CURSOR);
     const cursor = model.store.get(IS_LOADED) && stored?.cursor;
     const pageSize = this.#isInSnapshot ? SNAPSHOT_PAGE_SIZE : 0;
-    const request = { userId, cursor, pageSize, snapshot: true, reactions: true, periodic };
+    const request = { userId, cursor, pageSize, snapshot: true, reactions: true, periodic, watchingDeviceId: deviceId };
     const response = await socket.call("Synchronize", request);
+    if (!response.watching) this.endWatch();
     const isRenumbered = stored?.deviceRevision !== deviceRevision;
     const discard = response.reload ? await reload(this.#session, response, isRenumbered) : undefined;
     await model.store.open(response.changes.map(({ target }) => keyOfTarget(target)));

@@ -7,8 +7,39 @@ import { entry, event, Gateway, numbered, range, refusal, settle } from "./gatew
 
 const periodic = (gateway) => gateway.requests("Synchronize").map((request) => request.periodic);
 
-test("a chatting device makes the calls of the benchmark's realistic load", async (t) => {
+/** Returns a gateway whose nodes are at feature level 6. */
+function watching(t) {
   const gateway = new Gateway(t);
+  const respond = gateway.handlers.Synchronize;
+  gateway.handlers.Synchronize = (request) => ({ ...respond(request), watching: Boolean(request.watchingDeviceId) });
+  return gateway;
+}
+
+const notify = (gateway) =>
+  gateway.send({ deliveries: [{ ...event(0, "synchronize", { deferrable: true }), ephemeral: true }] });
+
+for (const cause of ["an older node", "an earlier change", "a later change", "a change during the last call"]) {
+  test(`a call follows a delivery after 30 s, given ${cause}`, async (t) => {
+    const gateway = cause === "an older node" ? new Gateway(t) : watching(t);
+    await gateway.openBob();
+    const release = gateway.hold("Synchronize");
+    await gateway.advance(600_000, 3_000);
+    if (cause === "a change during the last call") await notify(gateway);
+    await release();
+    gateway.calls.length = 0;
+    if (cause === "an earlier change") await notify(gateway);
+    await gateway.advance(60_000, 3_000);
+    await gateway.deliver({ ...entry(++gateway.revision, "hello"), unread: { count: 1n } });
+    await gateway.advance(27_000, 3_000);
+    if (cause === "a later change") await notify(gateway);
+    assert.deepEqual(periodic(gateway), []);
+    await gateway.advance(3_000);
+    assert.deepEqual(periodic(gateway), [false]);
+  });
+}
+
+test("a chatting device makes the calls of the benchmark's realistic load", async (t) => {
+  const gateway = watching(t);
   const { bob } = await gateway.openBob();
   gateway.calls.length = 0;
   for (const _ of range(1, 15)) {
@@ -36,7 +67,7 @@ test("a chatting device makes the calls of the benchmark's realistic load", asyn
 });
 
 test("a busy conversation is synchronized before its timeline would be reset", async (t) => {
-  const gateway = new Gateway(t);
+  const gateway = watching(t);
   await gateway.openBob();
   await gateway.deliver(...numbered(1, 50));
   await gateway.advance(30_000, 3_000);
@@ -44,7 +75,7 @@ test("a busy conversation is synchronized before its timeline would be reset", a
 });
 
 test("a call is periodic only if nothing else has asked for it", async (t) => {
-  const gateway = new Gateway(t);
+  const gateway = watching(t);
   const chat = await gateway.open();
   const release = gateway.hold("Synchronize");
   await gateway.advance(600_000, 3_000);

@@ -3,7 +3,7 @@
 The leader of a group's cell calls the other cells in the order of the events. It names the members of a small
 group. For a large one it names only the group, and each cell finds the members among its connected users.
 Users who may have missed an event, because a call failed or the leader has changed, are asked to synchronize.
-So are, after a delay, those whose oldest entries a new message has displaced.
+Watching devices are notified by the same route when a group's new messages have displaced old ones.
 """
 
 from __future__ import annotations
@@ -19,10 +19,11 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.receipts import request_to_synchronize
 from kvraft.internal.v1.cell_peer_pb2 import HandOverRequest
+from kvraft.machine import features
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.core import group_rows, keys, placement
 from kvraft.machine.users.core.space import Touched
-from kvraft.machine.users.history import history_rows, reaction_reads
+from kvraft.machine.users.history import history_rows, journal, reaction_reads
 from kvraft.machine.users.messages.reactions import blocks_author
 from kvraft.node.cells.breaker import Breaker
 from kvraft.node.cells.frames import Frames
@@ -44,9 +45,9 @@ REMEMBERED_S = 15.0
 """How long a follower remembers an event that its leader may not have handed over."""
 RETRY_S = 0.5
 """The interval of recovery. It paces the calls to a failing cell, and a user's misses share one request."""
-DISPLACEMENTS_S, _TRANSIT_S = 28.0, 1.0
+DISPLACEMENTS_S, _TRANSIT_S = 2.0, journal.LATE_MS / 1_000
 """The displacements of this period share a request to synchronize, which then waits for the last message to
-reach other cells."""
+reach other cells. A slower message notifies its recipients itself."""
 _USERS_AT_ONCE = 1_000
 """Bounds the size of a request to synchronize, and the time for which it occupies the receiving leader."""
 _SYNCHRONIZE = Message(event={"synchronize": {}})
@@ -80,33 +81,41 @@ class ReactionEvents:
         """Large groups, with the cell that has missed an event. An empty ID stands for all of its users."""
         self._recent_s: dict[str, float] = {}
         """On a follower: when each group last had an event."""
-        self._displacing: set[tuple[str, str]] = set()
+        self._displacing: set[str] = set()
         self._recovery: asyncio.Task[None] | None = None
 
     def publish(self, touched: Touched) -> None:
         """Distributes the `reacted` events of an applied entry. They are the receipts without a device ID."""
         cells = self._cells
         for (owner_id, device_id), encoded in touched.receipts:
-            if device_id or not (cells.is_sharded or self._node.replica.deliveries.reaction_devices):
+            if device_id or not encoded:
+                continue
+            if not (cells.is_sharded or self._node.replica.deliveries.reaction_devices):
                 continue
             event = Message.FromString(encoded)
-            if not event.HasField("event"):
-                if cells.is_leading and (owner_id, event.group_id) not in self._displacing:
-                    self._displacing.add((owner_id, event.group_id))
-                    cells.spawn(self._report_displacement(owner_id, event.group_id))
-            elif cells.is_leading:
+            if not cells.is_leading:
+                if event.group_id:
+                    # If this follower becomes the leader soon, it cannot know whether the event was sent.
+                    self._recent_s[owner_id] = cells.now_s()
+                    self._note_missed(())
+            elif event.HasField("event"):
                 self._distribute(owner_id, event)
-            elif event.group_id:
-                # If this follower becomes the leader soon, it cannot know whether the event was sent.
-                self._recent_s[owner_id] = cells.now_s()
-                self._note_missed(())
+            elif owner_id not in self._displacing:
+                self._displacing.add(owner_id)
+                cells.spawn(self._report_displacement(owner_id))
 
-    async def _report_displacement(self, owner_id: str, group_id: str) -> None:
+    async def _report_displacement(self, group_id: str) -> None:
         await asyncio.sleep(DISPLACEMENTS_S)
-        self._displacing.remove((owner_id, group_id))
+        self._displacing.remove(group_id)
         await asyncio.sleep(_TRANSIT_S)
         if not self._cells.has_stopped:
-            self._distribute(owner_id, Message(group_id=group_id, event=_SYNCHRONIZE.event))
+            event = Message(group_id=group_id, event={"synchronize": {"deferrable": True}})
+            self._distribute(group_id, event)
+
+    def watch(self, user_id: str, device_id: str) -> bool:
+        """Returns whether a device will be notified of the next change that no delivery may show."""
+        is_supported = self._cells.feature_level >= features.JOURNAL_WATCHES
+        return is_supported and self._node.replica.deliveries.watch((user_id, device_id))
 
     def have_reached(self, user_id: str, for_s: float) -> bool:
         """Returns whether a user is connected, and their groups' cells have kept their leaders and streams
@@ -249,6 +258,9 @@ class ReactionEvents:
             found = await cells.read(partial(self._events, event, served if user_ids else None))
             source = event.sender_id, event.sender_device_id
             for user_id, encoded in found.items():
+                if event.event.synchronize.deferrable:
+                    hub.notify(user_id)
+                    continue
                 devices = [each for each in hub.reaction_devices.get(user_id, ()) if each != source]
                 hub.hand_over_event(encoded, devices)
         if len(served) < len(user_ids):

@@ -13,11 +13,13 @@ cdef class DeliveryHub:
     cdef public object limit
     cdef readonly dict _by_device, _delivered, _streams, reaction_devices
     cdef readonly list _delays
+    cdef set _watching
     cdef Gathering _gathering
     cdef readonly object _delays_counted, _is_shut, _now_ms, _replica, _stalled, _proposals_in_flight
 
     @cython.locals(attachment=Attachment)
     cpdef publish(self, Touched touched)
+    cpdef notify(self, str user_id)
     cdef _hand_over_receipt(self, Attachment attachment, bytes event)
     cdef _end_if_detached(self, Attachment attachment)
     cdef bint _is_attached(self, Attachment attachment) except -1

@@ -107,6 +107,7 @@ class DeliveryHub:
         "_replica",
         "_stalled",
         "_streams",
+        "_watching",
         "limit",
         "reaction_devices",
     )
@@ -129,6 +130,7 @@ class DeliveryHub:
         self._is_shut = False
         self.reaction_devices: dict[str, list[tuple[str, str]]] = {}
         """By user, the attached devices that have asked for `reacted` events."""
+        self._watching: set[tuple[str, str]] = set()
         self.limit = ConnectionLimit(NODE_ATTACHMENTS_MAX)
         """The limit on attached devices."""
 
@@ -199,6 +201,8 @@ class DeliveryHub:
             attachment = self._by_device.get(device)
             if attachment is not None and not attachment.is_detaching:
                 self._hand_over_receipt(attachment, event)
+            elif self._watching and not event:
+                self.notify(device[0])
         for device, end in touched.sessions.items():
             attachment = self._by_device.get(device)
             if attachment is None:
@@ -373,6 +377,20 @@ class DeliveryHub:
             if attachment is not None and not attachment.is_detaching:
                 self._hand_over_receipt(attachment, event)
 
+    def watch(self, device: tuple[str, str]) -> bool:
+        """Subscribes a device to the next `notify`. Returns False unless it receives ephemeral events."""
+        if device in self.reaction_devices.get(device[0], ()):
+            self._watching.add(device)
+        return device in self._watching
+
+    def notify(self, user_id: str) -> None:
+        """Sends a deferrable `synchronize` event to a user's watching devices, and ends their watches."""
+        for device in self.reaction_devices.get(user_id, ()):
+            if device in self._watching:
+                self._watching.remove(device)
+                event = request_to_synchronize(user_id, deferrable=True).message
+                self.hand_over_event(event.SerializeToString(), [device])
+
     # --- beginnings and ends ----------------------------------------------------------------------
 
     def _refused(self, stream: DeliveryStream, order: AttachOrder) -> Closed | None:
@@ -428,6 +446,7 @@ class DeliveryHub:
             self._gathering.fail(FailedDelivery(device, seq, message), self._batch_due_ms)
         del self._by_device[device]
         if attachment.order.wants_reactions:
+            self._watching.discard(device)
             self.reaction_devices[device[0]].remove(device)
             if not self.reaction_devices[device[0]]:
                 del self.reaction_devices[device[0]]

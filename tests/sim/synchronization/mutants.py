@@ -27,8 +27,8 @@ def _without(module: ModuleType, function: str, call: str) -> Mutant:
 
 
 MUTANTS = (
-    (1, _without(read_markers, "_store", "journal.add")),
-    (1, _without(read_markers, "_receive", "journal.add")),
+    (1, _without(read_markers, "_store", "journal.add_delivered")),
+    (1, _without(read_markers, "_receive", "journal.add_delivered")),
     (1, _without(revisions, "change_entry", "journal.add_entry")),
     (1, _without(versions, "note_edit", "journal.add_entry")),
     (1, _without(history, "note_deletion_in_view", "journal.add_entry")),

@@ -1510,9 +1510,13 @@ type SynchronizeRequest struct {
 	// connection, receives `reacted` events, and has had no other reason to synchronize since. If
 	// nothing but reactions in groups has changed, the server may then return `cursor` unchanged and
 	// no changes, which needs no other cell.
-	Periodic      bool `protobuf:"varint,6,opt,name=periodic,proto3" json:"periodic,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Periodic bool `protobuf:"varint,6,opt,name=periodic,proto3" json:"periodic,omitempty"`
+	// ID of the calling device, if it is connected with `ephemeral_read_receipts`. It then receives one
+	// `deferrable` event for the next change that no delivery may show, such as a removal by retention.
+	// Each call renews the watch.
+	WatchingDeviceId string `protobuf:"bytes,7,opt,name=watching_device_id,json=watchingDeviceId,proto3" json:"watching_device_id,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *SynchronizeRequest) Reset() {
@@ -1587,6 +1591,13 @@ func (x *SynchronizeRequest) GetPeriodic() bool {
 	return false
 }
 
+func (x *SynchronizeRequest) GetWatchingDeviceId() string {
+	if x != nil {
+		return x.WatchingDeviceId
+	}
+	return ""
+}
+
 // Response from Synchronize.
 type SynchronizeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1619,7 +1630,9 @@ type SynchronizeResponse struct {
 	// conversations with entries, most recently active first, and then the user's other groups and
 	// settings. Each has `reset_timeline` and only its last entry, and a group has no read markers.
 	// Nodes of 0.4.0 never set it.
-	Snapshot      bool `protobuf:"varint,7,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Snapshot bool `protobuf:"varint,7,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// Whether the node has accepted `watching_device_id`. Never set below feature level 6.
+	Watching      bool `protobuf:"varint,8,opt,name=watching,proto3" json:"watching,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1699,6 +1712,13 @@ func (x *SynchronizeResponse) GetIncomplete() bool {
 func (x *SynchronizeResponse) GetSnapshot() bool {
 	if x != nil {
 		return x.Snapshot
+	}
+	return false
+}
+
+func (x *SynchronizeResponse) GetWatching() bool {
+	if x != nil {
+		return x.Watching
 	}
 	return false
 }
@@ -2198,14 +2218,15 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12;\n" +
 	"\bsettings\x18\x03 \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettingsB\x0e\n" +
-	"\fconversation\"\xc5\x01\n" +
+	"\fconversation\"\xf9\x01\n" +
 	"\x12SynchronizeRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1d\n" +
 	"\x06cursor\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\bR\x06cursor\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1a\n" +
 	"\bsnapshot\x18\x04 \x01(\bR\bsnapshot\x12\"\n" +
 	"\treactions\x18\x05 \x01(\bB\x04ػ\x18\x04R\treactions\x12\x1a\n" +
-	"\bperiodic\x18\x06 \x01(\bR\bperiodic\"\x88\x02\n" +
+	"\bperiodic\x18\x06 \x01(\bR\bperiodic\x122\n" +
+	"\x12watching_device_id\x18\a \x01(\tB\x04\xb0\xbb\x18@R\x10watchingDeviceId\"\xa4\x02\n" +
 	"\x13SynchronizeResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x127\n" +
 	"\achanges\x18\x02 \x03(\v2\x1d.kvraft.v1.ConversationChangeR\achanges\x12\x16\n" +
@@ -2215,7 +2236,8 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\n" +
 	"incomplete\x18\x06 \x01(\bR\n" +
 	"incomplete\x12\x1a\n" +
-	"\bsnapshot\x18\a \x01(\bR\bsnapshot\"\xf1\x04\n" +
+	"\bsnapshot\x18\a \x01(\bR\bsnapshot\x12\x1a\n" +
+	"\bwatching\x18\b \x01(\bR\bwatching\"\xf1\x04\n" +
 	"\x12ConversationChange\x12\x19\n" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12;\n" +

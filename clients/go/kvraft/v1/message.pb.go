@@ -7896,6 +7896,9 @@ type MessageEvent_Synchronize struct {
 	// lists the history forward from it, replaces the stored entries after it, and reads the
 	// conversation, its settings and its group again.
 	AfterRevision uint64 `protobuf:"varint,3,opt,name=after_revision,json=afterRevision,proto3" json:"after_revision,omitempty"`
+	// Whether the device has missed no delivery, so the call can wait. Only a device that has set
+	// `SynchronizeRequest.watching_device_id` receives such an event.
+	Deferrable    bool `protobuf:"varint,4,opt,name=deferrable,proto3" json:"deferrable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7960,6 +7963,13 @@ func (x *MessageEvent_Synchronize) GetAfterRevision() uint64 {
 		return x.AfterRevision
 	}
 	return 0
+}
+
+func (x *MessageEvent_Synchronize) GetDeferrable() bool {
+	if x != nil {
+		return x.Deferrable
+	}
+	return false
 }
 
 type isMessageEvent_Synchronize_Conversation interface {
@@ -9105,7 +9115,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06silent\x18\x11 \x01(\bB\x04л\x18\x04R\x06silent\x12*\n" +
 	"\x0escope_group_id\x18\x12 \x01(\tB\x04л\x18\x04R\fscopeGroupId\x12\x1c\n" +
 	"\x06system\x18\x13 \x01(\bB\x04л\x18\x04R\x06systemB\r\n" +
-	"\vdestination\"\xc1\f\n" +
+	"\vdestination\"\xe2\f\n" +
 	"\fMessageEvent\x128\n" +
 	"\x06edited\x18\x01 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\x06edited\x12:\n" +
 	"\adeleted\x18\x02 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\adeleted\x122\n" +
@@ -9128,11 +9138,14 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\treactions\x18\x03 \x01(\v2\x14.kvraft.v1.ReactionsR\treactions\x1a\f\n" +
 	"\n" +
 	"LowPrekeys\x1a\x12\n" +
-	"\x10DirectoryChanged\x1a|\n" +
+	"\x10DirectoryChanged\x1a\x9c\x01\n" +
 	"\vSynchronize\x12\x19\n" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12%\n" +
-	"\x0eafter_revision\x18\x03 \x01(\x04R\rafterRevisionB\x0e\n" +
+	"\x0eafter_revision\x18\x03 \x01(\x04R\rafterRevision\x12\x1e\n" +
+	"\n" +
+	"deferrable\x18\x04 \x01(\bR\n" +
+	"deferrableB\x0e\n" +
 	"\fconversation\x1a;\n" +
 	"\vGroupUpdate\x12\x16\n" +
 	"\x06fields\x18\x01 \x03(\tR\x06fields\x12\x14\n" +

@@ -245,7 +245,7 @@ def _add_to_journals(space: UserSpace, user_ids: list[str], effect: Effect) -> N
         name = conversation_rows.name_of("", effect.message.group_id)
         for user_id in user_ids:
             if is_receipt:
-                journal.add(space, keys.user_key(user_id), name, journal.MARKERS)
+                journal.add_delivered(space, keys.user_key(user_id), name, journal.MARKERS)
             else:
                 journal.add_entry(space, keys.user_key(user_id), name, effect.revision)
 

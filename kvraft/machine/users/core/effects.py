@@ -202,6 +202,7 @@ def receive(space: UserSpace, posted: Posted, arrival_revision: int) -> Iterable
     kind, effect = _kind(posted.kind), Effect(space, posted.kind, posted.body, posted.message)
     effect.revision, effect.clock_ms, effect.is_delayed = posted.revision, posted.clock_ms, True
     effect.arrival_revision, owner_ids = arrival_revision, posted.owner_ids
+    effect.has_copy = posted.has_copy
     if _has_deadline(space, posted):
         _postpone_by_lead(space, effect)
     if _holds(kind.for_users, posted):

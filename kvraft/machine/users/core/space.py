@@ -50,7 +50,7 @@ class Touched:
         """(user, device) of each queue that changed, in order."""
         self.receipts: list[tuple[tuple[str, str], bytes]] = []
         """(user, device) and encoded message of each event that is not queued. One about reactions names a
-        user or group, and no device."""
+        user or group, and no device. An empty message is from `journal.notify`."""
         self.sessions: dict[tuple[str, str], SessionEnd | None] = {}
         """(user, device) of each session that began (None) or ended."""
         self.visibility: dict[str, None] = {}

@@ -45,7 +45,7 @@ def enforce(space: UserSpace, place: Place, *, has_grown: bool, is_delivered: bo
         elif victim.name and not log.is_contact and sizes.is_with_contact(space.state, victim):
             sizes.mark_as_contact(space, victim, log)
         else:
-            if has_grown:
+            if is_delivered and victim == place:
                 threads.note_displacement(space, victim)
             if victim not in noted:
                 noted.append(victim)

@@ -91,6 +91,8 @@ def _keep_for_sender(space: UserSpace, user_ids: Sequence[str], effect: Effect) 
     releases its file."""
     for user_id in user_ids:
         add_direct(space, user_id, effect.message.user_id, effect, True)
+        if not (effect.has_copy or effect.message.copy_to_sender):
+            journal.notify(space, user_id)
     for user_id in effect.erased_ids:
         removals.report(
             space, direct(user_id, effect.message.user_id), effect.revision, effect.message.encoded

@@ -125,6 +125,17 @@ def has_reset(state: StateReader, user_id: str, name: bytes, revision: int) -> b
 
 def add(space: UserSpace, owner: bytes, name: bytes, kind: bytes) -> None:
     """Records a change. `owner` is the key of a user who exists."""
+    add_delivered(space, owner, name, kind)
+    notify(space, keys.owner_of_row(owner))
+
+
+def notify(space: UserSpace, user_id: str) -> None:
+    """Reports a change that no delivery may show to a user's watching devices (`DeliveryHub.watch`)."""
+    space.touched.receipts.append(((user_id, ""), b""))
+
+
+def add_delivered(space: UserSpace, owner: bytes, name: bytes, kind: bytes) -> None:
+    """Like `add`, for a change that connected devices receive as an event."""
     if space.level < features.SYNCHRONIZATION:
         return
     head_key, subject = binary.joined(owner, TAG), binary.joined(b"\0", kind, name, b"\0")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kvraft.machine import features
 from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import gaps, journal, packing, sizes
@@ -49,11 +50,13 @@ def note_removal(space: UserSpace, log: Place) -> None:
 
 
 def note_displacement(space: UserSpace, log: Place) -> None:
-    """Tells the leader that a new entry has displaced others, which its delivery does not show. The notice is
-    a message without an event (`node.cells.reaction_events`)."""
+    """Tells the leader that a new entry has displaced others, which its delivery does not show. A group's
+    notice is a message without an event (`node.cells.reaction_events`)."""
     owner_id = keys.owner_of_row(log.owner)
-    notice = b"" if log.name else Message(group_id=owner_id).SerializeToString()
-    space.touched.receipts.append(((owner_id, ""), notice))
+    if log.name:
+        journal.notify(space, owner_id)
+    elif space.level >= features.JOURNAL_WATCHES:
+        space.touched.receipts.append(((owner_id, ""), Message(group_id=owner_id).SerializeToString()))
 
 
 def store_or_delete(space: UserSpace, place: Place, thread: Thread, due_ms: int, previous: bytes) -> None:

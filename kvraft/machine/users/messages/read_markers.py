@@ -251,7 +251,7 @@ def _store(space: UserSpace, move: _Move) -> None:
         unread.add(space, place, view, change)
         space.put(row_key, view.encode(), row)
         unread.catch_up(space, place.owner)
-    journal.add(space, place.owner, place.name, journal.SUMMARY)
+    journal.add_delivered(space, place.owner, place.name, journal.SUMMARY)
 
 
 def _marker_row(revision: int) -> bytes:
@@ -377,7 +377,9 @@ def _receive(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iter
         previous = space.get(marker_key)
         space.put(marker_key, _marker_row(through), previous)
         if not group_id:
-            journal.add(space, log.owner, log.name, journal.SUMMARY)
+            journal.add_delivered(space, log.owner, log.name, journal.SUMMARY)
+            if not marker.notifies:
+                journal.notify(space, event.user_id)
         elif previous is None and departures.is_listed(space.state, group_id, reader_id):
             member_ids = set(group_rows.member_ids(space.state, group_id))
             announced_ids = sorted(member_ids.difference(marker.blocked_ids))

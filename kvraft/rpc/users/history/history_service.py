@@ -211,6 +211,9 @@ class HistoryServicer(UserService):
         check_fields(request)
         user_id, size = request.user_id, check_page_size(request.page_size, PAGE_SIZE_DEFAULT)
         cursor = sync_cursor.decode(user_id, request.cursor)
+        # The watch precedes the read, so that no change falls between them.
+        device_id = request.watching_device_id
+        is_watching = bool(device_id) and self._node.cells.reaction_events.watch(user_id, device_id)
         await self._await_few_pending(user_id)
         # Always linearizable: a cursor that is ahead of a lagging node would force the device to reload.
         start = sync_cursor.Position(*read_memory(await self._fresh(common_pb2.CONSISTENCY_LINEARIZABLE, 0)))
@@ -224,8 +227,11 @@ class HistoryServicer(UserService):
             age_s = (query.time_ms - cursor.since.clock_ms) / 1_000
             if self._node.cells.reaction_events.have_reached(user_id, age_s):
                 # The cursor stays, so the next complete pass still finds the reactions since then.
-                return history_pb2.SynchronizeResponse(header=self._header(), cursor=request.cursor)
+                return history_pb2.SynchronizeResponse(
+                    header=self._header(), cursor=request.cursor, watching=is_watching
+                )
         response = await self._read_available(partial(synchronization.read_page, query))
+        response.watching = is_watching
         response.header.CopyFrom(self._header())
         return response
 

@@ -89,7 +89,9 @@ def test_a_member_who_rejoins_synchronizes_the_markers_of_their_earlier_messages
     store.do("add_group_members", group_pb2.AddGroupMembersRequest(group_id="g", user_ids=["ada"]))
     rejoined = store.machine.revision
     mark_read(store, "bob", revision, group_id="g")
-    notices = [message_pb2.Message.FromString(each).event for _, each in store.machine.touched.receipts]
+    notices = [
+        message_pb2.Message.FromString(each).event for _, each in store.machine.touched.receipts if each
+    ]
     assert [each.WhichOneof("event") for each in notices] == ["synchronize"]
     assert [each.kind for each in journal.after(store.state, "ada", rejoined)] == [journal.MARKERS]
     assert not any(each.message.event.HasField("read") for each in store.live("ada"))

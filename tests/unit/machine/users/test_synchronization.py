@@ -199,7 +199,7 @@ def test_a_cursor_of_an_earlier_cluster_with_the_same_revisions_reloads(store: S
 
 def test_connected_devices_learn_of_a_group_without_events_at_once(store: Store) -> None:
     def notified() -> list[tuple[str, str]]:
-        receipts = store.machine.touched.receipts
+        receipts = [(device, each) for device, each in store.machine.touched.receipts if each]
         assert all(message_pb2.Message.FromString(each).event.HasField("synchronize") for _, each in receipts)
         return list(dict.fromkeys(device for device, _ in receipts))
 

@@ -154,6 +154,7 @@ class Receiver:
         messages: int = 100,
         window_bytes: int = 4 << 20,
         fail_on_disconnect: bool = False,
+        wants_reactions: bool = False,
     ) -> None:
         order = AttachOrder(
             attachment_id=number,
@@ -164,6 +165,7 @@ class Receiver:
             window_bytes=window_bytes,
             fail_on_disconnect=fail_on_disconnect,
             fail_on_detach=fail_on_disconnect,
+            wants_reactions=wants_reactions,
         )
         self.world.hub.attach(self.stream, order)
 

@@ -650,3 +650,17 @@ def test_a_full_stream_gets_one_request_to_synchronize_for_the_receipts_that_it_
     assert [each.message for each in receipts] == events[: len(receipts)]
     assert last.message.event.HasField("synchronize")
     assert {(each.seq, each.ephemeral) for each in (*receipts, last)} == {(0, True)}
+
+
+def test_only_a_watching_device_is_notified_and_only_once(world: World) -> None:
+    bob, touched = world.receiver(wants_reactions=True), Touched()
+    bob.take()
+    touched.receipts.extend([(("bob", ""), b"")] * 2)
+    world.hub.publish(touched)
+    assert not bob.deliveries()
+    assert world.hub.watch(BOB)
+    world.hub.publish(touched)
+    assert [each.message.event.synchronize.deferrable for each in bob.deliveries()] == [True]
+    assert world.hub.watch(BOB)
+    world.receiver()  # the next connection accepts no ephemeral events
+    assert not world.hub.watch(BOB)
