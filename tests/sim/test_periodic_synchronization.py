@@ -75,11 +75,13 @@ def test_a_periodic_call_is_complete_unless_the_device_is_current(cause: str) ->
 async def test_a_changed_group_takes_one_fetch(chat: Chat) -> None:
     await chat.create_team()
     cursor, fetch, fetched = (await synchronize(chat)).cursor, RemoteRows._fetch, []
-    await post(chat, ANN, "team")
+    for number in range(12):
+        await chat.send(ANN, "team", f"m{number}")
+    await chat.drain()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(RemoteRows, "_fetch", lambda *each: fetched.append(each) or fetch(*each))
         (change,) = (await synchronize(chat, cursor)).changes
-    assert (len(change.entries), len(fetched)) == (1, 1)
+    assert (len(change.entries), len(fetched)) == (12, 1)
 
 
 @chatting

@@ -26,7 +26,7 @@ from kvraft.storage.interfaces import StateReader
 
 RESPONSE_BYTES_MAX = 4 << 20
 ROUNDS_MAX = 20
-_FIRST_LIMIT, _LIMIT_FACTOR, _LIMIT_MAX = 8, 8, 32_768
+_FIRST_LIMIT, _LIMIT_FACTOR, _LIMIT_MAX = 16, 8, 32_768
 """The length of a scan is unknown in advance, so its limit starts small and grows with each round."""
 
 T = TypeVar("T")
