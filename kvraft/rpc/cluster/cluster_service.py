@@ -213,6 +213,11 @@ class ClusterServicer:
         cell has an unknown outcome; the call can be repeated."""
         await self._node.fresh()
         members, cells = self._node.members, self._node.cells
+        if levels.next_level(members) < self._node.status().feature_level_max:
+            # Otherwise the call would find nothing to do, and succeed at the old level.
+            raise RequestError.of(
+                Reason.MEMBERS_CHANGING, "the leader has not recorded this node's version yet"
+            )
         if cells.is_sharded and not is_tunneled():
             current, level = await upgrades.plan(cells)
         else:

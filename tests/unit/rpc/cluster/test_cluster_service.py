@@ -55,3 +55,9 @@ def test_a_transfer_that_times_out_has_advice_for_a_voter(service: Service, monk
     monkeypatch.setattr(cluster_service, "TRANSFER_S", 0)
     with pytest.raises(Failed, match="check with `kvctl status` that the new leader is running"):
         service.call(service.cluster.TransferLeadership, cluster_pb2.TransferLeadershipRequest(member_id=3))
+
+
+def test_finalizing_is_retried_until_the_new_version_is_recorded(service: Service) -> None:
+    service.node.told.feature_level_max = 99
+    with pytest.raises(Failed, match="has not recorded this node's version"):
+        service.call(service.cluster.FinalizeUpgrade, cluster_pb2.FinalizeUpgradeRequest())
