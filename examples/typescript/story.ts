@@ -17,7 +17,9 @@ const PAUSE_MS = 100;
 const KEEPALIVE = { pingIntervalMs: 10_000, pingTimeoutMs: 3_000 };
 
 const endpoints = process.argv.slice(2).flatMap((each) => each.split(/[ ,]/));
-const cluster = oneOf(endpoints.map((endpoint) => createGrpcTransport({ baseUrl: `http://${endpoint}`, ...KEEPALIVE })));
+const cluster = oneOf(
+  endpoints.map((endpoint) => createGrpcTransport({ baseUrl: `http://${endpoint}`, ...KEEPALIVE })),
+);
 const sessions = createClient(SessionService, cluster);
 const messages = createClient(MessageService, cluster);
 
