@@ -140,6 +140,7 @@ LEFT_OUT = [
     "test_a_node_that_does_not_lead_says_who_does",  # a poll of the shard map follows the hint to no node
     "test_a_node_watches_a_limited_number_of_users",  # looks at once at what a caller has left
     "test_a_stop_ends_streams_and_waiting_pulls",  # the gateway looks for another node, for seconds
+    "test_an_unhealthy_node_ends_waiting_pulls",  # likewise
     "test_a_stream_that_is_not_read",  # has a caller of its own, which reaches no gateway
     "test_values_that_do_not_fit_are_to_be_asked_for_again",  # long, and about what a node counts
 ]
