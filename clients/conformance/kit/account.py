@@ -51,6 +51,7 @@ class Account:
         self.cluster_id = 7
         self.revision = 10
         self.oldest_cursor = 0
+        self.accepts_watches = False
         self.page_size_max = 1_000  # less, if the entries are large
         self.conversations: dict[str, Conversation] = defaultdict(Conversation)
 
@@ -109,6 +110,7 @@ class Account:
             "cursor": f"{self.cluster_id}:{self.revision}",
             "reload": is_reload,
             "snapshot": is_reload,
+            **({"watching": True} if self.accepts_watches and request["watchingDeviceId"] else {}),
         }
 
     def list_history(self, request: Json) -> Json:

@@ -30,6 +30,17 @@ def after_deliveries(run: Run) -> None:
     run.until(lambda: run.calls_of("Synchronize")[earlier:], "Synchronize must follow a delivery.", 302)
 
 
+def end_of_a_watch(run: Run) -> None:
+    run.account.accepts_watches = True
+    run.start()
+    calls = run.calls_of("Synchronize")
+    run.post("bob", "a")
+    if calls[-1]["request"]["watchingDeviceId"]:
+        run.signal(USER, USER, event={"synchronize": {"deferrable": True}})
+    rule = "Synchronize must follow a delivery once a watch has reported a change."
+    run.until(lambda: run.calls_of("Synchronize")[len(calls) :], rule, 302)
+
+
 def request_during_a_call(run: Run) -> None:
     run.start()
     earlier = len(run.calls_of("Synchronize"))
