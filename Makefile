@@ -170,7 +170,7 @@ test-release: install tools ## Run the long real-process tests, upgrades from ol
 clients: install tools ## Run both gates' tests of the client libraries and the chat SDK
 	$(BIN)/python $(REAL_PROCESSES) -m 'not nightly' tests/clients tests/compat/libraries
 
-FALLBACK_TESTS := $(addprefix tests/cluster/test_,auth.py contract.py descriptors.py forged_peers.py limits.py media.py tls.py)
+FALLBACK_TESTS := $(foreach name,auth contract descriptors forged_peers limits media tls,tests/cluster/*/test_$(name).py)
 
 .PHONY: test-fallback
 test-fallback: install ## Run the contract, limit and security tests on nodes as they run without a C compiler
@@ -190,7 +190,7 @@ FIND_PYTHON = python=python$(1); \
 
 NEWEST := 3.14
 # `test` runs these suites on the interpreted modules, and `test-newest` on the compiled ones.
-COMPILED := $(addprefix tests/unit/,machine storage node/deliveries node/test_fairness.py rpc/users rpc/validation rpc/devices)
+COMPILED := $(addprefix tests/unit/,machine storage node/deliveries node/admission rpc/users rpc/validation rpc/devices)
 # GCC 14 rejects these, whereas earlier versions only warn.
 C_ERRORS := incompatible-pointer-types int-conversion implicit-function-declaration implicit-int
 
@@ -208,7 +208,7 @@ install-newest: $(VENV)/.installed-newest
 test-newest: install-newest ## Run the unit and gateway tests on the newest dependencies and Python (from conda-forge if not installed)
 	KVRAFT_TEST_COMPILED=1 $(VENV)/newest/bin/python $(MAIN) $(COMPILED)
 	$(VENV)/newest/bin/python $(MAIN) tests/unit tests/test_launcher.py tests/cli/test_std_streams.py \
-		tests/cluster/test_gateway.py tests/cluster/test_devices.py $(COMPILED:%=--ignore=%)
+		tests/cluster/gateway/test_gateway.py tests/cluster/gateway/test_devices.py $(COMPILED:%=--ignore=%)
 
 .PHONY: coverage
 coverage: install-newest ## Measure the branch coverage of both gates' tests, and list the missed branches in dist/missed-branches.txt
@@ -263,7 +263,7 @@ powerloss: install ## Test recovery from simulated power loss (needs strace)
 
 .PHONY: etcd-clients
 etcd-clients: install ## Test etcd's clients during leader failover (needs Go)
-	@$(BIN)/python -m pytest -q tests/cluster/drills/etcd_clients.py tests/cluster/test_etcd.py
+	@$(BIN)/python -m pytest -q tests/cluster/drills/etcd_clients.py tests/cluster/kv/test_etcd.py
 
 .PHONY: restore-drill
 restore-drill: install tools ## Destroy one of three cells under chat load and then all, restore and verify them (SCENARIOS='archive cell cell-0 recover')

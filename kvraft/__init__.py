@@ -11,7 +11,7 @@ Modules:
     backup_writer            writes scheduled backups and the log archive
     gateway, etcd, console   HTTP and gRPC gateway, etcd proxy, web console
     push                     sends push notifications
-    rescue                   offline inspection, recovery and restore
+    restore                  offline inspection, recovery and restore
     local                    nodes as child processes
     migrations               converts data directories and backups of earlier releases
     rpc, peers               gRPC services for clients; Raft transport between nodes

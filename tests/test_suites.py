@@ -65,7 +65,7 @@ def pytest_in(
     ],
 )
 def test_a_suite_has_its_tests(tmp_path: Path, suite: str, expected: set[str]) -> None:
-    files = dict.fromkeys(("unit/test_unit.py", "cluster/test_crashes.py"), MARKED)
+    files = dict.fromkeys(("unit/test_unit.py", "cluster/faults/test_crashes.py"), MARKED)
     ran = pytest_in(tmp_path, files | {"cluster/test_other.py": "def test_plain(): pass"}, suite)
     assert set(map(" ".join, re.findall(r"test_(\w+)\.py::test_(\w+)", ran.stdout))) == expected
 

@@ -16,11 +16,11 @@ from bench.year.copies import metadata_of
 from bench.year.village import MESSAGES_PER_DAY, USERS, Chat, Replica, set_push_tokens
 from kvraft.api.digest import MASK, row_hash
 from kvraft.backup.frames import FrameWriter
-from kvraft.node import upkeep
+from kvraft.node.disk import maintenance
+from kvraft.node.replica.turn_timer import count_page_faults
 from kvraft.node.settings import NodeSettings
-from kvraft.node.turn_timer import count_page_faults
 from kvraft.raft.configuration import NOBODY
-from kvraft.rescue.restoring import check_invariants
+from kvraft.restore.restoring import check_invariants
 from kvraft.storage.chunks import chunks
 from kvraft.storage.interfaces import Applied, Cleaned
 from kvraft.storage.state import LayeredState, discard_state, receive_state, state_beside
@@ -129,10 +129,10 @@ class Site:
 
     @staticmethod
     def _chat_until_due(replica: Replica, chat: Chat, replay_s: float) -> None:
-        """Follows the rule of `kvraft.node.upkeep`."""
+        """Follows the rule of `kvraft.node.disk.maintenance`."""
         state, replica.apply_s = replica.state, 0
-        size_bytes = min(_SETTINGS.table_bytes_max, state.usage.rows_bytes // upkeep.POSTPONED_SHARE)
-        for _ in range(int(upkeep.POSTPONED_MS_MAX / 1_000 / _INTERVAL_S)):
+        size_bytes = min(_SETTINGS.table_bytes_max, state.usage.rows_bytes // maintenance.POSTPONED_SHARE)
+        for _ in range(int(maintenance.POSTPONED_MS_MAX / 1_000 / _INTERVAL_S)):
             chat.run(_INTERVAL_S)
             if replica.apply_s >= replay_s or state.memory_bytes >= size_bytes:
                 return

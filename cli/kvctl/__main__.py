@@ -1,4 +1,4 @@
-"""Where `kvctl` and `python -m kvctl` begin and end."""
+"""The entry point of `kvctl` and `python -m kvctl`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import NoReturn
 # be a fifth of their time.
 gc.set_threshold(200_000)
 
-from kvctl import deferred, signals, streams  # noqa: E402
+from kvctl.process import deferred, signals, streams  # noqa: E402
 
 
 def main() -> NoReturn:

@@ -12,10 +12,10 @@ from typing import Any, NoReturn
 import click
 
 from kvctl.exit_codes import ExitCode
-from kvctl.output import print_note, to_document, warn
+from kvctl.printing.output import print_note, to_document, warn
+from kvctl.process.signals import signal_of
+from kvctl.process.streams import give_up_stdout
 from kvctl.settings import Settings, settings_in
-from kvctl.signals import signal_of
-from kvctl.streams import give_up_stdout
 from kvraft.api.copyable import Copyable
 
 DEBUG_VARIABLE = "KVRAFT_DEBUG"

@@ -9,9 +9,9 @@ import click
 
 from kvctl.failure import ending
 from kvctl.groups import CommandGroup
-from kvctl.output import warn
+from kvctl.printing.output import warn
 from kvctl.settings import Settings, global_options, hinting
-from kvraft.process import repeats
+from kvraft.process import repeated_options
 from kvraft.version import described
 
 TOPICS = {
@@ -120,7 +120,7 @@ class _Root(CommandGroup):
             return super().make_context(info_name, args, parent, obj=settings, **extra)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        for warning in repeats.check(ctx, args):
+        for warning in repeated_options.check(ctx, args):
             warn(warning)
         with hinting(ctx):
             return super().parse_args(ctx, args)

@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from kvctl.aliases import option_hint
-from kvctl.parameters import TEXT, TIMEOUT
+from kvctl.arguments.parameters import TEXT, TIMEOUT
 from kvraft.api import text_files
 from kvraft.process.usage import UserPath
 from kvraft.tls.files import TlsFiles

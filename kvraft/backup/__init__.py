@@ -1,4 +1,4 @@
-"""The formats and stores of backups. `kvraft.backup_writer` writes them, and `kvraft.rescue` restores them.
+"""The formats and stores of backups. `kvraft.backup_writer` writes them, and `kvraft.restore` restores them.
 
 A backup consists of the parts that `ClusterService.Backup` streams: a manifest, rows and a summary.
 
@@ -11,7 +11,7 @@ Modules:
     origin     the history and deployment that data belongs to
     errors     the error for an unusable backup
     retention  the retention policy
-    shelf      the backup directory
+    directory  the backup directory
     erasures   the list of erased users whose data the backups still contain
     audit_files  the format of that list and of audit exports
     schedule   coordination of scheduled backups between nodes

@@ -19,9 +19,9 @@ from pathlib import Path
 
 from kvraft.backup import audit_files
 from kvraft.backup.audit_files import ERASURE
+from kvraft.backup.directory import create
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup
-from kvraft.backup.shelf import create
 from kvraft.process.directories import fsync_directory
 from kvraft.v1 import admin_pb2
 

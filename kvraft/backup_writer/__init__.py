@@ -2,13 +2,13 @@
 
 Modules:
 
-    scheduled_backups  periodic backups
-    partial_backups    those of the available cells, while another is down
-    backup_files       writes one of them
-    archiver           writes the log archive
-    erasure_files      the list of erasures in it
-    own_history        tells this cluster's files from those of others
-    recent             the latest committed entries, in memory
-    archive_upkeep     deletes its expired files, and rehearses a restore
-    restore_tests      runs the weekly tests in a child process
+    scheduled_backups    periodic backups
+    partial_backups      those of the available cells, while another is down
+    backup_files         writes one of them
+    archiver             writes the log archive
+    erasure_files        the list of erasures in it
+    own_history          tells this cluster's files from those of others
+    recent               the latest committed entries, in memory
+    archive_maintenance  deletes its expired files, and rehearses a restore
+    restore_tests        runs the weekly tests in a child process
 """

@@ -4,7 +4,8 @@ In each cycle the leader stores the entries that the archive lacks. It finds its
 listing, so nothing is replicated, and a file that has disappeared is written again. If the node no longer
 has those entries, it writes a new base. The store is used only from threads, and nothing else waits for it.
 
-A logout or a move starts a cycle at once, so that a restore does not undo it. `archive_upkeep` does the rest.
+A logout or a move starts a cycle at once, so that a restore does not undo it. `archive_maintenance` does the
+rest.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from kvraft.backup.archive.names import RECORD, File, Kind, folder_of
 from kvraft.backup.archive.store import open_store
 from kvraft.backup.errors import BackupError
 from kvraft.backup.origin import Origin
-from kvraft.backup_writer.archive_upkeep import ArchiveUpkeep
+from kvraft.backup_writer.archive_maintenance import ArchiveUpkeep
 from kvraft.backup_writer.backup_files import new_id
 from kvraft.backup_writer.erasure_files import ErasureFiles
 from kvraft.backup_writer.own_history import OwnHistory

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import IO
 
 from kvraft.backup import cell_set
+from kvraft.backup.directory import Shelf, create
 from kvraft.backup.errors import BackupError
 from kvraft.backup.frames import FrameWriter
 from kvraft.backup.parts import Backup
-from kvraft.backup.shelf import Shelf, create
 from kvraft.machine.cells import directory
 from kvraft.node.cells import holds
 from kvraft.node.cells.cells import Cells

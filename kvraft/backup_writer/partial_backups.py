@@ -15,10 +15,10 @@ from pathlib import Path
 import structlog
 
 from kvraft.backup.cell_set import CellSet
+from kvraft.backup.directory import Shelf
 from kvraft.backup.errors import BackupError
 from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import DONE
-from kvraft.backup.shelf import Shelf
 from kvraft.backup_writer import backup_files
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
 from kvraft.machine import features, keys, leases

@@ -1,4 +1,4 @@
-"""Runs the weekly restore tests in a child process (`kvraft.rescue.rehearsal`), because they would hold the
+"""Runs the weekly restore tests in a child process (`kvraft.restore.rehearsal`), because they would hold the
 GIL for hours. The child ends when its standard input does, so it cannot outlive the node."""
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from io import BufferedReader
 from pathlib import Path
 
 from kvraft.backup.errors import BackupError
-from kvraft.node.jobs import Job
+from kvraft.node.disk.jobs import Job
 from kvraft.process.directories import remove_tree
 
 _POLL_S = 0.1
@@ -44,7 +44,7 @@ async def _execute(arguments: Sequence[object]) -> None:
         f"/dev/fd/{each.fileno()}" if isinstance(each, BufferedReader) else str(each) for each in arguments
     )
     with subprocess.Popen(  # noqa: ASYNC220, S603
-        [sys.executable, "-m", "kvraft.rescue.rehearsal", *words],
+        [sys.executable, "-m", "kvraft.restore.rehearsal", *words],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         pass_fds=[file.fileno() for file in files.values()],

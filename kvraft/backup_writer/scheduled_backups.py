@@ -30,12 +30,12 @@ from kvraft.api.limits import LEASE_TTL_MS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.backup import cell_set
 from kvraft.backup.archive.names import time_of
+from kvraft.backup.directory import Shelf, is_foreign
 from kvraft.backup.erasures import ErasureList
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup
 from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import AT_WORK, DONE, LOADED
-from kvraft.backup.shelf import Shelf, is_foreign
 from kvraft.backup_writer import backup_files, restore_tests
 from kvraft.backup_writer.own_history import OwnHistory
 from kvraft.backup_writer.partial_backups import PartialBackups
@@ -45,9 +45,9 @@ from kvraft.machine import leases, shards
 from kvraft.machine.cells import directory
 from kvraft.machine.machine import read_revision
 from kvraft.machine.users.auth import audit
-from kvraft.node.jobs import Job
+from kvraft.node.disk.jobs import Job
+from kvraft.node.disk.space import copy_bytes
 from kvraft.node.serving import Serving
-from kvraft.node.space import copy_bytes
 from kvraft.process.directories import share_disk
 from kvraft.rpc.cluster.backups import encoded_parts
 from kvraft.storage.data_directory import BACKUP_SCRATCH

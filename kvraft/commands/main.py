@@ -18,12 +18,12 @@ from kvraft.config.values import ConfigError, read_directory
 from kvraft.console.commands import console
 from kvraft.etcd.commands import etcd
 from kvraft.gateway.commands import gateway
-from kvraft.process import exit_codes, log_output, repeats, signals
+from kvraft.process import exit_codes, log_output, repeated_options, signals
 from kvraft.process.descriptors import TooFewDescriptorsError
 from kvraft.process.logs import configure_logs
 from kvraft.process.usage import check_python, refuse
 from kvraft.push.commands import push
-from kvraft.rescue.commands import inspect, recover, restore
+from kvraft.restore.commands import inspect, recover, restore
 from kvraft.version import __version__, described
 
 SERVE_HELP = """Run a node until SIGTERM or Ctrl-C.
@@ -84,7 +84,7 @@ class _Directory(click.ParamType[Path]):
 
 class _Root(click.Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        for warning in repeats.check(ctx, args):
+        for warning in repeated_options.check(ctx, args):
             click.echo(f"kvraft: warning: {warning}", err=True)
         return super().parse_args(ctx, args)
 

@@ -3,16 +3,16 @@
 It is an ordinary client with no permissions of its own: every request carries the operator's token. Pages
 are rendered on the server and work without JavaScript; `static/console.js` only refreshes live values.
 
-    app          the ASGI application; start here
-    guard        security headers, and host and origin checks
-    visitors     login sessions, each with its own client
-    asked        the request object passed to pages and actions
-    table        the registry of pages and actions
-    pages        page and action handlers
-    plans        previews and confirmation of actions
+    app           the ASGI application; start here
+    guard         security headers, and host and origin checks
+    sessions      login sessions, each with its own client
+    page_request  the request object passed to pages and actions
+    table         the registry of pages and actions
+    pages         page and action handlers
+    plans         previews and confirmation of actions
     conversations   a user's conversations with their settings
     notifications   explains why a device was or was not notified
-    values       converts bytes to and from text, JSON and hexadecimal
-    filters      formats numbers, sizes and times
-    commands     `kvraft console`
+    values        converts bytes to and from text, JSON and hexadecimal
+    filters       formats numbers, sizes and times
+    commands      `kvraft console`
 """

@@ -26,11 +26,11 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.client import KvraftError, Unauthenticated
 from kvraft.console import pages  # noqa: F401 - fills the table
-from kvraft.console.asked import Asked, link, read_pairs
 from kvraft.console.filters import FILTERS
 from kvraft.console.guard import UPLOAD, Guard
+from kvraft.console.page_request import Asked, link, read_pairs
+from kvraft.console.sessions import Visitors
 from kvraft.console.table import ACTIONS, PAGES, Page
-from kvraft.console.visitors import Visitors
 from kvraft.proxy.budget import Upload
 from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, off_loop
 from kvraft.proxy.problems import problem_of

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
 from kvraft.client import Grant
-from kvraft.console.asked import Asked
+from kvraft.console.page_request import Asked
 from kvraft.console.plans import Plan
 
 Read = Callable[[Asked], Awaitable[Mapping[str, object]]]

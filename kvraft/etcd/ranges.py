@@ -11,7 +11,7 @@ from typing import Any
 
 from kvraft.etcd.call import EtcdCall, Pages
 from kvraft.etcd.errors import EtcdError, Refusal
-from kvraft.etcd.past import Before, changed_since
+from kvraft.etcd.past_revisions import Before, changed_since
 from kvraft.etcd.v3 import kv_pb2 as mvcc
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, key_range, key_value

@@ -22,7 +22,7 @@ from kvraft.etcd import auth, cluster, keys, leases, ranges, recipes, watches
 from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import EtcdError, etcd_error_of
 from kvraft.etcd.txn import txn
-from kvraft.etcd.unserved import Unserved
+from kvraft.etcd.unsupported import Unserved
 from kvraft.etcd.v3 import election_pb2, lock_pb2, rpc_pb2
 from kvraft.process import signals
 from kvraft.proxy.backend import Backend

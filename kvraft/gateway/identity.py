@@ -14,7 +14,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.origins import is_among
 from kvraft.proxy.problems import Problem
 from kvraft.v1 import auth_pb2
-from kvraft.wire.pace import Pace
+from kvraft.wire.rate_limit import Pace
 
 WHO_AM_I = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_name["WhoAmI"]
 

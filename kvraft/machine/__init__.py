@@ -27,7 +27,7 @@ Modules:
     fields                  protobuf field numbers
     features                the feature level of each behavior change
     work                    deterministic cost accounting
-    new_beginning           prepares the state of a restored or recovered cluster
+    restored_state          prepares the state of a restored or recovered cluster
     snapshot_check          validates a received snapshot
     errors                  errors that prevent applying the log
     shards                  which shards this cell serves, and the shard of each row

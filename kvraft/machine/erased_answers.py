@@ -1,7 +1,7 @@
 """Responses stored for deduplication may mention users who have since been erased.
 
-Before the nodes rewrite their files (`kvraft.node.erasures`), the leader removes, in batches, all responses
-about users from before the erasure. A retry then learns only that the write was applied, and is not
+Before the nodes rewrite their files (`kvraft.node.disk.erasures`), the leader removes, in batches, all
+responses about users from before the erasure. A retry then learns only that the write was applied, and is not
 reapplied.
 """
 

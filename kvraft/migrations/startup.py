@@ -24,7 +24,7 @@ from kvraft.migrations.peers import MigrationServicer, Peers, load_agreement, sa
 from kvraft.migrations.progress import Progress
 from kvraft.migrations.staging import Staging
 from kvraft.migrations.steps import Step, steps_from
-from kvraft.node.initial_members import first_members, new_incarnation
+from kvraft.node.membership.initial_members import first_members, new_incarnation
 from kvraft.peers.port import PeerPort
 from kvraft.process.supervisor import Supervisor
 from kvraft.raft.types import HardState, SnapshotMetadata

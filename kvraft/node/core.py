@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Protocol
 
 from kvraft.machine.machine import Machine
-from kvraft.node.proposals import OnAnswer
 from kvraft.node.settings import NodeSettings
+from kvraft.node.writes.proposals import OnAnswer
 from kvraft.raft.events import Event
 from kvraft.raft.raft import Raft
 from kvraft.raft.types import NodeId

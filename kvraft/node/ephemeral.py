@@ -9,7 +9,7 @@ from kvraft.internal.v1.cell_peer_pb2 import HandOverResponse
 from kvraft.machine.plain import Recipient
 from kvraft.machine.users.accounts.fanout import recipients
 from kvraft.machine.users.core import keys
-from kvraft.node.read_turns import TURN_S
+from kvraft.node.reads.read_turns import TURN_S
 from kvraft.node.serving import Serving
 from kvraft.v1 import message_pb2
 

@@ -26,23 +26,23 @@ from kvraft.api.limits import NUMBER_MAX
 from kvraft.machine.caller import END_USER
 from kvraft.machine.results import Answer, Failed
 from kvraft.metrics.histogram import REQUEST_SECONDS, STEP_SECONDS, Histogram
-from kvraft.node import levels
-from kvraft.node.alarms import ADVISORY, Alarms
+from kvraft.node.admission.dispatch import Dispatcher
+from kvraft.node.admission.submissions import AT_ONCE, Stages, Submission, Submissions
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions, Outcome
 from kvraft.node.connection_limits import CALLER, CONNECTION, CREDENTIALS
-from kvraft.node.dispatch import Dispatcher
-from kvraft.node.erasures import ErasureProgress
-from kvraft.node.estimate import estimate
-from kvraft.node.forwarding import ChangeRequest
-from kvraft.node.reads import OnFresh
-from kvraft.node.refusals import request_error
-from kvraft.node.replica import Replica
-from kvraft.node.stages import STAGES, TRACES
-from kvraft.node.status import status_of
-from kvraft.node.submissions import AT_ONCE, Stages, Submission, Submissions
-from kvraft.node.turn_timer import TurnTimer, count_page_faults
-from kvraft.node.views import Views
+from kvraft.node.disk.erasures import ErasureProgress
+from kvraft.node.protocols import levels
+from kvraft.node.protocols.forwarding import ChangeRequest
+from kvraft.node.reads.pending_reads import OnFresh
+from kvraft.node.reads.views import Views
+from kvraft.node.replica.alarms import ADVISORY, Alarms
+from kvraft.node.replica.replica import Replica
+from kvraft.node.replica.status import status_of
+from kvraft.node.replica.turn_timer import TurnTimer, count_page_faults
+from kvraft.node.writes.estimate import estimate
+from kvraft.node.writes.refusals import request_error
+from kvraft.node.writes.stages import STAGES, TRACES
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term
 from kvraft.storage.interfaces import StateReader, StateView

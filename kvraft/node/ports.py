@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from kvraft.node.divergence import DigestMessage
-from kvraft.node.forwarding import ForwardAnswer, ForwardRequest
+from kvraft.node.protocols.divergence import DigestMessage
+from kvraft.node.protocols.forwarding import ForwardAnswer, ForwardRequest
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.messages import Message
 from kvraft.raft.ready import SendSnapshot
@@ -31,7 +31,7 @@ class Peers(Protocol):
 
     def forward(self, leader: NodeId, request: ForwardRequest) -> bool:
         """Sends a request to the leader. Requests may be lost, but those of one process are never reordered
-        (see `kvraft.node.proposals`). Returns False if it certainly was not sent."""
+        (see `kvraft.node.writes.proposals`). Returns False if it certainly was not sent."""
         ...
 
     def answer(self, follower: NodeId, answer: ForwardAnswer) -> None:

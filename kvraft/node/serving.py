@@ -13,16 +13,16 @@ from typing import Protocol
 from kvraft.api.errors import RequestError
 from kvraft.machine.results import Answer
 from kvraft.metrics.histogram import Histogram
+from kvraft.node.admission.submissions import Submissions
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
-from kvraft.node.erasures import ErasureProgress
-from kvraft.node.forwarding import ChangeRequest
-from kvraft.node.jobs import Jobs
-from kvraft.node.reads import OnFresh
-from kvraft.node.submissions import Submissions
-from kvraft.node.views import Views
+from kvraft.node.disk.erasures import ErasureProgress
+from kvraft.node.disk.jobs import Jobs
+from kvraft.node.protocols.forwarding import ChangeRequest
+from kvraft.node.reads.pending_reads import OnFresh
+from kvraft.node.reads.views import Views
 from kvraft.node.watches.watching import WatchHub
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from kvraft.node import levels
+from kvraft.node.protocols import levels
 from kvraft.raft.configuration import Build
 from kvraft.storage.interfaces import HistoryLimits
 
@@ -34,7 +34,7 @@ class NodeSettings:
     pace_writes: bool = False
     """Whether an end user's expensive writes wait their turn (`fairness`)."""
     avoid_slow_nodes: bool = False
-    """Whether a slow leader hands over (`succession`), and a lagging follower rejects callers (`health`)."""
+    """Whether a slow leader hands over, and a lagging follower rejects callers. See `health`."""
     turn_work_max: int = 3_000
     """The work that one turn may apply (`kvraft.machine.work`), about 10 ms. The last command may exceed
     it."""

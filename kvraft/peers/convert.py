@@ -12,8 +12,8 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import raft_pb2
 from kvraft.machine.machine import TIME_MS_MAX
-from kvraft.node.divergence import DigestAnswer, DigestMessage, DigestQuestion, DivergenceFound
-from kvraft.node.forwarding import (
+from kvraft.node.protocols.divergence import DigestAnswer, DigestMessage, DigestQuestion, DivergenceFound
+from kvraft.node.protocols.forwarding import (
     Changed,
     ForwardAnswer,
     ForwardedChange,

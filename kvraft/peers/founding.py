@@ -20,7 +20,7 @@ import grpc.aio
 import structlog
 
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
-from kvraft.node import levels
+from kvraft.node.protocols import levels
 from kvraft.peers import channels, convert
 from kvraft.peers.port import PeerPort
 from kvraft.storage.errors import DataDirectoryError

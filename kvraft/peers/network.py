@@ -17,10 +17,10 @@ import grpc.aio
 import structlog
 
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
-from kvraft.node.divergence import DigestMessage
-from kvraft.node.forwarding import ForwardAnswer, ForwardRequest
-from kvraft.node.initial_members import AddressBook
+from kvraft.node.membership.initial_members import AddressBook
 from kvraft.node.node import Node
+from kvraft.node.protocols.divergence import DigestMessage
+from kvraft.node.protocols.forwarding import ForwardAnswer, ForwardRequest
 from kvraft.peers import convert, snapshots
 from kvraft.peers.channels import channel
 from kvraft.peers.streams import REMOVED, InboundStreams, OutboundStream

@@ -15,11 +15,11 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
 from kvraft.machine.snapshot_check import SnapshotCheck
-from kvraft.node import levels
-from kvraft.node.forwarding import ForwardedGroup, GroupRefused
-from kvraft.node.levels import FeatureLevelError
 from kvraft.node.node import Node
-from kvraft.node.offers import SnapshotRefusedError, check_offer
+from kvraft.node.protocols import levels
+from kvraft.node.protocols.forwarding import ForwardedGroup, GroupRefused
+from kvraft.node.protocols.levels import FeatureLevelError
+from kvraft.node.replica.snapshot_offers import SnapshotRefusedError, check_offer
 from kvraft.peers import convert, founding, snapshots
 from kvraft.peers.convert import PeerProtocolError
 from kvraft.peers.network import PeerNetwork

@@ -2,15 +2,15 @@
 
 Modules:
 
-    signals      shutdown and reload signals
-    logs         structured log configuration
-    log_output   the thread that writes log lines
-    heap         garbage collection, and returning free memory
-    descriptors  limits on open files and core dumps
-    directories  durable creation of directories and their entries
-    tasks        concurrent calls that end together
-    supervisor   systemd notifications
-    exit_codes   process exit codes
-    usage        command-line errors and paths
-    repeats      options that are given twice but take one value
+    signals           shutdown and reload signals
+    logs              structured log configuration
+    log_output        the thread that writes log lines
+    heap              garbage collection, and returning free memory
+    descriptors       limits on open files and core dumps
+    directories       durable creation of directories and their entries
+    tasks             concurrent calls that end together
+    supervisor        systemd notifications
+    exit_codes        process exit codes
+    usage             command-line errors and paths
+    repeated_options  options that are given twice but take one value
 """

@@ -25,7 +25,7 @@ from kvraft.api.units import parse_size
 from kvraft.client.errors import PermissionDenied, ResourceExhausted
 from kvraft.v1.pipeline_pb2 import WriteCommand
 from kvraft.v1.user_data_pb2 import UserDataCommand
-from kvraft.wire.pace import Pace
+from kvraft.wire.rate_limit import Pace
 
 _log = structlog.get_logger(__name__)
 

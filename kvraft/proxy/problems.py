@@ -38,7 +38,7 @@ from kvraft.client.errors import (
     Unauthenticated,
     Unavailable,
 )
-from kvraft.wire.pace import Pace
+from kvraft.wire.rate_limit import Pace
 from kvraft.wire.status import unexpected
 
 TYPE = "application/problem+json"

@@ -16,7 +16,7 @@ from kvraft.rpc.admission.auditing import Auditor
 from kvraft.rpc.admission.gate import Gate
 from kvraft.rpc.admission.sending import READER_TIMEOUT_S
 from kvraft.rpc.auth.auth_service import AuthServicer
-from kvraft.rpc.auth.authority import Authority
+from kvraft.rpc.auth.authentication import Authority
 from kvraft.rpc.batching.pipeline_service import PipelineServicer
 from kvraft.rpc.batching.unary_batches import UnaryBatches
 from kvraft.rpc.cells import relay, to_leader, tunneled

@@ -1,4 +1,4 @@
-"""Measures how much this node's disk and CPU delay a write, for `kvraft.node.succession`.
+"""Measures how much this node's disk and CPU delay a write, for `kvraft.node.health.leader_transfers`.
 
 A leader does more work than its followers, so plain latencies would make every busy leader look slow. Both
 measures therefore exclude the time that this process spends on its own work.
@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 import time
 
-from kvraft.node.disk import ThreadedDisk
-from kvraft.node.succession import Succession
+from kvraft.node.disk_threads import ThreadedDisk
+from kvraft.node.health.leader_transfers import Succession
 
 SLEEPS_S = (0.23, 0.02)
 """A throttled process resumes when its quota is renewed. The short sleep ends after it has used the quota."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import structlog
 
 from kvraft.config.settings import ServerConfig
-from kvraft.node.initial_members import first_members, new_incarnation
+from kvraft.node.membership.initial_members import first_members, new_incarnation
 from kvraft.peers.founding import Founder
 from kvraft.peers.port import PeerPort
 from kvraft.raft.configuration import Configuration

@@ -37,8 +37,8 @@ from kvraft.machine.users.auth.issuers import has_identity_options
 from kvraft.machine.users.auth.rbac import BUILT_IN
 from kvraft.machine.users.core import calendar_time, keys
 from kvraft.node.connection_limits import CALLER
-from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
+from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.auth import jwks
 from kvraft.rpc.users.user_requests import check_command
 from kvraft.storage.data_directory import has_format

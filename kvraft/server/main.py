@@ -25,13 +25,13 @@ from kvraft.config.settings import RELOADABLE, ServerConfig, reloaded
 from kvraft.config.values import ConfigError
 from kvraft.machine import features
 from kvraft.machine.errors import UnknownCommandError
-from kvraft.node.alarms import name_of
 from kvraft.node.cells import leading as cell_tasks
-from kvraft.node.disk import ThreadedDisk
-from kvraft.node.initial_members import AddressBook
-from kvraft.node.levels import FeatureLevelError
+from kvraft.node.disk_threads import ThreadedDisk
+from kvraft.node.membership.initial_members import AddressBook
 from kvraft.node.node import Node
-from kvraft.node.replica import Replica
+from kvraft.node.protocols.levels import FeatureLevelError
+from kvraft.node.replica.alarms import name_of
+from kvraft.node.replica.replica import Replica
 from kvraft.node.settings import NodeSettings
 from kvraft.peers.network import PeerNetwork
 from kvraft.peers.port import PeerPort

@@ -7,7 +7,7 @@ from functools import partial
 from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1 import cell_peer_pb2_grpc
 from kvraft.machine import shards
-from kvraft.node.initial_members import AddressBook
+from kvraft.node.membership.initial_members import AddressBook
 from kvraft.node.node import Node
 from kvraft.peers.cell_links import CellLinks
 from kvraft.peers.cell_service import CellPeerServicer

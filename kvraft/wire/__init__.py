@@ -3,5 +3,5 @@
 servers      server options, listeners and method handlers
 transports   the choice between libnghttp2 and grpcio
 status       conversion of errors to gRPC statuses
-pace         per-caller rate limiting
+rate_limit   per-caller rate limiting
 """

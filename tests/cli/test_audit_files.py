@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from kvctl.files import open_output
+from kvctl.process.files import open_output
 from kvraft.backup.erasures import ErasureList, erased_after
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup
 from kvraft.v1 import backup_pb2
 from tests.cli.served import Served
 from tests.unit.backup.test_erasures import erasure
-from tests.unit.rescue.test_restoring import restore
+from tests.unit.restore.test_restoring import restore
 
 BACKUP = Backup.of(backup_pb2.BackupManifest(), backup_pb2.BackupSummary())
 USERS = ("ann", "bob", "cat")
@@ -149,6 +149,6 @@ def test_a_value_that_cannot_be_written_leaves_the_old_file(
     file = tmp_path / "value"
     file.write_bytes(b"old")
     served.run("put", "key", "new")
-    monkeypatch.setattr("kvctl.files.os.fsync", full)
+    monkeypatch.setattr("kvctl.process.files.os.fsync", full)
     assert served.run("get", "key", "--to-file", str(file)).exit_code != 0
     assert file.read_bytes() == b"old"

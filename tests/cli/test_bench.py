@@ -17,7 +17,7 @@ import grpc
 import pytest
 from click.testing import CliRunner, Result
 
-from kvctl.histogram import BUCKETS_PER_DOUBLING, Histogram
+from kvctl.benchmark.histogram import BUCKETS_PER_DOUBLING, Histogram
 from kvctl.root import kvctl
 from kvraft.client import SyncClient
 from tests.cli.conftest import Run

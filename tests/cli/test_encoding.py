@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvctl.encoding import from_typed, to_cell, to_json, to_text
+from kvctl.arguments.encoding import from_typed, to_cell, to_json, to_text
 
 
 @pytest.mark.parametrize(

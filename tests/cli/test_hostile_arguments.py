@@ -10,11 +10,11 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
+from kvctl.arguments.parameters import Seconds
+from kvctl.arguments.units import SIZE, TIME, Duration
 from kvctl.exit_codes import ExitCode
-from kvctl.parameters import Seconds
 from kvctl.root import kvctl
 from kvctl.settings import global_options
-from kvctl.units import SIZE, TIME, Duration
 from tests.fakes.kv_server import dead_endpoint
 from tools.codegen.command_tree import Words, commands, named
 

@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from kvctl import deferred
+from kvctl.process import deferred
 from tests.fakes.kv_server import FakeNode, FakeServer
 
 HEAVY = {"grpc", "google.protobuf", "rich", "asyncio", "kvraft.client", "kvraft.v1", "subprocess"}

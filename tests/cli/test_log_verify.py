@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from kvctl import log_comparison
-from kvctl.log_comparison import Comparison, Difference, compare
+from kvctl.cluster import log_comparison
+from kvctl.cluster.log_comparison import Comparison, Difference, compare
 from kvraft.client import Header, LogHash
 
 

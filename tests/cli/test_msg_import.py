@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from kvctl.importing import MARK_PREFIX
-from kvctl.json_lines import BadLineError, Fields
-from kvctl.message_lines import FIELDS, parse
+from kvctl.import_export.json_lines import BadLineError, Fields
+from kvctl.import_export.message_import import MARK_PREFIX
+from kvctl.import_export.message_lines import FIELDS, parse
 from kvraft.machine import features
 from kvraft.machine.users.queues import queues
 from tests.cli.served import PATIENCE_S, Served

@@ -24,9 +24,9 @@ from tools.codegen.command_tree import commands, named
 SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
 AT_LATEST_LEVEL = {"lookup", "changes", "moderation", "replies"}
 """The other scripts start at feature level 1."""
-BACKUP = "tests/cluster/test_backup.py restores one"
-CHANCE = "a token is made by chance: tests/cluster/test_auth.py"
-MEDIA = "needs a media store: tests/cluster/test_client_streams.py"
+BACKUP = "tests/cluster/backups/test_backup.py restores one"
+CHANCE = "a token is made by chance: tests/cluster/security/test_auth.py"
+MEDIA = "needs a media store: tests/cluster/api/test_client_streams.py"
 WITHOUT_SCRIPT = {
     "auth enable": CHANCE,
     "token add": CHANCE,
@@ -34,10 +34,10 @@ WITHOUT_SCRIPT = {
     "token renew": CHANCE,
     "token rm": CHANCE,
     "backup create": BACKUP,
-    "backup list": "needs a log archive: tests/cluster/test_point_in_time.py",
+    "backup list": "needs a log archive: tests/cluster/backups/test_point_in_time.py",
     "backup show": BACKUP,
     "backup verify": BACKUP,
-    "cell rejoin": "needs a restored cell: tests/cluster/test_cell_restore.py",
+    "cell rejoin": "needs a restored cell: tests/cluster/backups/test_cell_restore.py",
     "bench get": "measures",
     "bench msg": "measures",
     "bench put": "measures",
@@ -47,7 +47,7 @@ WITHOUT_SCRIPT = {
     "device directory": "kvctl cannot upload keys: tests/cli/test_directory.py",
     "elect": "needs an event loop with signals",
     "log verify": "needs nodes with logs",
-    "rolling-restart": "tests/cluster/test_members.py restarts nodes",
+    "rolling-restart": "tests/cluster/operations/test_members.py restarts nodes",
     "lock": "needs an event loop with signals",
     **{f"media {each}": MEDIA for each in ("adopt", "delete", "download", "info", "list", "upload")},
     "msg import": "says how long it took",

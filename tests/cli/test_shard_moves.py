@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
-from kvctl import moving
+from kvctl.sharding import moving
 from kvraft.local.ports import free_ports
 from kvraft.v1 import admin_pb2, cell_pb2, cluster_pb2
 from tests.cli.served import run_at

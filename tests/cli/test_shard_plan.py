@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from kvctl import shard_plan
-from kvctl.shard_plan import PlannedMove
+from kvctl.sharding import shard_plan
+from kvctl.sharding.shard_plan import PlannedMove
 from kvraft.api.shards import SHARDS
 from kvraft.client import Cell, CellState, ShardMap, ShardMove
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from kvctl import signals
+from kvctl.process import signals
 from kvraft.client import SyncClient
 from tests.cli.served import Served
 

@@ -40,7 +40,7 @@ def _between_batches(monkeypatch: pytest.MonkeyPatch, action: Callable[[], objec
     store = import_._store
     monkeypatch.setattr(import_, "_store", lambda *arguments: (store(*arguments), action()))
     monkeypatch.setattr(import_, "BATCH_KEYS", 1)
-    monkeypatch.setattr("kvctl.sources.etcd.PAGE_KEYS", 1)
+    monkeypatch.setattr("kvctl.import_export.sources.etcd.PAGE_KEYS", 1)
 
 
 def _certificates(directory: Path) -> tuple[Path, list[str]]:

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 
 from kvctl.root import kvctl
 from kvraft.machine.users.core import keys, rewrites
-from kvraft.node.erasures import ErasureProgress
+from kvraft.node.disk.erasures import ErasureProgress
 from tests.cli.served import Served, serving
 
 CLEAN = ErasureProgress(applied=True, log_clean=True, state_clean=True, clean_ms=1_900_000_000_000)

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from kvctl import shard_plan
-from kvctl.shard_usage import MEASURES
-from kvctl.weighted_plan import NoSpaceError, Outcome, Weights, balance
+from kvctl.sharding import shard_plan
+from kvctl.sharding.shard_usage import MEASURES
+from kvctl.sharding.weighted_plan import NoSpaceError, Outcome, Weights, balance
 from kvraft.api.shards import SHARDS, shard_of
 from kvraft.client import RegionRange, ShardMap
 from tests.cli.served import run_at
@@ -218,7 +218,7 @@ def test_the_setup_in_the_guide_puts_every_shard_in_its_region(
     blocks = blocks_of(ROOT / "docs" / "operating" / "placement.md")
     (guide,) = (block.code for block in blocks if "cell label" in block.code)
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("kvctl.moving.POLL_S", 0)
+    monkeypatch.setattr("kvctl.sharding.moving.POLL_S", 0)
     with fake_cells() as cells:
         for cell_id in range(1, 5):
             run_at(cells.endpoints, "cell", "add", str(cell_id), f"10.0.{cell_id}.1:7002")

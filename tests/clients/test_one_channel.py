@@ -19,10 +19,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.operations.test_init import init
+from tests.cluster.security.test_initial_auth import Deployment
 from tests.cluster.support.harness import PATIENCE_S, until
 from tests.cluster.support.wan import Wan
-from tests.cluster.test_init import init
-from tests.cluster.test_initial_auth import Deployment
 from tests.docs.blocks import ROOT, blocks_of
 from tests.launcher import relay
 

@@ -10,11 +10,11 @@ import pytest
 
 from kvraft.client import KvraftError
 from kvraft.machine import features
+from tests.cluster.backups.test_cell_restore import rejoin
+from tests.cluster.backups.test_disaster_recovery import WORDS
 from tests.cluster.support.cell_admin import kvctl
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import Cluster, eventually, run
-from tests.cluster.test_cell_restore import rejoin
-from tests.cluster.test_rescue import WORDS
 from tests.compat.releases import Tree, since
 from tests.compat.test_upgrade_to_cells import upgrade
 

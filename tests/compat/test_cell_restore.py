@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from kvraft.machine import features
+from tests.cluster.backups.test_cell_restore import rejoin, restore, texts, users
 from tests.cluster.support.cell_admin import back_up, kvctl
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import eventually
-from tests.cluster.test_cell_restore import rejoin, restore, texts, users
 from tests.compat.releases import Tree, since
 from tests.compat.test_upgrade_to_cells import upgrade
 

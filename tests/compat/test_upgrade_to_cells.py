@@ -20,10 +20,10 @@ from kvraft.api.shards import shard_of
 from kvraft.machine import features
 from kvraft.process import exit_codes
 from kvraft.tls.credentials import CallerCredentials
+from tests.cluster.cells.test_cell_reads import Caller
 from tests.cluster.support.cell_admin import kvctl
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import PATIENCE_S, Cluster, eventually
-from tests.cluster.test_cell_reads import Caller
 from tests.compat.releases import Tree
 from tests.golden import story as golden
 

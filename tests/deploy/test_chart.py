@@ -22,7 +22,7 @@ from kvraft.config.settings import ServerConfig, environment_variable, load_conf
 from kvraft.config.values import KEYS
 from kvraft.push import config as push_config
 from kvraft.push import keys
-from kvraft.rescue.commands import restore
+from kvraft.restore.commands import restore
 
 HERE = Path(__file__).parent
 CHART = HERE.parents[1] / "deploy" / "helm" / "kvraft"

@@ -31,9 +31,9 @@ USERS = ("ada", "alice", "bob", "carol", "cyd", "eve")
 GOES_ON = re.compile(
     r"kvctl (watch|elect|top$|session watch|lease keep-alive|msg receive .*--follow|presence .*--watch)\b"
 )
-ELSEWHERE = "tests/cluster/test_members.py changes clusters"
-RIGHTS = "tests/cluster/test_auth.py does: nobody else would come in any more"
-CELLS = "needs several cells: tests/cluster/test_cell_operations.py and tests/cli/scripts"
+ELSEWHERE = "tests/cluster/operations/test_members.py changes clusters"
+RIGHTS = "tests/cluster/security/test_auth.py does: nobody else would come in any more"
+CELLS = "needs several cells: tests/cluster/cells/test_cell_operations.py and tests/cli/scripts"
 NOT_RUN = {
     **dict.fromkeys(
         (
@@ -63,7 +63,7 @@ NOT_RUN = {
     ),
     **dict.fromkeys(
         ("kvctl backup list /mnt/backups", "kvctl backup verify /mnt/backups --encryption-key backup.key"),
-        "needs a log archive: tests/cluster/test_point_in_time.py",
+        "needs a log archive: tests/cluster/backups/test_point_in_time.py",
     ),
     "source <(kvctl completion zsh)": "needs zsh",
     "kvctl backup create - | ssh vault 'cat > monday.kvraft'": "needs another machine",

@@ -6,8 +6,8 @@ import tempfile
 from pathlib import Path
 from xml.sax.saxutils import escape
 
+from tests.cluster.operations.test_tracing import traced_send
 from tests.cluster.support.collector import Span
-from tests.cluster.test_tracing import traced_send
 from tests.docs.blocks import ROOT
 
 PICTURE = ROOT / "docs" / "operating" / "trace.svg"

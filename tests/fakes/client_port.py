@@ -8,7 +8,7 @@ import grpc.aio
 
 from kvraft.api.addresses import MemberAddresses
 from kvraft.local.child_nodes import loopback_members
-from kvraft.node.initial_members import AddressBook
+from kvraft.node.membership.initial_members import AddressBook
 from kvraft.raft.configuration import Configuration
 from kvraft.rpc.admission.sending import READER_TIMEOUT_S
 from kvraft.rpc.client_port import ClientPort

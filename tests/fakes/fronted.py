@@ -1,4 +1,5 @@
-"""Whether tests of the services reach these through a gateway: `tests/cluster/test_front.py` runs them so."""
+"""Whether tests of the services reach these through a gateway: `tests/cluster/gateway/test_front.py` runs
+them so."""
 
 from __future__ import annotations
 

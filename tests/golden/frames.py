@@ -10,8 +10,8 @@ from google.protobuf.message import Message
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import raft_pb2
-from kvraft.node.divergence import DigestAnswer, DigestQuestion, DivergenceFound
-from kvraft.node.forwarding import (
+from kvraft.node.protocols.divergence import DigestAnswer, DigestQuestion, DivergenceFound
+from kvraft.node.protocols.forwarding import (
     Changed,
     ForwardedChange,
     ForwardedGroup,

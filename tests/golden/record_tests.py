@@ -30,7 +30,7 @@ from tests.golden.messenger import pack
 ROOT = Path(__file__).parents[2]
 SOURCES = (
     "unit/machine",
-    "unit/node/test_erasures.py",
+    "unit/node/disk/test_erasures.py",
     "sim/test_cell_*.py",
     "sim/test_change_feed.py",
     "sim/test_history_views.py",

@@ -38,7 +38,7 @@ ROOT = Path(__file__).parents[2]
 RELEASES = Path(sys.prefix, "releases")
 """The sources of released versions. They never change, so they can have templates too."""
 
-NODE = ("kvraft.commands.main", "kvraft.server.main", "kvraft.rescue.terminal", "uvloop")
+NODE = ("kvraft.commands.main", "kvraft.server.main", "kvraft.restore.terminal", "uvloop")
 PROXY = ("kvraft.commands.main", "kvraft.gateway.app", "kvraft.proxy.web_server", "uvloop")
 KVCTL = ("kvraft.client", "kvctl.root", "kvctl.commands.*", "kvraft.client.sync.*", "rich.table")
 """The modules that each kind of template imports. A forked program imports any others itself."""

@@ -13,9 +13,9 @@ from pathlib import Path
 from kvraft.api.digest import MASK, row_hash
 from kvraft.machine import keys, kv
 from kvraft.machine.records import KvRecord
-from kvraft.node.divergence import DigestMessage
-from kvraft.node.forwarding import ForwardAnswer, ForwardRequest
-from kvraft.node.replica import Replica
+from kvraft.node.protocols.divergence import DigestMessage
+from kvraft.node.protocols.forwarding import ForwardAnswer, ForwardRequest
+from kvraft.node.replica.replica import Replica
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.events import Received

@@ -26,7 +26,7 @@ from kvraft.machine.keys import KV, prefix_end
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL, Call, Calls
-from kvraft.rpc.auth.rights import Rights
+from kvraft.rpc.auth.permissions import Rights
 from kvraft.rpc.commands.writes import TRANSLATIONS
 from kvraft.v1 import auth_pb2, kv_pb2, operation_pb2
 from tests.unit.machine.plain_state import PlainState

@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from kvraft.rpc.auth import rights
-from kvraft.rpc.auth.rights import Rights
+from kvraft.rpc.auth import permissions
+from kvraft.rpc.auth.permissions import Rights
 from kvraft.rpc.kv import kv_requests, txn_requests
 from kvraft.rpc.kv.kv_requests import Bounds
 from kvraft.v1 import kv_pb2
@@ -53,20 +53,20 @@ def _only_the_start_counts(patch: Patch) -> None:
 
 
 def _gaps_are_closed(patch: Patch) -> None:
-    merged = rights._merged
+    merged = permissions._merged
 
     def joined(grants):  # type: ignore[no-untyped-def]
         found = merged(grants)
         return (Bounds(found[0].start, found[-1].end),) if found else ()
 
-    patch.setattr(rights, "_merged", joined)
+    patch.setattr(permissions, "_merged", joined)
 
 
 def _reading_lets_write(patch: Patch) -> None:
     check_values = Rights._check_values
 
     def check(self, _access, field, values):  # type: ignore[no-untyped-def]
-        check_values(self, rights._READ, field, values)
+        check_values(self, permissions._READ, field, values)
 
     patch.setattr(Rights, "_check_values", check)
 

@@ -3,7 +3,7 @@
 Each job (a log write, a compaction, a flush of the state) takes simulated time and takes effect as a
 whole at its end. A crash meanwhile loses it, or keeps it without anybody having been told: both are
 what a real disk may do with a write that was not yet synced. Two queues work as the two threads of
-`kvraft.node.disk` do.
+`kvraft.node.disk_threads` do.
 """
 
 from __future__ import annotations

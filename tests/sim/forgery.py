@@ -12,7 +12,7 @@ import random
 from collections.abc import Callable
 
 from kvraft.internal.v1 import command_pb2
-from kvraft.node.forwarding import ForwardedGroup
+from kvraft.node.protocols.forwarding import ForwardedGroup
 from kvraft.raft.claims import TERM_JUMP_MAX
 from kvraft.raft.messages import (
     AppendEntries,

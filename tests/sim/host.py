@@ -14,13 +14,13 @@ from itertools import count
 from operator import attrgetter
 
 from kvraft.api.errors import RequestError
-from kvraft.node import levels
-from kvraft.node.divergence import DigestAnswer, DigestMessage, DigestQuestion, DivergenceFound
-from kvraft.node.forwarding import ForwardAnswer, ForwardedGroup, ForwardedRead, ForwardRequest
-from kvraft.node.levels import FeatureLevelError
-from kvraft.node.replica import Replica
+from kvraft.node.protocols import levels
+from kvraft.node.protocols.divergence import DigestAnswer, DigestMessage, DigestQuestion, DivergenceFound
+from kvraft.node.protocols.forwarding import ForwardAnswer, ForwardedGroup, ForwardedRead, ForwardRequest
+from kvraft.node.protocols.levels import FeatureLevelError
+from kvraft.node.replica.replica import Replica
+from kvraft.node.replica.turn_timer import TURN_S, TurnTimer
 from kvraft.node.settings import NodeSettings
-from kvraft.node.turn_timer import TURN_S, TurnTimer
 from kvraft.raft.configuration import NOBODY, Configuration
 from kvraft.raft.events import Unreachable
 from kvraft.raft.messages import Message

@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from kvraft.node.replica import Replica
+from kvraft.node.replica.replica import Replica
 from kvraft.raft import election, lease, replication
 from kvraft.raft.raft import Raft
 from kvraft.raft.state import State

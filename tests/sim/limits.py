@@ -11,9 +11,9 @@ from kvraft.machine import lease_commands, work
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.messages import acknowledgements
 from kvraft.machine.users.queues import dead_letters, queues
-from kvraft.node import proposals
 from kvraft.node.deliveries import delivery_stream
 from kvraft.node.watches import watching
+from kvraft.node.writes import proposals
 from kvraft.storage.state import history
 from tests.sim.chat.packing import pack_eagerly
 

@@ -11,7 +11,7 @@ import random
 from typing import TYPE_CHECKING
 
 from kvraft.api.errors import RequestError
-from kvraft.node.succession import LABEL
+from kvraft.node.health.leader_transfers import LABEL
 from kvraft.raft.configuration import NOBODY, Configuration
 from kvraft.raft.events import AddLearner, Describe, MembershipChange, Promote, Remove
 from kvraft.raft.ready import Refusal

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import pytest
 
-from kvraft.node import levels
+from kvraft.node.protocols import levels
 from kvraft.raft import membership
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.log import ConfigurationsHeld

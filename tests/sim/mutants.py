@@ -31,11 +31,13 @@ from kvraft.machine.clients import Clients, _Client
 from kvraft.machine.compares import holds
 from kvraft.machine.results import Answer
 from kvraft.machine.space import KvSpace
-from kvraft.node import pending_write, proposals, reads
-from kvraft.node.applying import Applying
-from kvraft.node.growth import Growth
-from kvraft.node.leader_clock import LeaderClock
+from kvraft.node.disk import pending_write
+from kvraft.node.disk.write_admission import Growth
+from kvraft.node.reads import pending_reads
+from kvraft.node.replica.applying import Applying
+from kvraft.node.replica.leader_clock import LeaderClock
 from kvraft.node.watches.watching import WatchHub, WatchStream, _Place
+from kvraft.node.writes import proposals
 from kvraft.raft import claims, following, reading, replication, snapshotting
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.log import RaftLog
@@ -224,22 +226,22 @@ def _spared_count_as_asked(patch: Patch) -> None:
 
 
 def _read_index_reused(patch: Patch) -> None:
-    begin_request = reads.Reads.begin_request
+    begin_request = pending_reads.Reads.begin_request
 
-    def join_the_last(self: reads.Reads, now_ms: int) -> int:
+    def join_the_last(self: pending_reads.Reads, now_ms: int) -> int:
         for read_id, asked in self._asked.items():
             asked.readers.extend(self._new)
             self._new = []
             return read_id
         return begin_request(self, now_ms)
 
-    patch.setattr(reads.Reads, "begin_request", join_the_last)
+    patch.setattr(pending_reads.Reads, "begin_request", join_the_last)
 
 
 def _reads_do_not_wait_for_apply(patch: Patch) -> None:
-    run_reads = reads.Reads.run
+    run_reads = pending_reads.Reads.run
     patch.setattr(
-        reads.Reads, "run", lambda self, _index, revision: run_reads(self, Index(1 << 61), revision)
+        pending_reads.Reads, "run", lambda self, _index, revision: run_reads(self, Index(1 << 61), revision)
     )
 
 

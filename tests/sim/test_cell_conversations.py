@@ -12,7 +12,7 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch
 from kvraft.machine import features
 from kvraft.machine.machine import Machine
-from kvraft.machine.new_beginning import begin_anew
+from kvraft.machine.restored_state import begin_anew
 from kvraft.machine.users.core import outbox, pending_effects
 from kvraft.machine.users.history import conversations, history_rows
 from kvraft.machine.users.media import media_grants, media_rows

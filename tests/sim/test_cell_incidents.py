@@ -15,7 +15,7 @@ from kvraft.machine.users.push import token_claims
 from kvraft.machine.users.queues import push_feed, queues
 from kvraft.node.cells import courier, host
 from kvraft.node.cells.remote_rows import RemoteRows
-from kvraft.node.space import Room
+from kvraft.node.disk.space import Room
 from kvraft.storage.interfaces import DiskSpace, StateUsage
 from kvraft.v1 import history_pb2, message_pb2, push_pb2
 from tests.sim.cells.chatting import ANN, BOB, CY, FORWARD

@@ -10,7 +10,7 @@ from kvraft.client import MessageOutcome
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.machine.users.queues import outcomes
 from kvraft.node.cells import host
-from kvraft.node.views import Views
+from kvraft.node.reads.views import Views
 from kvraft.rpc.auth.write_quota import WriteQuota
 from kvraft.rpc.core.freshness import SHARD
 from kvraft.rpc.core.header import ResponseHeaders

@@ -14,7 +14,7 @@ from kvraft.machine.users.core.rows import find_user
 from kvraft.node.cells import router
 from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.node.cells.retry import PATIENCE_S
-from kvraft.node.refusals import request_error
+from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.users.delivery import message_service
 from tests.sim.cells import mutants
 from tests.sim.cells.sessions import GATEWAY_TTL_MS

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from kvctl import weighted_plan
-from kvctl.shard_usage import MEASURES
+from kvctl.sharding import weighted_plan
+from kvctl.sharding.shard_usage import MEASURES
 from kvraft.api.errors import RequestError
 from kvraft.api.shards import SHARDS, shard_of
 from kvraft.client import ShardMap

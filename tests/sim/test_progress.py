@@ -8,9 +8,9 @@ import pytest
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.node import succession
-from kvraft.node.alarms import Alarms, name_of
-from kvraft.node.health import Health
+from kvraft.node.health import leader_transfers
+from kvraft.node.health.progress import Health
+from kvraft.node.replica.alarms import Alarms, name_of
 from kvraft.server.delays import delays_ms
 from kvraft.server.ops import readiness
 from kvraft.v1 import cluster_pb2
@@ -246,14 +246,19 @@ MUTANTS = {
     "only finished writes count": (Health, "_is_disk_stalled", lambda *_: False, stalled_follower),
     "a stalled node keeps its callers": (Health, "_update_refusal", lambda *_: None, stalled_follower),
     "a slow leader stays": (
-        succession,
+        leader_transfers,
         "_is_slower",
         lambda *_: False,
         test_a_leader_with_a_slow_disk_hands_over_once_despite_its_priority,
     ),
-    "slowness is absolute": (succession, "SLOW_FACTOR", 0, test_leadership_stays_when_all_disks_are_slow),
+    "slowness is absolute": (
+        leader_transfers,
+        "SLOW_FACTOR",
+        0,
+        test_leadership_stays_when_all_disks_are_slow,
+    ),
     "starvation is forgotten": (
-        succession,
+        leader_transfers,
         "STARVED_MEMORY_MS",
         0,
         test_nodes_that_starve_only_as_leaders_do_not_take_turns,

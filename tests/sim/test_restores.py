@@ -14,7 +14,7 @@ from kvraft.api.limits import NUMBER_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine.cells import numbering as shard_numbering
 from kvraft.machine.users.queues import sequences
-from kvraft.rescue import numbering
+from kvraft.restore import numbering
 from kvraft.v1 import admin_pb2
 from tests.sim.history import Violation
 from tests.unit.machine.users.message_store import MessageStore, check_laws

@@ -10,8 +10,8 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from kvraft.api.digest import MASK, row_hash
-from kvraft.node import levels
-from kvraft.node.levels import FeatureLevelError
+from kvraft.node.protocols import levels
+from kvraft.node.protocols.levels import FeatureLevelError
 from kvraft.raft.messages import InstallSnapshot
 from kvraft.raft.ready import SendSnapshot
 from kvraft.storage.interfaces import StateView

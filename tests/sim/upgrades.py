@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import features
-from kvraft.node import levels
+from kvraft.node.protocols import levels
 from kvraft.raft.configuration import Build, Configuration
 from kvraft.raft.types import EntryKind, NodeId
 from kvraft.v1 import cluster_pb2

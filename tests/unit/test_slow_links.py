@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvctl.importing import Importer, Plan, Policy
+from kvctl.import_export.message_import import Importer, Plan, Policy
 from kvraft.backup_writer.archiver import Archiver
 from kvraft.client import DeadlineExceeded
 from kvraft.peers import snapshots
@@ -83,7 +83,7 @@ def test_an_import_makes_smaller_calls_after_a_timeout(monkeypatch: pytest.Monke
         return [Mock(duplicate=False) for _ in messages]
 
     monkeypatch.setattr(asyncio, "to_thread", lambda call, *rest: asyncio.sleep(0, call(*rest)))
-    monkeypatch.setattr("kvctl.importing._warn_if_dropped", Mock())
+    monkeypatch.setattr("kvctl.import_export.message_import._warn_if_dropped", Mock())
     plan = Plan(
         name=b"",
         device_id="",

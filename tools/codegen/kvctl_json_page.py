@@ -8,10 +8,10 @@ import re
 from collections.abc import Iterator
 from typing import Any, get_args, get_type_hints
 
+from kvctl.cluster.restore_points import RestorePoint
 from kvctl.commands.token import Renewed
 from kvctl.commands.top import _Doing
-from kvctl.objects import to_object
-from kvctl.restore_points import RestorePoint
+from kvctl.printing.objects import to_object
 from kvraft import client
 from kvraft.backup.parts import Backup
 from tools.codegen import ROOT

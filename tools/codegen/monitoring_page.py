@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import yaml
 
-from kvraft.node.alarms import ADVISORY
+from kvraft.node.replica.alarms import ADVISORY
 from kvraft.v1.cluster_pb2 import AlarmKind
 from tools.codegen import ROOT
 from tools.codegen.openapi_document import comments

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from kvraft.api.limits import NODE_WATCHES_MAX, REQUEST_BYTES_MAX
-from kvraft.node import views
 from kvraft.node.deliveries import delivery, delivery_stream, queue_waiters
+from kvraft.node.reads import views
 from kvraft.node.settings import NodeSettings
 from kvraft.peers import channels
 from kvraft.raft.settings import Settings

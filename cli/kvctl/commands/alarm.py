@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.cells import alarms_of_cells, connect_cell, known_map
-from kvctl.connection import connect
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.objects import fields_of
-from kvctl.output import print_note, show, show_each, warn
+from kvctl.printing.objects import fields_of
+from kvctl.printing.output import print_note, show, show_each, warn
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.sharding.cells import alarms_of_cells, connect_cell, known_map
 
 if TYPE_CHECKING:
     from kvraft.client import Alarm, ShardMap, SyncClient

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, NoReturn
 
 import click
 
-from kvctl.audit_log import entries_from, exported, write_export
-from kvctl.cells import cell_option, each_cell, fail_if_incomplete
-from kvctl.connection import connect
+from kvctl.arguments.parameters import FILE, POSITIVE
+from kvctl.cluster.audit_log import entries_from, exported, write_export
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, show, show_each
-from kvctl.parameters import FILE, POSITIVE
+from kvctl.printing.output import Columns, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.sharding.cells import cell_option, each_cell, fail_if_incomplete
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -10,22 +10,22 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl import signals
-from kvctl.cells import known_map
-from kvctl.connection import checked, connect
+from kvctl.arguments.parameters import FILE, FILE_THAT_EXISTS, PATH_THAT_EXISTS
+from kvctl.arguments.units import size_text
+from kvctl.cluster.connection import checked, connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, refuse, unavailable_error
-from kvctl.files import open_output
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, show, show_each, warn
-from kvctl.parameters import FILE, FILE_THAT_EXISTS, PATH_THAT_EXISTS
-from kvctl.progress import bar
+from kvctl.printing.output import Columns, show, show_each, warn
+from kvctl.printing.progress import bar
+from kvctl.process import signals
+from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.shard_plan import ids_text
-from kvctl.units import size_text
+from kvctl.sharding.cells import known_map
+from kvctl.sharding.shard_plan import ids_text
 
 if TYPE_CHECKING:
-    from kvctl.restore_points import RestorePoint
+    from kvctl.cluster.restore_points import RestorePoint
     from kvraft.backup.parts import Backup
     from kvraft.client import Cell, SyncClient
 
@@ -95,7 +95,7 @@ def create(settings: Settings, *, file: Path, encryption_key: Path | None, allow
     kvctl backup create monday.kvraft
     kvctl backup create - | ssh vault 'cat > monday.kvraft'
     """
-    from kvctl.cell_backup import availability
+    from kvctl.sharding.cell_backup import availability
 
     key = _read(encryption_key)
     with connect(settings) as client:
@@ -116,7 +116,7 @@ def create(settings: Settings, *, file: Path, encryption_key: Path | None, allow
 def _create_directory(
     settings: Settings, path: Path, key: bytes | None, only: Sequence[Cell], missing: Sequence[int]
 ) -> None:
-    from kvctl.cell_backup import save_cells, whole_directory
+    from kvctl.sharding.cell_backup import save_cells, whole_directory
     from kvraft.backup import cell_set
 
     if path == STDOUT:
@@ -170,7 +170,7 @@ def list_(settings: Settings, *, location: str, s3_endpoint: str | None, s3_regi
     \b
     kvctl backup list /mnt/backups
     """
-    from kvctl import restore_points
+    from kvctl.cluster import restore_points
 
     try:
         found = restore_points.find(location, s3_endpoint, s3_region)
@@ -239,7 +239,7 @@ def verify(
 def _verify_archives(
     settings: Settings, location: str, keys: Sequence[bytes], s3_endpoint: str | None, s3_region: str | None
 ) -> None:
-    from kvctl import restore_points
+    from kvctl.cluster import restore_points
 
     found, problems = list["RestorePoint"](), list[str]()
     try:

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.parameters import BYTES
+from kvctl.benchmark.load import Run, call_all, load_options, measure
+from kvctl.cluster.connection import connect_async
 from kvctl.commands.bench_msg import msg
-from kvctl.connection import connect_async
-from kvctl.encoding import from_typed, to_cell
 from kvctl.groups import CommandGroup
-from kvctl.measuring import Run, call_all, load_options, measure
-from kvctl.parameters import BYTES
+from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.signals import run as run_async
 from kvraft.api.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 
 if TYPE_CHECKING:

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect_async
-from kvctl.measuring import Run, call_all, load_options, measure
+from kvctl.benchmark.load import Run, call_all, load_options, measure
+from kvctl.cluster.connection import connect_async
+from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.signals import run as run_async
 from kvraft.api.limits import PAYLOAD_BYTES_MAX
 
 if TYPE_CHECKING:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from kvctl.connection import connect
-from kvctl.encoding import from_typed, to_cell
+from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.parameters import BYTES, REVISION
+from kvctl.cluster.connection import connect
 from kvctl.failure import say_no
-from kvctl.output import show
-from kvctl.parameters import BYTES, REVISION
+from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
 
 

@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl import cell_rejoin, shard_plan
-from kvctl.audit_log import entries_from, write_export
-from kvctl.cells import CELL_ID, connect_cell, find_cell, sharded_map
-from kvctl.connection import checked, connect
+from kvctl.arguments.parameters import FILE
+from kvctl.cluster.audit_log import entries_from, write_export
+from kvctl.cluster.connection import checked, connect
 from kvctl.failure import refuse, unavailable_error
 from kvctl.groups import CommandGroup
-from kvctl.moving import Mover, Safety, move_shards_option, safety_options
-from kvctl.output import Columns, show, show_each
-from kvctl.parameters import FILE
-from kvctl.regions import label_cell
+from kvctl.printing.output import Columns, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.sharding import cell_rejoin, shard_plan
+from kvctl.sharding.cells import CELL_ID, connect_cell, find_cell, sharded_map
+from kvctl.sharding.moving import Mover, Safety, move_shards_option, safety_options
+from kvctl.sharding.regions import label_cell
 from kvraft.api import text_files
 from kvraft.api.shards import CELL_ID_MAX
 

@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl import messages
-from kvctl.connection import connect
-from kvctl.encoding import to_cell
+from kvctl.arguments.encoding import to_cell
+from kvctl.arguments.feed_leases import lease_options
+from kvctl.arguments.parameters import POSITIVE, Seconds
+from kvctl.arguments.units import SIZE, Duration
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.leasing import lease_options
-from kvctl.output import Columns, show, show_each, warn
-from kvctl.parameters import POSITIVE, Seconds
+from kvctl.printing import messages
+from kvctl.printing.output import Columns, show, show_each, warn
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.units import SIZE, Duration
 from kvraft.api.limits import CHANGE_AGE_MS_MAX, CHANGE_EVENTS_MAX, CHANGE_LEASE_S_MAX
 from kvraft.api.shards import SHARDS
 

@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.cells import cell_option, each_cell
-from kvctl.connection import connect
+from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, refuse
-from kvctl.objects import fields_of
-from kvctl.output import print_line, show
-from kvctl.progress import bar
+from kvctl.printing.objects import fields_of
+from kvctl.printing.output import print_line, show
+from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.sharding.cells import cell_option, each_cell
 
 if TYPE_CHECKING:
     from kvraft.client import CheckProgress, SyncClient

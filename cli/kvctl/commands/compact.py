@@ -6,11 +6,11 @@ import time
 
 import click
 
-from kvctl.connection import connect
-from kvctl.endpoints import authorized, of_member
-from kvctl.output import show
-from kvctl.parameters import POSITIVE
-from kvctl.progress import bar
+from kvctl.arguments.parameters import POSITIVE
+from kvctl.cluster.connection import connect
+from kvctl.cluster.endpoints import authorized, of_member
+from kvctl.printing.output import show
+from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
 
 _LOOK_S = 0.2

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 from click.shell_completion import get_completion_class
 
-from kvctl.output import print_line
+from kvctl.printing.output import print_line
 from kvctl.settings import Command
 
 

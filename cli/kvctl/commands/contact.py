@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.encoding import from_typed, to_cell
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.parameters import BYTES, REVISION
+from kvctl.arguments.units import TIME
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, Table, show, show_each
-from kvctl.parameters import BYTES, REVISION
-from kvctl.reading import consistency_option
+from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.units import TIME
 
 if TYPE_CHECKING:
     from kvraft.client import BlockedUser, Consistency, Contact

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.encoding import from_typed, to_cell
+from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.parameters import BYTES
+from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, say_no
-from kvctl.output import show
-from kvctl.parameters import BYTES
-from kvctl.progress import bar
+from kvctl.printing.output import show
+from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

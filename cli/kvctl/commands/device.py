@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.conversations import conversation_arguments
-from kvctl.encoding import to_cell
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.conversations import conversation_arguments
+from kvctl.arguments.encoding import to_cell
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, Table, show
-from kvctl.reading import consistency_option
+from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

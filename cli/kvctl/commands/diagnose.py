@@ -13,13 +13,13 @@ from pathlib import Path
 
 import click
 
-from kvctl.connection import LOOK_S, connect
-from kvctl.endpoints import healths, objects_of
-from kvctl.files import open_output
-from kvctl.objects import to_object
-from kvctl.output import print_note, show
-from kvctl.parameters import FILE
-from kvctl.progress import bar
+from kvctl.arguments.parameters import FILE
+from kvctl.cluster.connection import LOOK_S, connect
+from kvctl.cluster.endpoints import healths, objects_of
+from kvctl.printing.objects import to_object
+from kvctl.printing.output import print_note, show
+from kvctl.printing.progress import bar
+from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api.addresses import parse_address
 from kvraft.version import __version__

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import click
 
-from kvctl.connection import checked, connect_async
-from kvctl.encoding import from_typed, to_cell
-from kvctl.output import show
-from kvctl.parameters import BYTES, HELD_TTL
+from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.parameters import BYTES, HELD_TTL
+from kvctl.cluster.connection import checked, connect_async
+from kvctl.printing.output import show
+from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.signals import run as run_async
 
 
 @click.command(cls=Command)

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.encoding import from_typed
-from kvctl.files import open_output
-from kvctl.key_lines import render
-from kvctl.output import print_note
-from kvctl.parameters import BYTES, FILE
-from kvctl.progress import bar
-from kvctl.reading import consistency_option
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.encoding import from_typed
+from kvctl.arguments.parameters import BYTES, FILE
+from kvctl.cluster.connection import connect
+from kvctl.import_export.key_lines import render
+from kvctl.printing.output import print_note
+from kvctl.printing.progress import bar
+from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

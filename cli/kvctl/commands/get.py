@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.encoding import from_typed, is_text, to_cell, to_text
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.encoding import from_typed, is_text, to_cell, to_text
+from kvctl.arguments.parameters import BYTES, FILE
+from kvctl.cluster.connection import connect
 from kvctl.failure import say_no
-from kvctl.files import open_output
-from kvctl.output import Columns, Table, print_line, print_note, print_value, show
-from kvctl.parameters import BYTES, FILE
-from kvctl.reading import consistency_option
+from kvctl.printing.output import Columns, Table, print_line, print_note, print_value, show
+from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.encoding import from_typed, to_cell
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.parameters import BYTES
+from kvctl.arguments.retention import RetentionChange, describe, retention_options
+from kvctl.arguments.units import LIFETIME, duration_text
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, Table, show, show_each
-from kvctl.parameters import BYTES
-from kvctl.reading import consistency_option
-from kvctl.retention import RetentionChange, describe, retention_options
+from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.units import LIFETIME, duration_text
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, GroupMember, UserGroup

@@ -8,12 +8,19 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from kvctl.cells import alarms_of_cells, cell_option, find_cell, known_map, selected, without_other_cells
-from kvctl.connection import connect
-from kvctl.endpoints import Health, answering, authorized, healths
+from kvctl.cluster.connection import connect
+from kvctl.cluster.endpoints import Health, answering, authorized, healths
 from kvctl.failure import unavailable_error
-from kvctl.output import show
+from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.sharding.cells import (
+    alarms_of_cells,
+    cell_option,
+    find_cell,
+    known_map,
+    selected,
+    without_other_cells,
+)
 
 if TYPE_CHECKING:
     from kvraft.client import Alarm, KvraftError, SyncClient

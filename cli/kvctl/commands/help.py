@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from kvctl.output import print_line
+from kvctl.printing.output import print_line
 from kvctl.settings import Command
 from kvraft.version import __version__
 

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.connection import connect
-from kvctl.conversations import conversation_arguments, device_option, settings_text
-from kvctl.encoding import to_cell
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.conversations import conversation_arguments, device_option, settings_text
+from kvctl.arguments.encoding import to_cell
+from kvctl.arguments.parameters import POSITIVE, REVISION
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.messages import content, with_sender
-from kvctl.output import Columns, Table, print_note, show, show_each
-from kvctl.parameters import POSITIVE, REVISION
-from kvctl.reading import consistency_option
+from kvctl.printing.messages import content, with_sender
+from kvctl.printing.output import Columns, Table, print_note, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

@@ -11,19 +11,19 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.encoding import from_typed
+from kvctl.arguments.encoding import from_typed
+from kvctl.arguments.parameters import BYTES, FILE_THAT_EXISTS, POSITIVE
+from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
-from kvctl.expiring import TTL_S_MAX, Ends
 from kvctl.failure import Failure
-from kvctl.json_lines import BadLineError
-from kvctl.key_lines import Record
-from kvctl.output import print_note, show, warn
-from kvctl.parameters import BYTES, FILE_THAT_EXISTS, POSITIVE
-from kvctl.progress import bar
+from kvctl.import_export.expiring_keys import TTL_S_MAX, Ends
+from kvctl.import_export.json_lines import BadLineError
+from kvctl.import_export.key_lines import Record
+from kvctl.import_export.sources.file import open_file
+from kvctl.import_export.sources.source import Item, Options, Source
+from kvctl.printing.output import print_note, show, warn
+from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.sources.file import open_file
-from kvctl.sources.source import Item, Options, Source
 from kvraft.tls.files import TlsError, TlsFiles, WatchedFiles
 
 if TYPE_CHECKING:
@@ -155,7 +155,7 @@ def _open(name: str, options: Options) -> AbstractContextManager[Source]:
     if options.tls != TlsFiles() and scheme not in ("etcds", "rediss"):
         raise click.UsageError("--source-ca-file and --source-cert-file need etcds:// or rediss://")
     if scheme in ("etcd", "etcds"):
-        from kvctl.sources.etcd import open_etcd
+        from kvctl.import_export.sources.etcd import open_etcd
 
         return open_etcd(name, options)
     if options.revision:
@@ -163,7 +163,7 @@ def _open(name: str, options: Options) -> AbstractContextManager[Source]:
     if scheme in ("redis", "rediss"):
         if find_spec("redis") is None:
             raise click.UsageError("importing from Redis requires the redis package: pip install redis")
-        from kvctl.sources.redis import open_redis
+        from kvctl.import_export.sources.redis import open_redis
 
         return open_redis(name, options)
     if scheme and not Path(name).exists():

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
+from kvctl.arguments.parameters import operations_option
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, show, show_each
-from kvctl.parameters import operations_option
+from kvctl.printing.output import Columns, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import text_files
 from kvraft.api.subjects import user_id_of

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.connection import connect
-from kvctl.encoding import to_cell
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.encoding import to_cell
+from kvctl.arguments.parameters import POSITIVE, TTL
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, show, show_each
-from kvctl.parameters import POSITIVE, TTL
-from kvctl.reading import consistency_option
+from kvctl.printing.output import Columns, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

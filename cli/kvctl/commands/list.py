@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.encoding import from_typed, to_cell
-from kvctl.output import show, show_each
-from kvctl.parameters import BYTES, POSITIVE
-from kvctl.reading import consistency_option
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.parameters import BYTES, POSITIVE
+from kvctl.cluster.connection import connect
+from kvctl.printing.output import show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

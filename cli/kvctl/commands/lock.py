@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.children import exit_code_of, pass_on, start
-from kvctl.connection import checked, connect_async
-from kvctl.parameters import HELD_TTL
+from kvctl.arguments.parameters import HELD_TTL
+from kvctl.cluster.connection import checked, connect_async
+from kvctl.process.children import exit_code_of, pass_on, start
+from kvctl.process.signals import run as run_async
+from kvctl.process.signals import signal_of_cancellation
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.signals import run as run_async
-from kvctl.signals import signal_of_cancellation
 
 if TYPE_CHECKING:
     from kvraft.client import Lock

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect_async
-from kvctl.endpoints import answering, authorized
+from kvctl.cluster.connection import connect_async
+from kvctl.cluster.endpoints import answering, authorized
+from kvctl.cluster.log_comparison import Comparison, Difference, compare
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, unavailable_error
 from kvctl.groups import CommandGroup
-from kvctl.log_comparison import Comparison, Difference, compare
-from kvctl.output import show
-from kvctl.progress import bar
+from kvctl.printing.output import show
+from kvctl.printing.progress import bar
+from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.signals import run as run_async
 
 if TYPE_CHECKING:
     from kvraft.client import KvraftError, Status

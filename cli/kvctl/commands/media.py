@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
-from kvctl.connection import checked, connect
-from kvctl.encoding import to_cell
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.encoding import to_cell
+from kvctl.arguments.parameters import FILE, FILE_OR_STDIN, POSITIVE, REVISION, Seconds
+from kvctl.cluster.connection import checked, connect
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, show, show_each
-from kvctl.parameters import FILE, FILE_OR_STDIN, POSITIVE, REVISION, Seconds
-from kvctl.progress import transfer_bar
-from kvctl.reading import consistency_option
+from kvctl.printing.output import Columns, show, show_each
+from kvctl.printing.progress import transfer_bar
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

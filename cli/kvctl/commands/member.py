@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.endpoints import answering
+from kvctl.arguments.parameters import POSITIVE
+from kvctl.cluster.connection import connect
+from kvctl.cluster.endpoints import answering
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, Table, show, show_each
-from kvctl.parameters import POSITIVE
+from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

@@ -10,22 +10,22 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl import signals
-from kvctl.cells import fail_if_incomplete, reachable_pages
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.parameters import POSITIVE, REVISION, Seconds
+from kvctl.cluster.connection import connect
 from kvctl.commands.msg_dead import dead
 from kvctl.commands.msg_export import export
 from kvctl.commands.msg_import import import_
 from kvctl.commands.msg_lookup import lookup
 from kvctl.commands.msg_send import delete, edit, send
-from kvctl.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.groups import CommandGroup
-from kvctl.messages import line
-from kvctl.output import Columns, print_note, show, show_each
-from kvctl.parameters import POSITIVE, REVISION, Seconds
-from kvctl.reading import consistency_option
+from kvctl.printing.messages import line
+from kvctl.printing.output import Columns, print_note, show, show_each
+from kvctl.process import signals
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.sharding.cells import fail_if_incomplete, reachable_pages
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, Delivery, Queue

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.parameters import POSITIVE
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.messages import content
-from kvctl.output import Columns, show, show_each
-from kvctl.parameters import POSITIVE
-from kvctl.reading import consistency_option
+from kvctl.printing.messages import content
+from kvctl.printing.output import Columns, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

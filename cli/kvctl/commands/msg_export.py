@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.files import open_output
-from kvctl.message_lines import render
-from kvctl.output import print_note
-from kvctl.parameters import FILE
-from kvctl.progress import bar
+from kvctl.arguments.parameters import FILE
+from kvctl.cluster.connection import connect
+from kvctl.import_export.message_lines import render
+from kvctl.printing.output import print_note
+from kvctl.printing.progress import bar
+from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

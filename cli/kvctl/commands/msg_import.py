@@ -9,16 +9,16 @@ from typing import Any, BinaryIO
 
 import click
 
-from kvctl.connection import connect_async
+from kvctl.arguments.parameters import Seconds
+from kvctl.cluster.connection import connect_async
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
-from kvctl.importing import Counts, Importer, Plan, Policy, StoppedError
-from kvctl.json_lines import STDIN, open_lines
-from kvctl.output import print_note, show, warn
-from kvctl.parameters import Seconds
-from kvctl.progress import polled_bar, position_in, size_of
+from kvctl.import_export.json_lines import STDIN, open_lines
+from kvctl.import_export.message_import import Counts, Importer, Plan, Policy, StoppedError
+from kvctl.printing.output import print_note, show, warn
+from kvctl.printing.progress import polled_bar, position_in, size_of
+from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.signals import run as run_async
 
 
 @click.command("import", cls=Command)

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
+from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
-from kvctl.output import Columns, Table, show
+from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

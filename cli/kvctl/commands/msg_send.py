@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvctl.arguments.encoding import from_typed
+from kvctl.arguments.parameters import BYTES, FILE_OR_STDIN, REVISION, TEXT, TTL, Seconds
+from kvctl.cluster.connection import connect
 from kvctl.commands.media import upload_file
-from kvctl.connection import connect
-from kvctl.encoding import from_typed
-from kvctl.output import show
-from kvctl.parameters import BYTES, FILE_OR_STDIN, REVISION, TEXT, TTL, Seconds
+from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

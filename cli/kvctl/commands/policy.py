@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.cells import each_cell
-from kvctl.connection import connect
+from kvctl.arguments.units import size_text
+from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.groups import CommandGroup
-from kvctl.output import show
+from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.units import size_text
+from kvctl.sharding.cells import each_cell
 
 if TYPE_CHECKING:
     from kvraft.client import LifetimePolicyPreview, SyncClient

@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.encoding import to_cell
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.encoding import to_cell
+from kvctl.arguments.feed_leases import lease_options
+from kvctl.arguments.parameters import POSITIVE, Seconds
+from kvctl.arguments.units import time_text
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.leasing import lease_options
-from kvctl.output import Columns, print_note, show, show_each
-from kvctl.parameters import POSITIVE, Seconds
-from kvctl.reading import consistency_option
+from kvctl.printing.output import Columns, print_note, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.units import time_text
 from kvraft.api.limits import PUSH_ENTRIES_MAX, PUSH_LEASE_S_MAX
 
 if TYPE_CHECKING:

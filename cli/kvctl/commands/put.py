@@ -7,10 +7,10 @@ from pathlib import Path
 
 import click
 
-from kvctl.connection import connect
-from kvctl.encoding import from_typed, to_cell
-from kvctl.output import show
-from kvctl.parameters import BYTES, FILE_THAT_EXISTS, POSITIVE
+from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.parameters import BYTES, FILE_THAT_EXISTS, POSITIVE
+from kvctl.cluster.connection import connect
+from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
 
 

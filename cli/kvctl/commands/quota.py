@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.connection import connect
+from kvctl.arguments.units import SIZE, Duration, duration_text, size_text
+from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, Table, show
+from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.units import SIZE, Duration, duration_text, size_text
 from kvraft.api.limits import ABSENT_AFTER_MS_MAX, HISTORY_QUOTA_BYTES_MIN
 
 if TYPE_CHECKING:

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.grants import GrantType
+from kvctl.arguments.grants import GrantType
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, show, show_each
+from kvctl.printing.output import Columns, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

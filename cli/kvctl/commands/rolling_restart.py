@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.children import exit_code_of, pass_on, start
-from kvctl.connection import connect_async
-from kvctl.endpoints import answering, authorized, of_member
+from kvctl.arguments.parameters import Seconds
+from kvctl.cluster.connection import connect_async
+from kvctl.cluster.endpoints import answering, authorized, of_member
+from kvctl.cluster.log_comparison import compare
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, unavailable_error
-from kvctl.log_comparison import compare
-from kvctl.output import show
-from kvctl.parameters import Seconds
+from kvctl.printing.output import show
+from kvctl.process.children import exit_code_of, pass_on, start
+from kvctl.process.signals import run as run_async
+from kvctl.process.signals import signal_of_cancellation
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.signals import run as run_async
-from kvctl.signals import signal_of_cancellation
 
 if TYPE_CHECKING:
     from kvraft.client import Client, KvraftError, Status

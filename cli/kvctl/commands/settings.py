@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.connection import connect
-from kvctl.conversations import INDEFINITELY, conversation_arguments, device_option, settings_text
-from kvctl.encoding import to_cell
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.conversations import INDEFINITELY, conversation_arguments, device_option, settings_text
+from kvctl.arguments.encoding import to_cell
+from kvctl.arguments.retention import RetentionChange, describe, retention_options
+from kvctl.arguments.units import LIFETIME, end_options
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, show, show_each
-from kvctl.reading import consistency_option
-from kvctl.retention import RetentionChange, describe, retention_options
+from kvctl.printing.output import Columns, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.units import LIFETIME, end_options
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, ConversationSettingsItem, SettingsResult

@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl import regions, shard_plan, shard_usage, weighted_plan
-from kvctl.cells import CELL_ID, find_cell, known_map, sharded_map
-from kvctl.connection import connect
+from kvctl.arguments.parameters import FILE, FILE_THAT_EXISTS, TEXT
+from kvctl.arguments.units import Duration
+from kvctl.cluster.connection import connect
 from kvctl.failure import refuse
-from kvctl.files import open_output
 from kvctl.groups import CommandGroup
-from kvctl.moving import Mover, Safety, move_shards_option, safety_options
-from kvctl.output import Columns, Table, show, show_each, to_document, warn
-from kvctl.parameters import FILE, FILE_THAT_EXISTS, TEXT
+from kvctl.printing.output import Columns, Table, show, show_each, to_document, warn
+from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.shard_plan import Plan, PlannedMove, shards_text, span_text
-from kvctl.units import Duration
+from kvctl.sharding import regions, shard_plan, shard_usage, weighted_plan
+from kvctl.sharding.cells import CELL_ID, find_cell, known_map, sharded_map
+from kvctl.sharding.moving import Mover, Safety, move_shards_option, safety_options
+from kvctl.sharding.shard_plan import Plan, PlannedMove, shards_text, span_text
 from kvraft.api import text_files
 from kvraft.api.shards import SHARDS, shard_of
 

@@ -7,13 +7,20 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.cells import alarms_of_cells, cell_option, cells_of, endpoints_of, selected, without_other_cells
-from kvctl.connection import LOOK_S, connect
-from kvctl.endpoints import answered, answering, authorized, healths, objects_of, unreachable
+from kvctl.cluster.connection import LOOK_S, connect
+from kvctl.cluster.endpoints import answered, answering, authorized, healths, objects_of, unreachable
 from kvctl.failure import unavailable_error
-from kvctl.output import Columns, Table, show, warn
+from kvctl.printing.output import Columns, Table, show, warn
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.shard_plan import ids_text
+from kvctl.sharding.cells import (
+    alarms_of_cells,
+    cell_option,
+    cells_of,
+    endpoints_of,
+    selected,
+    without_other_cells,
+)
+from kvctl.sharding.shard_plan import ids_text
 
 if TYPE_CHECKING:
     from kvraft.client import Cell, KvraftError, ShardMap, Status, SyncClient

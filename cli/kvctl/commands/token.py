@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import checked, connect
+from kvctl.arguments.parameters import FILE_THAT_EXISTS
+from kvctl.cluster.connection import checked, connect
 from kvctl.failure import refuse
-from kvctl.files import open_output
 from kvctl.groups import CommandGroup
-from kvctl.output import Columns, print_note, show, show_each
-from kvctl.parameters import FILE_THAT_EXISTS
+from kvctl.printing.output import Columns, print_note, show, show_each
+from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import text_files
 

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
-from kvctl.endpoints import answering
-from kvctl.output import Columns, show_each
-from kvctl.parameters import Seconds
+from kvctl.arguments.parameters import Seconds
+from kvctl.cluster.connection import connect
+from kvctl.cluster.endpoints import answering
+from kvctl.printing.output import Columns, show_each
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

@@ -7,9 +7,9 @@ import sys
 
 import click
 
-from kvctl.connection import connect
+from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
-from kvctl.output import Table, print_note, show, warn
+from kvctl.printing.output import Table, print_note, show, warn
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import text_files
 
@@ -38,9 +38,9 @@ def txn(settings: Settings, *, as_document: bool) -> None:
     printf 'missing("lock")\\n\\nput lock "me, myself"\\n\\nget lock\\n' | kvctl txn
     """
     # These import the library, which takes its time.
-    from kvctl.txn_answer import COLUMNS, answer_object, answer_rows
-    from kvctl.txn_json import parse_json
-    from kvctl.txn_text import parse_text
+    from kvctl.transactions.txn_json import parse_json
+    from kvctl.transactions.txn_result import COLUMNS, answer_object, answer_rows
+    from kvctl.transactions.txn_text import parse_text
 
     if sys.stdin.isatty():
         print_note("kvctl: reading a transaction from stdin; finish with Ctrl-D")

@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.connection import connect
+from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.objects import fields_of
-from kvctl.output import Columns, Table, show
+from kvctl.printing.objects import fields_of
+from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

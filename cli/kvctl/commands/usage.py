@@ -6,16 +6,16 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.cells import cell_option, endpoints_of, fail_if_incomplete, known_map, selected
+from kvctl.cluster.connection import connect
+from kvctl.cluster.endpoints import answering
 from kvctl.commands.status import kinds_text, size_text
-from kvctl.connection import connect
-from kvctl.endpoints import answering
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
-from kvctl.objects import fields_of
-from kvctl.output import Columns, show_each, warn
-from kvctl.progress import bar
+from kvctl.printing.objects import fields_of
+from kvctl.printing.output import Columns, show_each, warn
+from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.sharding.cells import cell_option, endpoints_of, fail_if_incomplete, known_map, selected
 from kvraft.api.limits import PAGE_SIZE_MAX
 
 if TYPE_CHECKING:

@@ -11,20 +11,20 @@ from typing import IO, TYPE_CHECKING
 
 import click
 
-from kvctl.cell_erasure import CellErasure
-from kvctl.cells import CELL_ID, known_map, selected
-from kvctl.connection import connect
-from kvctl.endpoints import answered, objects_of, unreachable
+from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.parameters import FILE, POSITIVE
+from kvctl.arguments.units import end_options, size_text, time_text
+from kvctl.cluster.connection import connect
+from kvctl.cluster.endpoints import answered, objects_of, unreachable
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, refuse
-from kvctl.files import open_output
 from kvctl.groups import CommandGroup
-from kvctl.objects import fields_of
-from kvctl.output import Columns, Table, print_note, show, to_document
-from kvctl.parameters import FILE, POSITIVE
-from kvctl.reading import consistency_option
+from kvctl.printing.objects import fields_of
+from kvctl.printing.output import Columns, Table, print_note, show, to_document
+from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.units import end_options, size_text, time_text
+from kvctl.sharding.cell_erasure import CellErasure
+from kvctl.sharding.cells import CELL_ID, known_map, selected
 from kvraft.api.shards import shard_of
 
 if TYPE_CHECKING:

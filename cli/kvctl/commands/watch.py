@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl import children
-from kvctl.connection import connect
-from kvctl.encoding import from_typed, to_cell
+from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.parameters import BYTES, POSITIVE
+from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
-from kvctl.output import show
-from kvctl.parameters import BYTES, POSITIVE
+from kvctl.printing.output import show
+from kvctl.process import children
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:

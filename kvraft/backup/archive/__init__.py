@@ -1,6 +1,6 @@
 """The log archive, from which a cell is restored to any recent time.
 
-`kvraft.backup_writer.archiver` writes it, and `kvraft.rescue.replay` applies it.
+`kvraft.backup_writer.archiver` writes it, and `kvraft.restore.replay` applies it.
 
 Modules:
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from kvraft.backup.archive.names import UNFINISHED
-from kvraft.backup.shelf import create, create_folder
+from kvraft.backup.directory import create, create_folder
 from kvraft.media.settings import S3_SCHEME
 from kvraft.media.store import NEEDS_CHECKSUM, TIMEOUT_S, StoreError, guarded, open_bucket
 from kvraft.process.directories import fsync_directory

@@ -29,7 +29,7 @@ from kvraft.commands.init.deployment import (
 from kvraft.config.settings import flag
 from kvraft.config.values import KEYS, read_directory
 from kvraft.process.usage import EXISTING_FILE, refuse
-from kvraft.rescue.commands import parse_history_ids, parse_until, skip_later_option
+from kvraft.restore.commands import parse_history_ids, parse_until, skip_later_option
 
 _USER_RATE = 100
 _SOURCE_FLAGS = {"source", "encryption_key", "s3_endpoint", "s3_region"}

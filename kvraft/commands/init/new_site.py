@@ -17,8 +17,8 @@ from kvraft.backup.errors import AmbiguousError, BackupError
 from kvraft.commands.init.deployment import Address, Node
 from kvraft.commands.init.secrets import PRINCIPALS
 from kvraft.media.settings import S3_SCHEME
-from kvraft.rescue import overview
-from kvraft.rescue.common_point import APART_MS_MAX
+from kvraft.restore import overview
+from kvraft.restore.common_point import APART_MS_MAX
 from kvraft.v1.cell_pb2 import Cell
 
 

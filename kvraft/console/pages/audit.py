@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 
 from kvraft.client import AuditAction, AuditEntry, Client
 from kvraft.client.users.admin import first_broken
-from kvraft.console.asked import Asked, link
+from kvraft.console.page_request import Asked, link
 from kvraft.console.table import page
 
 ROWS = 50

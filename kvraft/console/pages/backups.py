@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from kvraft.backup.schedule import AT_WORK, DONE
 from kvraft.client import Access, Client, Grant, Lease, LeaseNotFound, PermissionDenied, Resource
-from kvraft.console.asked import Asked
+from kvraft.console.page_request import Asked
 from kvraft.console.pages.audit import search
 from kvraft.console.table import page
 

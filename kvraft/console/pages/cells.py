@@ -11,7 +11,7 @@ from starlette.exceptions import HTTPException
 from kvraft.api.shards import MOVE_SHARDS_MAX, SHARDS, shard_of
 from kvraft.client import ShardMap
 from kvraft.client.cell_health import LIST_S
-from kvraft.console.asked import Asked
+from kvraft.console.page_request import Asked
 from kvraft.console.pages.nodes import operates
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page

@@ -10,7 +10,7 @@ from starlette.exceptions import HTTPException
 
 from kvraft.api.limits import VALUE_BYTES_MAX
 from kvraft.client import Access, Client, Compare, DeleteRange, Grant, KeyRange, KeyValue
-from kvraft.console.asked import Asked, link
+from kvraft.console.page_request import Asked, link
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
 from kvraft.console.values import FORMS, difference, shown, shown_as

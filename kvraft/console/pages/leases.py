@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from kvraft.backup.schedule import AT_WORK, DONE, LOADED
-from kvraft.console.asked import Asked, link
+from kvraft.console.page_request import Asked, link
 from kvraft.console.pages.nodes import operates
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page

@@ -24,7 +24,7 @@ from kvraft.client import (
 )
 from kvraft.client.cell_health import LIST_S, cell_alarms, unlisted_alarm
 from kvraft.client.cluster import alarms_of
-from kvraft.console.asked import Asked, link
+from kvraft.console.page_request import Asked, link
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
 

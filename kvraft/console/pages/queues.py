@@ -9,7 +9,7 @@ from starlette.exceptions import HTTPException
 
 from kvraft.client import Access, Grant, Queue, Users
 from kvraft.client.listing import PAGE_SIZE
-from kvraft.console.asked import Asked, link
+from kvraft.console.page_request import Asked, link
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
 from kvraft.console.values import shown

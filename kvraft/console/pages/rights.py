@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 
 from kvraft.client import AuthState, Grant, PermissionDenied, Token
-from kvraft.console.asked import Asked
+from kvraft.console.page_request import Asked
 from kvraft.console.table import page
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from kvraft.client import AuditAction, AuditEntry, Erasure, PermissionDenied
-from kvraft.console.asked import Asked
+from kvraft.console.page_request import Asked
 from kvraft.console.pages.audit import search
 from kvraft.console.pages.nodes import look
 from kvraft.console.table import page

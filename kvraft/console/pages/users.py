@@ -8,9 +8,9 @@ from datetime import UTC, datetime, timedelta
 from starlette.exceptions import HTTPException
 
 from kvraft.client import Access, Grant, NotFound, Users
-from kvraft.console.asked import Asked, link
 from kvraft.console.conversations import if_supported, rows_of
 from kvraft.console.notifications import explain
+from kvraft.console.page_request import Asked, link
 from kvraft.console.pages.queues import changes_user
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page

@@ -33,7 +33,6 @@ from kvraft.machine.results import Answer
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import Touched
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
-from kvraft.node import levels
 from kvraft.node.cells import host, router, urgent
 from kvraft.node.cells.batch_limit import BatchLimit
 from kvraft.node.cells.breaker import Breaker
@@ -48,9 +47,10 @@ from kvraft.node.cells.remote_rows import RemoteRows
 from kvraft.node.cells.retry import Retries
 from kvraft.node.cells.tunnel import Handler
 from kvraft.node.cells.usage import Usage
-from kvraft.node.initial_members import AddressBook
-from kvraft.node.proposals import OnAnswer, size_refusal
-from kvraft.node.read_turns import ReadTurns
+from kvraft.node.membership.initial_members import AddressBook
+from kvraft.node.protocols import levels
+from kvraft.node.reads.read_turns import ReadTurns
+from kvraft.node.writes.proposals import OnAnswer, size_refusal
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import StateReader, StateView

@@ -22,9 +22,9 @@ from kvraft.machine.users.core import calendar_time, outbox
 from kvraft.node.cells import answers, remote_rows
 from kvraft.node.cells.host import Proposed
 from kvraft.node.cells.local_node import LocalNode
-from kvraft.node.initial_members import AddressBook
-from kvraft.node.read_turns import ReadTurns
-from kvraft.node.status import member_of
+from kvraft.node.membership.initial_members import AddressBook
+from kvraft.node.reads.read_turns import ReadTurns
+from kvraft.node.replica.status import member_of
 
 CHANNELS_COUNTED_MAX = 10_000
 """Bounds the work of `describe`. With more waiting channels, `outbox_entries` is too low."""

@@ -23,8 +23,8 @@ from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.users.core import keys as user_keys
 from kvraft.node.cells.batch_limit import BatchLimit
 from kvraft.node.cells.retry import RetryHost
-from kvraft.node.read_turns import ReadTurns
-from kvraft.node.refusals import request_error
+from kvraft.node.reads.read_turns import ReadTurns
+from kvraft.node.writes.refusals import request_error
 from kvraft.storage.interfaces import StateReader, StateView
 from kvraft.v1.cell_pb2 import CellStatus, ShardMap
 

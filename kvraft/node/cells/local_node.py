@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from kvraft.api.errors import RequestError
-from kvraft.node.replica import Replica
+from kvraft.node.replica.replica import Replica
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import NodeId, Term
 from kvraft.storage.interfaces import StateReader, StateView

@@ -36,8 +36,8 @@ from kvraft.machine.users.queues import bodies, sequences
 from kvraft.node.cells.host import Host, apply, read_map
 from kvraft.node.cells.replicator import Fingerprints
 from kvraft.node.cells.retry import TRANSIENT
-from kvraft.node.erasures import cleanable_revision
-from kvraft.node.leader_clock import SKEW_MS_MAX
+from kvraft.node.disk.erasures import cleanable_revision
+from kvraft.node.replica.leader_clock import SKEW_MS_MAX
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.cell_pb2 import MOVE_PHASE_CLEANING, MOVE_PHASE_VERIFIED, ShardMove
 

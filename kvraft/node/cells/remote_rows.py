@@ -21,7 +21,7 @@ from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, ReadRowsResponse
 from kvraft.machine import shards
 from kvraft.machine.cells.foreign import without_content
 from kvraft.node.cells.host import Host
-from kvraft.node.read_turns import ReadTurns
+from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.storage.interfaces import StateReader
 
 RESPONSE_BYTES_MAX = 4 << 20

@@ -43,8 +43,8 @@ from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage, has_error, is_send, lone_part
 from kvraft.node.cells.retry import STALL_S, TRANSIENT, Retries, in_doubt
 from kvraft.node.cells.sender_rows import SenderRows
-from kvraft.node.proposals import OnAnswer
-from kvraft.node.refusals import request_error
+from kvraft.node.writes.proposals import OnAnswer
+from kvraft.node.writes.refusals import request_error
 
 LIST_BYTES_MAX = 1 << 20
 """The limit on one proposal's commands with their foreign rows. A larger command is proposed alone."""

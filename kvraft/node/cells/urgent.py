@@ -27,7 +27,7 @@ from kvraft.node.cells.host import Delivery, RoutingHost, apply_all
 from kvraft.node.cells.parts import Part
 from kvraft.node.cells.remote_rows import RemoteRows
 from kvraft.node.cells.retry import Retries
-from kvraft.node.refusals import request_error
+from kvraft.node.writes.refusals import request_error
 from kvraft.storage.interfaces import StateReader
 
 Backlog = dict[tuple[int, int], int]

@@ -60,7 +60,7 @@ from kvraft.node.deliveries.events import (
     CommandRefused,
     Delivered,
 )
-from kvraft.node.refusals import request_error
+from kvraft.node.writes.refusals import request_error
 from kvraft.v1 import message_pb2
 
 NODE_ATTACHMENTS_MAX = 100_000

@@ -4,7 +4,7 @@ gate                     the entry of each call; start here
 policy                   admits each operation: permissions, rate limit, quota and feature level
 calls, connections       the limits of a connection; closing its socket
 callers                  credentials, and the result of authentication
-carried                  the context of a unary call that a stream carries
+embedded_call            the context of a unary call that a stream carries
 auditing                 audit records of administrative calls
 redaction, old_clients   responses for end users, and for released clients
 sending                  stream writes and backpressure

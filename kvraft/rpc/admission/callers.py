@@ -1,4 +1,4 @@
-"""A caller's credentials, and the permissions that `kvraft.rpc.auth.authority` derives from them."""
+"""A caller's credentials, and the permissions that `kvraft.rpc.auth.authentication` derives from them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.caller import NOBODY, Caller
 from kvraft.rpc.core.context import CallerContext
 from kvraft.transport.listeners import LOCAL
-from kvraft.wire.pace import Pace
+from kvraft.wire.rate_limit import Pace
 
 TOKEN_CHARACTERS_MAX = 12 << 10
 EXPIRED = "the token has expired"

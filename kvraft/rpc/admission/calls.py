@@ -199,7 +199,7 @@ class Call:
         The final status reports it, so the client knows that later requests were not executed."""
         self.latest: LatestCredentials | None = None
         self.recheck: Callable[[Call], Refused | None] | None = None
-        """Returns why the call may not continue (`kvraft.rpc.auth.authority`)."""
+        """Returns why the call may not continue (`kvraft.rpc.auth.authentication`)."""
         self.checked_revision = self.checked_version = 0
         self.lapse: Refused | None = None
         """The first refusal from `recheck`, which is final."""

@@ -29,10 +29,10 @@ from kvraft.api import errors, relay
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, of_rpc, operations
 from kvraft.api.reasons import LAST_TAG, UNREAD, Reason
-from kvraft.node import levels
+from kvraft.node.protocols import levels
 from kvraft.rpc.admission import old_clients, policy
 from kvraft.rpc.admission.calls import CALL, SMALL_RESPONSE_BYTES, Call, Calls
-from kvraft.rpc.admission.carried import CarriedCall
+from kvraft.rpc.admission.embedded_call import CarriedCall
 from kvraft.rpc.admission.redaction import redact, visible_error
 from kvraft.rpc.core.context import CallerContext, Context, UnaryContext
 from kvraft.rpc.core.failures import request_error_of

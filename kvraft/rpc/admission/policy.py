@@ -14,7 +14,7 @@ from kvraft.api.authorization import LEADER_PROBE_KEY, PROBE_LEASE_ID
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, operations
 from kvraft.api.reasons import Reason
-from kvraft.node import levels
+from kvraft.node.protocols import levels
 from kvraft.rpc.admission.callers import Refused
 from kvraft.rpc.admission.calls import CALL, Call
 from kvraft.v1 import kv_pb2, lease_pb2, operation_pb2

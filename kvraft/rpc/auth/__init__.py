@@ -1,7 +1,7 @@
 """Authentication and permissions.
 
-authority                           authenticates calls; start here
-rights, request_fields              RBAC, based on the owners of the requested data
+authentication                      authenticates calls; start here
+permissions, request_fields         RBAC, based on the owners of the requested data
 end_users, write_quota              what an end user may do, and how much they can write per day
 jwt_verifier, jwt_cache             authentication of end users
 required_claims                     the claim values that an issuer requires

@@ -13,7 +13,7 @@ from kvraft.machine import features
 from kvraft.machine.users.auth import issuers, rbac, revocations
 from kvraft.machine.users.core import keys
 from kvraft.node.serving import Serving
-from kvraft.rpc.auth.authority import Authority
+from kvraft.rpc.auth.authentication import Authority
 from kvraft.v1 import auth_pb2, cluster_pb2
 
 EXPIRY_WARNING_MS_MAX = 14 * DAY_MS

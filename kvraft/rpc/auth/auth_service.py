@@ -9,9 +9,9 @@ from kvraft.machine.users.core import keys
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.callers import credentials_of
 from kvraft.rpc.admission.old_clients import resolve_placeholder
-from kvraft.rpc.auth.authority import Authority
+from kvraft.rpc.auth.authentication import Authority
 from kvraft.rpc.auth.end_users import EndUser
-from kvraft.rpc.auth.rights import Rights
+from kvraft.rpc.auth.permissions import Rights
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.v1 import auth_pb2

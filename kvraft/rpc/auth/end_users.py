@@ -22,7 +22,7 @@ from kvraft.node.serving import Serving
 from kvraft.rpc.auth.request_fields import Field, Kind, fields_of
 from kvraft.rpc.auth.write_quota import WriteQuota, is_charged
 from kvraft.v1 import cluster_pb2, group_pb2, message_pb2, operation_pb2, session_pb2
-from kvraft.wire.pace import Pace
+from kvraft.wire.rate_limit import Pace
 
 if TYPE_CHECKING:
     from kvraft.rpc.auth.jwt_verifier import TrustedKey

@@ -19,7 +19,7 @@ from kvraft.rpc.auth.end_users import EndUser
 from kvraft.rpc.auth.jwt_verifier import CLOCK_SKEW_MS, InvalidTokenError, JwtVerifier, UnknownKeyError
 from kvraft.rpc.auth.write_quota import WriteQuota
 from kvraft.v1 import auth_pb2
-from kvraft.wire.pace import Pace
+from kvraft.wire.rate_limit import Pace
 
 TOKENS_MAX = 50_000
 """Cached by digest, so the size of an entry does not depend on the length of its token."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 
 from kvraft.machine.users.core import calendar_time
-from kvraft.node.leader_clock import SKEW_MS_MAX
+from kvraft.node.replica.leader_clock import SKEW_MS_MAX
 from kvraft.node.serving import Serving
 
 

@@ -13,7 +13,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import BATCH_CALL_MAX
 from kvraft.api.reasons import UNREAD, Reason
 from kvraft.rpc.admission.calls import CALL
-from kvraft.rpc.admission.carried import CarriedCall
+from kvraft.rpc.admission.embedded_call import CarriedCall
 from kvraft.rpc.admission.gate import CARRIED_RESPONSE_BYTES, Gate
 from kvraft.rpc.admission.sending import write
 from kvraft.rpc.core.context import Context

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from kvraft.api.operations import Operation
+from kvraft.node.admission.submissions import MERGED, NEXT_TURN, Stages
 from kvraft.node.cells.parts import Outcome
 from kvraft.node.serving import Serving
-from kvraft.node.submissions import MERGED, NEXT_TURN, Stages
 from kvraft.rpc.batching.call_group import CallGroup
 from kvraft.rpc.commands.direct_writes import DirectWrite
 from kvraft.rpc.core.header import ResponseHeaders

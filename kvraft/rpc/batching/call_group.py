@@ -15,7 +15,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
 from kvraft.node.connection_limits import CONNECTION
 from kvraft.node.serving import Serving
-from kvraft.node.stages import STAGES, TRACES
+from kvraft.node.writes.stages import STAGES, TRACES
 from kvraft.rpc.admission import gate
 from kvraft.rpc.admission.calls import CALL, SMALL_RESPONSE_BYTES, Call, Calls
 from kvraft.rpc.admission.redaction import visible_error

@@ -22,9 +22,9 @@ from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.commands import work_of
 from kvraft.machine.work import RECIPIENT_WORK
-from kvraft.node.estimate import of_command
-from kvraft.node.proposals import HEAVY_WORK_MIN
-from kvraft.node.refusals import request_error
+from kvraft.node.writes.estimate import of_command
+from kvraft.node.writes.proposals import HEAVY_WORK_MIN
+from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.admission.redaction import visible_error

@@ -18,7 +18,7 @@ from kvraft.api.authorization import LEADER_PROBE_KEY
 from kvraft.api.operations import Operation, operations
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.calls import Call, Calls
-from kvraft.rpc.auth.authority import Authority
+from kvraft.rpc.auth.authentication import Authority
 from kvraft.rpc.batching.batched_reads import BatchedReads
 from kvraft.rpc.batching.batched_writes import BatchedWrites
 from kvraft.rpc.batching.call_group import CallGroup

@@ -13,10 +13,10 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse
 from kvraft.machine.cells import directory
-from kvraft.node import levels
 from kvraft.node.cells import host
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.retry import Retries
+from kvraft.node.protocols import levels
 from kvraft.rpc.cells.proxy import Proxy
 from kvraft.rpc.core.rules import cell_error
 from kvraft.v1 import cell_pb2, cluster_pb2

@@ -12,7 +12,7 @@ from kvraft.machine import features, shards
 from kvraft.machine.cells import commands, directory
 from kvraft.machine.keys import KV
 from kvraft.machine.machine import read_memory
-from kvraft.node import levels
+from kvraft.node.protocols import levels
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.sending import send
 from kvraft.rpc.core.context import Context

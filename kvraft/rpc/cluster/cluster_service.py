@@ -14,11 +14,11 @@ from kvraft.api.invitation import Invitation
 from kvraft.api.limits import PAGE_SIZE_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.auth import rbac
-from kvraft.node import levels
-from kvraft.node.initial_members import AddressBook
-from kvraft.node.members import invited
+from kvraft.node.membership.changes import invited
+from kvraft.node.membership.initial_members import AddressBook
+from kvraft.node.protocols import levels
+from kvraft.node.replica.status import member_of
 from kvraft.node.serving import Serving
-from kvraft.node.status import member_of
 from kvraft.raft.configuration import NodeId
 from kvraft.raft.types import Index
 from kvraft.rpc.admission.calls import CALL

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from kvraft.api.addresses import parse_address
-from kvraft.node import succession
+from kvraft.node.health import leader_transfers
 from kvraft.rpc.core.rules import invalid
 from kvraft.v1 import cluster_pb2
 
@@ -57,6 +57,6 @@ def _check_labels(labels: Mapping[str, str]) -> None:
                 f"contains {text[:LABEL_BYTES_MAX]!r}; names and values must be 1 to "
                 f"{LABEL_BYTES_MAX} bytes of printable text",
             )
-    priority = labels.get(succession.LABEL, "0")
+    priority = labels.get(leader_transfers.LABEL, "0")
     if not (priority.isascii() and priority.isdecimal()):
         raise invalid("labels", f"has priority {priority!r}; it must be a non-negative integer")

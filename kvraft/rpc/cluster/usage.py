@@ -17,7 +17,7 @@ from kvraft.api.shards import SLOTS_PER_SHARD
 from kvraft.machine import shards
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.keys import RowKind
-from kvraft.node.views import Views
+from kvraft.node.reads.views import Views
 from kvraft.storage.interfaces import StateReader
 from kvraft.storage.state.sizes import KINDS, kind_of
 from kvraft.v1 import cluster_pb2

@@ -2,7 +2,7 @@ from kvraft.machine cimport fields
 from kvraft.machine.protowire cimport Writer
 from kvraft.machine.results cimport Answer, UserDataResult
 from kvraft.machine.send_result cimport SendResult
-from kvraft.node.submissions cimport Submission
+from kvraft.node.admission.submissions cimport Submission
 from kvraft.rpc.admission cimport policy
 
 cdef class DirectWrite(Submission):

@@ -10,10 +10,10 @@ from kvraft.machine import fields
 from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
 from kvraft.machine.send_result import SendResult
-from kvraft.node.estimate import estimate
-from kvraft.node.refusals import request_error
+from kvraft.node.admission.submissions import Submission
 from kvraft.node.serving import Serving
-from kvraft.node.submissions import Submission
+from kvraft.node.writes.estimate import estimate
+from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import Call
 from kvraft.rpc.commands.writes import TRANSLATIONS

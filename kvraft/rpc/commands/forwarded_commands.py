@@ -28,8 +28,8 @@ from kvraft.api.limits import (
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1 import cell_pb2, command_pb2
 from kvraft.machine import plain
-from kvraft.node.expiry import CANDIDATES_MAX
-from kvraft.node.proposals import size_refusal
+from kvraft.node.replica.expiry import CANDIDATES_MAX
+from kvraft.node.writes.proposals import size_refusal
 from kvraft.raft.types import Term
 from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.kv import lease_requests, renewals

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvraft.node.initial_members import AddressBook
+from kvraft.node.membership.initial_members import AddressBook
 from kvraft.node.serving import Serving
 from kvraft.raft.configuration import Configuration, NodeId
 from kvraft.v1 import common_pb2

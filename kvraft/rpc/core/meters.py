@@ -15,7 +15,7 @@ import structlog
 
 from kvraft.metrics.histogram import COUNTS, REQUEST_SECONDS, Histogram
 from kvraft.node.connection_limits import CONNECTION
-from kvraft.node.stages import STAGES
+from kvraft.node.writes.stages import STAGES
 
 _log = structlog.get_logger(__name__)
 

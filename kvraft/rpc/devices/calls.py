@@ -17,11 +17,11 @@ from google.protobuf.message import DecodeError
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, operations
 from kvraft.api.reasons import Reason
+from kvraft.node.admission.submissions import NEXT_TURN, Stages
 from kvraft.node.cells.parts import ListOptions, Order, Outcome
 from kvraft.node.connection_limits import CONNECTION
-from kvraft.node.stages import STAGES, TRACES
-from kvraft.node.submissions import NEXT_TURN, Stages
-from kvraft.rpc.admission.carried import CarriedCall
+from kvraft.node.writes.stages import STAGES, TRACES
+from kvraft.rpc.admission.embedded_call import CarriedCall
 from kvraft.rpc.commands.direct_writes import DirectWrite
 from kvraft.rpc.commands.writes import needs_no_task
 from kvraft.rpc.core.meters import CANCELLED, SUCCEEDED, CallMeter

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.gate import Gate
-from kvraft.rpc.auth.authority import Authority
+from kvraft.rpc.auth.authentication import Authority
 from kvraft.rpc.core.header import ResponseHeaders
 
 

@@ -9,7 +9,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import DEVICE_READERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.core import calendar_time
-from kvraft.node.leader_clock import SKEW_MS_MAX
+from kvraft.node.replica.leader_clock import SKEW_MS_MAX
 from kvraft.rpc.devices import sessions
 from kvraft.rpc.devices.device import Carrier, Device
 from kvraft.rpc.devices.output import Event

@@ -12,8 +12,8 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import features
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.results import UserDataResult
-from kvraft.node import levels
 from kvraft.node.connection_limits import CALLER
+from kvraft.node.protocols import levels
 from kvraft.node.serving import Serving
 from kvraft.rpc.core.rules import within
 from kvraft.rpc.validation import stored_ids

@@ -13,8 +13,8 @@ from kvraft.machine import leases
 from kvraft.machine.leases import Lease
 from kvraft.machine.results import Failed
 from kvraft.node.connection_limits import CALLER
-from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
+from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.sending import send
 from kvraft.rpc.core.context import Context

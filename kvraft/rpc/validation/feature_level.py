@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvraft.machine import features
 from kvraft.machine.users.core import policy
-from kvraft.node import levels
+from kvraft.node.protocols import levels
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.calls import CALL
 from kvraft.v1.admin_pb2 import LifetimePolicy

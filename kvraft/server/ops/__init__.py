@@ -8,7 +8,7 @@ Modules:
     endpoint      the thread and its routes
     metrics       metric names, descriptions and sources
     cell_metrics  those of a sharded cluster
-    pulse         event loop lag and garbage collection pauses
+    loop_lag      event loop lag and garbage collection pauses
     readiness     the readiness probe
     debugging     stack dumps, task lists and profiling
 """

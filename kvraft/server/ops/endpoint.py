@@ -22,8 +22,8 @@ from kvraft.metrics import exposition
 from kvraft.metrics.http import HttpServer, Request, Response
 from kvraft.process.logs import LogLevel, set_log_level
 from kvraft.server.ops import debugging, readiness
+from kvraft.server.ops.loop_lag import Pulse
 from kvraft.server.ops.metrics import METRICS, NodeSample, Subject
-from kvraft.server.ops.pulse import Pulse
 
 T = TypeVar("T")
 

@@ -18,15 +18,15 @@ from kvraft.machine.users.core import timers
 from kvraft.machine.users.media import media_rows
 from kvraft.machine.users.queues import push_feed
 from kvraft.metrics.table import Kind, Labelled, Metric, Value
-from kvraft.node.alarms import name_of
-from kvraft.node.disk import ThreadedDisk
+from kvraft.node.disk_threads import ThreadedDisk
 from kvraft.node.node import Node
+from kvraft.node.replica.alarms import name_of
 from kvraft.rpc.admission.calls import Calls
 from kvraft.rpc.auth.auth_alarms import AuthAlarms
-from kvraft.rpc.auth.authority import Authority
+from kvraft.rpc.auth.authentication import Authority
 from kvraft.rpc.users.media.media_keeper import MediaKeeper
 from kvraft.server.ops.cell_metrics import CELL_METRICS
-from kvraft.server.ops.pulse import Pulse
+from kvraft.server.ops.loop_lag import Pulse
 from kvraft.server.tls import NodeTls
 from kvraft.storage.interfaces import LogStorage
 from kvraft.v1 import cluster_pb2

@@ -1,5 +1,5 @@
-"""Whether a node should receive client traffic, by its health (`kvraft.node.health`). Unlike liveness, a
-restart fixes none of these checks."""
+"""Whether a node should receive client traffic, by its health (`kvraft.node.health.progress`). Unlike
+liveness, a restart fixes none of these checks."""
 
 from __future__ import annotations
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Sequence
 
-from kvraft.node.trail import Trail
+from kvraft.node.writes.entry_traces import Trail
 from kvraft.raft.types import Entry, Index, NodeId
 
 AddSpan = Callable[[str, str, int, int], None]

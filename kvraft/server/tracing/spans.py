@@ -23,7 +23,7 @@ from opentelemetry.trace import (
 )
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from kvraft.node.stages import STAGES, TRACES
+from kvraft.node.writes.stages import STAGES, TRACES
 from kvraft.rpc.core.meters import SUCCEEDED
 from kvraft.server.tracing.entries import EntrySpans
 from kvraft.version import __version__

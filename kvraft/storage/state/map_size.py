@@ -2,7 +2,7 @@
 
 The map is address space, not memory or disk. It starts large and grows once it is half full, because it can
 be replaced only while no transaction is open, and a read snapshot may be open for hours. If the address space
-is too small, the map stays as it is, and the node treats its size as a quota (`kvraft.node.space`).
+is too small, the map stays as it is, and the node treats its size as a quota (`kvraft.node.disk.space`).
 """
 
 from __future__ import annotations

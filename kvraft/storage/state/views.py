@@ -9,7 +9,7 @@ in this order. The invariant is that a row which is in neither of the first two 
 snapshot was opened.
 
 A snapshot that fails to advance, as on a full disk, is *pinned*: it keeps its transaction and stays correct.
-The node aborts snapshots before they take the space that writes need (`kvraft.node.jobs`).
+The node aborts snapshots before they take the space that writes need (`kvraft.node.disk.jobs`).
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ from typing import Any
 
 from kvraft.backup.archive import catalog
 from kvraft.backup.archive.store import open_store
-from kvraft.rescue.terminal import WORDS
+from kvraft.restore.terminal import WORDS
 from tests.clients.chat.crowd import Crowd, crowd_of
 from tests.cluster.support.archives import newest_history
 from tests.cluster.support.cell_admin import back_up, kvctl, restore_cell

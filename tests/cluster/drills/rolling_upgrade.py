@@ -9,8 +9,13 @@ from pathlib import Path
 import pytest
 
 from kvraft.client import Client, RefusedError
+from tests.cluster.operations.test_upgrade import (
+    assert_no_way_back,
+    install,
+    reason_of_compare_and_set,
+    until_known,
+)
 from tests.cluster.support.harness import Cluster, Load
-from tests.cluster.test_upgrade import assert_no_way_back, install, reason_of_compare_and_set, until_known
 
 
 async def _upgrade(cluster: Cluster, client: Client) -> None:

@@ -16,7 +16,7 @@ import tests.interpreted  # noqa: F401
 from kvraft.api import operations
 from kvraft.machine import kv
 from kvraft.machine.errors import UnknownCommandError
-from kvraft.node import levels
+from kvraft.node.protocols import levels
 from kvraft.raft.configuration import Build
 from kvraft.v1 import operation_pb2
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from click.testing import CliRunner, Result
 
-from kvraft.rescue.commands import restore
+from kvraft.restore.commands import restore
 from tests.cli.served import run_at
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import Cluster, tls_flags

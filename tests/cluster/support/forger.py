@@ -9,7 +9,7 @@ import grpc
 import grpc.aio
 
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
-from kvraft.node import levels
+from kvraft.node.protocols import levels
 from kvraft.peers import convert
 from kvraft.peers.snapshots import RowsChecksum
 from kvraft.raft.configuration import Configuration

@@ -16,7 +16,7 @@ import sys
 from pathlib import Path
 
 from kvraft.local.child_nodes import loopback_members
-from kvraft.rescue.terminal import WORDS
+from kvraft.restore.terminal import WORDS
 from tests.cluster.support.harness import PATIENCE_S, until
 from tests.docs.blocks import ROOT, blocks_of
 from tests.docs.running import commands_of, looks_like

@@ -7,7 +7,7 @@ import signal
 from collections.abc import Mapping
 
 from kvraft.process import exit_codes
-from kvraft.rescue.terminal import WORDS
+from kvraft.restore.terminal import WORDS
 from tests.cluster.support.harness import PATIENCE_S, Cluster
 from tests.docs.blocks import ROOT, blocks_of
 from tests.docs.running import commands_of, looks_like

@@ -21,7 +21,7 @@ SUITES = {
     "kvctl": ["cli/test_*.py"],
     "client": ["unit/client/**/test_*.py"],
     "nodes": [
-        f"cluster/test_{each}.py"
+        f"cluster/**/test_{each}.py"
         for each in (
             *("local_*", "dev_auth", "client_*", "cell_kvctl", "admin_socket"),
             *("sessions", "contacts_groups", "messages", "receive", "leases", "watch", "media"),
@@ -57,6 +57,12 @@ def _files(root: Path, suite: str) -> list[Path]:
     return sorted(file.relative_to(root / "tests") for file in found if file.name != TRANSCRIPTS)
 
 
+def _successor(today: Path, file: Path) -> Path:
+    """Returns the present path of a released test file, which may have moved into a subdirectory."""
+    same = today / "tests" / file
+    return same if same.exists() else min(same.parent.glob(f"*/{file.name}"), default=same)
+
+
 def _changed(release: Path, today: Path, suite: str) -> Iterator[tuple[Path, Module, Module, list[str]]]:
     """Yields each file's name, its released and present module, and the tests that have changed."""
     changed_files = {
@@ -65,7 +71,7 @@ def _changed(release: Path, today: Path, suite: str) -> Iterator[tuple[Path, Mod
         if not (same := today / file.relative_to(release)).exists() or not filecmp.cmp(file, same)
     }
     for file in _files(release, suite):
-        text, successor = (release / "tests" / file).read_text(), today / "tests" / file
+        text, successor = (release / "tests" / file).read_text(), _successor(today, file)
         new_text = successor.read_text() if successor.exists() else ""
         if text != new_text or "__file__" in text:
             old, new = Module(text), Module(new_text)

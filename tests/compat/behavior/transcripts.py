@@ -10,14 +10,18 @@ from itertools import starmap
 from pathlib import Path
 
 import kvraft
-from kvctl.message_lines import FIELDS
+from kvctl.import_export.message_lines import FIELDS
 from kvraft.machine import features
 from tests.cli.served import serving
 from tests.cli.test_scripts import _cluster, _commands, _run
 from tests.compat.releases import ROOT, Tree
 
 SCRIPTS = Path("tests", "cli", "scripts")
-_PRINT_FIELDS = "import json, kvctl.message_lines as m; print(json.dumps(sorted(m.FIELDS)))"
+_PRINT_FIELDS = """
+import importlib, json, pkgutil, kvctl
+(name,) = (m.name for m in pkgutil.walk_packages(kvctl.__path__, "kvctl.") if "message_lines" in m.name)
+print(json.dumps(sorted(importlib.import_module(name).FIELDS)))
+"""  # the module's package depends on the release
 VALUES = ("text", 0, 1.5, True, [], {})
 
 

@@ -26,7 +26,7 @@ from kvraft.machine.users.history import conversation_rows, entries
 from kvraft.machine.users.history.history_rows import direct
 from kvraft.machine.users.queues import queues
 from kvraft.node.cells import host
-from kvraft.node.leader_clock import LeaderClock
+from kvraft.node.replica.leader_clock import LeaderClock
 from kvraft.raft.configuration import Configuration
 from kvraft.rpc.admission.callers import Refused
 from kvraft.rpc.auth import token_clock

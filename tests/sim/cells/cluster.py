@@ -18,9 +18,9 @@ from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.work import ENDLESS
 from kvraft.node.cells import leading, router
 from kvraft.node.cells.cells import Cells
-from kvraft.node.erasures import Erasures
-from kvraft.node.expiry import CHECK_INTERVAL_MS, Expiry
-from kvraft.node.proposals import size_refusal
+from kvraft.node.disk.erasures import Erasures
+from kvraft.node.replica.expiry import CHECK_INTERVAL_MS, Expiry
+from kvraft.node.writes.proposals import size_refusal
 from kvraft.storage.interfaces import StateReader
 from tests.sim.cells.links import Links
 from tests.unit.machine.plain_state import PlainState

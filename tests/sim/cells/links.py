@@ -16,7 +16,7 @@ from kvraft.machine.results import Answer
 from kvraft.node.cells import answers
 from kvraft.node.cells.request_ids import has_id
 from kvraft.node.cells.router import has_moved
-from kvraft.node.proposals import size_refusal
+from kvraft.node.writes.proposals import size_refusal
 from kvraft.rpc.commands.forwarded_commands import check_commands
 from kvraft.v1.message_pb2 import Message
 from tests.sim.history import Violation

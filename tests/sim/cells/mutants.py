@@ -39,7 +39,7 @@ from kvraft.node.cells.batch_limit import BatchLimit
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.frames import Frames, Stream
 from kvraft.node.cells.replicator import LeaseWatch
-from kvraft.node.leader_clock import LeaderClock
+from kvraft.node.replica.leader_clock import LeaderClock
 from kvraft.peers.cell_deadlines import Deadline
 from kvraft.peers.cell_probes import Probes
 from kvraft.peers.cell_relay import Relay

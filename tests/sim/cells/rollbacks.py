@@ -7,10 +7,10 @@ from contextlib import suppress
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_pb2 import RestoreReport
-from kvraft.machine import new_beginning
+from kvraft.machine import restored_state
 from kvraft.machine.machine import read_revision
 from kvraft.node.cells import references, rejoin
-from kvraft.rescue.numbering import first_revision
+from kvraft.restore.numbering import first_revision
 from tests.sim.cells.cluster import Cell, Rows, World
 from tests.sim.history import Violation
 
@@ -35,8 +35,8 @@ def destroy(world: World, cell_id: int) -> Cell:
 def restore(world: World, cell_id: int, backup: Rows) -> None:
     """Starts a new incarnation of a destroyed cell, as `kvraft restore` does."""
     state, now_ms = backup.view(), world.cells[cell_id].time_ms()
-    new_beginning.begin_incarnation(state, first_revision(read_revision(state), now_ms * 1_000), now_ms)
-    new_beginning.await_rejoin(state)
+    restored_state.begin_incarnation(state, first_revision(read_revision(state), now_ms * 1_000), now_ms)
+    restored_state.await_rejoin(state)
     world.cells[cell_id] = Cell(world, cell_id, state)
     world.note("cell restored", cell_id)
 

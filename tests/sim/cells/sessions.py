@@ -8,7 +8,7 @@ from kvraft.api.shards import shard_of
 from kvraft.machine import leases, shards
 from kvraft.machine.users.accounts import gateway_leases, sessions
 from kvraft.machine.users.core import keys
-from kvraft.node.expiry import GRACE_MS
+from kvraft.node.replica.expiry import GRACE_MS
 from kvraft.v1 import session_pb2
 from tests.sim.cells.cluster import Cell, World
 from tests.sim.cells.mail import parts_of

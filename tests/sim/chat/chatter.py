@@ -11,7 +11,7 @@ from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import Machine, _decode_batch
 from kvraft.machine.results import Answer
-from kvraft.node import levels
+from kvraft.node.protocols import levels
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import EntryKind
 from tests.sim.chat.chat_model import Model

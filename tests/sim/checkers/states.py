@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvraft.node.replica import Replica
+from kvraft.node.replica.replica import Replica
 from kvraft.raft.types import Index, NodeId
 
 

@@ -15,7 +15,7 @@ from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.results import Answer, Failed
 from kvraft.media.settings import MediaSettings
-from kvraft.node.refusals import request_error
+from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.commands.writes import Writes
 from kvraft.rpc.core.freshness import SHARD
 from kvraft.rpc.core.header import ResponseHeaders

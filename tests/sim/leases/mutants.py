@@ -19,10 +19,10 @@ from kvraft.machine import lease_commands, leases
 from kvraft.machine.machine import Machine
 from kvraft.machine.results import RenewLeasesResult
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.node import expiry
 from kvraft.node.core import Proposer
-from kvraft.node.expiry import Expiry
-from kvraft.node.leader_clock import LeaderClock
+from kvraft.node.replica import expiry
+from kvraft.node.replica.expiry import Expiry
+from kvraft.node.replica.leader_clock import LeaderClock
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Term
 from kvraft.storage.interfaces import StateReader, StateTransaction

@@ -25,7 +25,7 @@ from tests.sim.mail.story import Acknowledged, Device, Given, Story
 from tests.sim.timeline import MS_US
 
 if TYPE_CHECKING:
-    from kvraft.node.replica import Replica
+    from kvraft.node.replica.replica import Replica
     from tests.sim.host import Host, World
 
 _YEAR_MS = 365 * 24 * 3_600_000

@@ -16,11 +16,11 @@ from kvraft.machine.users.messages import deduplication
 from kvraft.machine.users.queues import bodies
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.queue_rows import QueueRow
-from kvraft.node.applying import Applying
 from kvraft.node.deliveries.attachment import Attachment, Nack
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.delivery_stream import DeliveryStream
 from kvraft.node.deliveries.events import AckConfirmed
+from kvraft.node.replica.applying import Applying
 from kvraft.raft.types import Entry, EntryKind
 
 Patch = pytest.MonkeyPatch

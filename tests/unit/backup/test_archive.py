@@ -22,7 +22,7 @@ from kvraft.backup.archive.store import open_store
 from kvraft.backup.errors import AmbiguousError, BackupError
 from kvraft.backup.origin import Origin
 from kvraft.backup_writer import archiver, recent
-from kvraft.backup_writer.archive_upkeep import ArchiveUpkeep
+from kvraft.backup_writer.archive_maintenance import ArchiveUpkeep
 from kvraft.config.settings import load_config
 from kvraft.config.values import ConfigError
 from kvraft.machine import shards

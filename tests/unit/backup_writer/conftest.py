@@ -1,1 +1,1 @@
-from tests.unit.rescue.sites import world  # noqa: F401 - a fixture
+from tests.unit.restore.sites import world  # noqa: F401 - a fixture

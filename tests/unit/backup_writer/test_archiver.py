@@ -20,8 +20,8 @@ from kvraft.backup_writer import erasure_files
 from kvraft.machine.users.core.rows import users_after
 from kvraft.media import store as media_store
 from kvraft.media.settings import MediaSettings
-from kvraft.rescue import source
-from tests.unit.rescue.sites import KEEP_MS, Site, World, erase, register
+from kvraft.restore import source
+from tests.unit.restore.sites import KEEP_MS, Site, World, erase, register
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from click.testing import Result
 from kvraft.backup.archive import catalog
 from kvraft.backup.archive.names import Kind
 from tests.cli.served import run_at
-from tests.unit.rescue.sites import World, erase, register
+from tests.unit.restore.sites import World, erase, register
 
 
 @pytest.mark.parametrize("is_restored", [False, True])

@@ -20,7 +20,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import leases
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.interfaces import Identity
-from tests.unit.node.test_space import room
+from tests.unit.node.disk.test_space import room
 from tests.unit.rpc.fake_node import FakeNode
 
 DAY = timedelta(days=1)

@@ -8,7 +8,7 @@ from pathlib import Path
 from bench.year import copies, village
 from bench.year.__main__ import age
 from kvraft.machine.users.core.rows import find_user
-from kvraft.rescue.restoring import check_invariants
+from kvraft.restore.restoring import check_invariants
 from kvraft.storage.state import open_received
 
 

@@ -9,8 +9,8 @@ from kvraft.internal.v1.command_pb2 import Command, CommandBatch
 from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Failed
+from kvraft.node.replica.turn_timer import TurnTimer
 from kvraft.node.settings import NodeSettings
-from kvraft.node.turn_timer import TurnTimer
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.state import LayeredState
 from tests.fakes.memory_engine import MemoryEngine, MemoryReader

@@ -16,7 +16,7 @@ from kvraft.machine import plain
 from kvraft.machine.protowire import Writer, field_size
 from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.queue_rows import QueueRow
-from kvraft.node.estimate import estimate, of_command
+from kvraft.node.writes.estimate import estimate, of_command
 from kvraft.v1 import message_pb2
 from tests.unit.machine import varied_log
 from tests.unit.machine.users.message_store import MessageStore

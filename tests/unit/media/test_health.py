@@ -1,4 +1,4 @@
-"""The periodic check of the media store. tests/cluster/test_media_faults.py has real nodes."""
+"""The periodic check of the media store. tests/cluster/messaging/test_media_faults.py has real nodes."""
 
 from __future__ import annotations
 

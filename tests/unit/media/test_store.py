@@ -1,4 +1,4 @@
-"""The object store and its settings, without a server. tests/cluster/test_media.py has one."""
+"""The object store and its settings, without a server. tests/cluster/messaging/test_media.py has one."""
 
 from __future__ import annotations
 

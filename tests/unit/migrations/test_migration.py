@@ -32,7 +32,7 @@ from kvraft.migrations.progress import Progress
 from kvraft.migrations.sorting import Sorter
 from kvraft.migrations.steps import STEPS
 from kvraft.process.supervisor import Supervisor
-from kvraft.rescue.restoring import rehearse
+from kvraft.restore.restoring import rehearse
 from kvraft.server.tls import NodeTls
 from kvraft.storage.data_directory import FORMAT_VERSION, MIGRATED_FORMATS, DataDirectory
 from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageError

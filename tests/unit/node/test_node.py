@@ -12,7 +12,7 @@ import pytest
 from kvraft.internal.v1.cell_peer_pb2 import ProposeAllRequest, ProposeRequest
 from kvraft.node import node as node_module
 from kvraft.node.node import BUSY_SHARE, BUSY_WINDOW_S, Node
-from kvraft.node.replica import Replica
+from kvraft.node.replica.replica import Replica
 from kvraft.node.settings import NodeSettings
 from kvraft.peers.cell_service import CellPeerServicer
 from kvraft.raft.configuration import Configuration
@@ -21,7 +21,7 @@ from kvraft.storage.interfaces import Identity, LogWrite
 from kvraft.storage.state import LayeredState
 from tests.fakes.memory_engine import MemoryEngine
 from tests.fakes.memory_log import MemoryLog
-from tests.unit.node.test_replica import PUT, SELF, Surroundings
+from tests.unit.node.replica.test_replica import PUT, SELF, Surroundings
 
 ALONE = Configuration.of((SELF,))
 

@@ -10,8 +10,8 @@ import grpc.aio
 import pytest
 
 from kvraft.api.addresses import MemberAddresses
-from kvraft.node.divergence import DigestQuestion
-from kvraft.node.initial_members import AddressBook
+from kvraft.node.membership.initial_members import AddressBook
+from kvraft.node.protocols.divergence import DigestQuestion
 from kvraft.node.settings import NodeSettings
 from kvraft.peers import network as peer_network
 from kvraft.peers.network import PeerNetwork

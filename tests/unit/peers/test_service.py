@@ -14,10 +14,10 @@ import pytest
 
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
 from kvraft.machine.snapshot_check import SnapshotCheck
-from kvraft.node import levels
-from kvraft.node.forwarding import ForwardRequest
-from kvraft.node.initial_members import AddressBook
-from kvraft.node.jobs import Jobs
+from kvraft.node.disk.jobs import Jobs
+from kvraft.node.membership.initial_members import AddressBook
+from kvraft.node.protocols import levels
+from kvraft.node.protocols.forwarding import ForwardRequest
 from kvraft.node.settings import NodeSettings
 from kvraft.peers import convert, snapshots
 from kvraft.peers.network import PeerNetwork

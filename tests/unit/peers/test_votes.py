@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from kvraft.node.initial_members import AddressBook
+from kvraft.node.membership.initial_members import AddressBook
 from kvraft.peers.network import PeerNetwork
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.messages import RequestVote, RequestVoteResponse

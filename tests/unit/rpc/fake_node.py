@@ -19,23 +19,23 @@ from kvraft.machine.machine import BATCH_VERSION, AppliedGroup, Machine
 from kvraft.machine.results import Answer, Failed
 from kvraft.machine.users.core.keys import AUTH
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
+from kvraft.node.admission.submissions import Submissions
 from kvraft.node.cells.cells import Cells
 from kvraft.node.connection_limits import CALLER
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
-from kvraft.node.erasures import ErasureProgress
-from kvraft.node.forwarding import ChangeRequest
-from kvraft.node.jobs import Jobs
-from kvraft.node.members import Members
-from kvraft.node.membership import OnChanged
+from kvraft.node.disk.erasures import ErasureProgress
+from kvraft.node.disk.jobs import Jobs
+from kvraft.node.membership.changes import Members
+from kvraft.node.membership.pending_changes import OnChanged
 from kvraft.node.ports import Peers
-from kvraft.node.proposals import OnAnswer
-from kvraft.node.refusals import request_error
+from kvraft.node.protocols.forwarding import ChangeRequest
+from kvraft.node.reads.views import Views
+from kvraft.node.replica.status import member_of
 from kvraft.node.settings import NodeSettings
-from kvraft.node.status import member_of
-from kvraft.node.submissions import Submissions
-from kvraft.node.views import Views
 from kvraft.node.watches.watching import WatchHub
+from kvraft.node.writes.proposals import OnAnswer
+from kvraft.node.writes.refusals import request_error
 from kvraft.raft.configuration import Build, Configuration, Member
 from kvraft.raft.events import Event, MembershipChange, TransferLeadership
 from kvraft.raft.membership import changed

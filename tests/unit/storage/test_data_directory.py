@@ -16,7 +16,7 @@ import pytest
 from kvraft.storage.data_directory import FORMAT_VERSION, DataDirectory
 from kvraft.storage.errors import DataDirectoryError
 from kvraft.storage.log import SegmentedLog
-from tests.unit.rescue.nodes import make_node
+from tests.unit.restore.nodes import make_node
 from tests.unit.storage.log_samples import IDENTITY, SEGMENT_BYTES, Crash, CrashAt, create
 
 _NOBODY = 65_534

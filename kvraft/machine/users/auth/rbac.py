@@ -1,7 +1,7 @@
 """RBAC: the rows of roles, principals, token digests and JWT issuers.
 
 Every change also writes its revision to the `keys.AUTH` row, so a cache needs to read only that row to know
-whether it is current (`kvraft.rpc.auth.authority`). While auth is enabled, a change that would leave no
+whether it is current (`kvraft.rpc.auth.authentication`). While auth is enabled, a change that would leave no
 administrator is refused.
 """
 

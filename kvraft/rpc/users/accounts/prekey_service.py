@@ -20,7 +20,7 @@ from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.rpc.validation.checks import check_user_id
 from kvraft.rpc.validation.field_rules import check_fields
 from kvraft.v1 import common_pb2, prekey_pb2
-from kvraft.wire.pace import Pace
+from kvraft.wire.rate_limit import Pace
 
 _PACES_MAX = 20_000
 """End users whose rate of directory reads a node remembers."""

@@ -15,8 +15,8 @@ from kvraft.machine.users.core import group_rows
 from kvraft.machine.users.messages import permissions
 from kvraft.machine.users.messages.recipients import recipients
 from kvraft.node import ephemeral
-from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
+from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.cells.router import Router
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.header import ResponseHeaders

@@ -18,8 +18,8 @@ from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.queues import queues
 from kvraft.node.cells.parts import ListOptions
 from kvraft.node.deliveries import silence
-from kvraft.node.refusals import request_error
 from kvraft.node.serving import Serving
+from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.admission.redaction import visible_error
 from kvraft.rpc.cells.lists import list_across_cells
 from kvraft.rpc.cells.router import Router

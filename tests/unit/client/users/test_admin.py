@@ -23,7 +23,7 @@ from kvraft.client import (
     Unavailable,
 )
 from kvraft.machine.users.core import keys
-from kvraft.node.erasures import ErasureProgress
+from kvraft.node.disk.erasures import ErasureProgress
 from kvraft.rpc.users.admin import export
 from tests.docs.blocks import ROOT
 from tests.fakes.one_node import OneNode, one_node

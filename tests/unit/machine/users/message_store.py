@@ -9,13 +9,13 @@ from typing import Any
 from kvraft.api.limits import SYNCHRONIZE_EVENTS_MAX
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import Machine, read_revision
-from kvraft.machine.new_beginning import begin_anew
+from kvraft.machine.restored_state import begin_anew
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import find_user, users_after
 from kvraft.machine.users.queues import locators, queue_quotas, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.machine.users.queues.queues import QueuedMessage
-from kvraft.rescue import numbering
+from kvraft.restore import numbering
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, group_pb2, message_pb2, session_pb2, user_data_pb2
 from tests.unit.machine.users.owned_state import OwnedState

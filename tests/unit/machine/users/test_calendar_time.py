@@ -9,10 +9,10 @@ from kvraft.internal.v1.command_pb2 import CommandBatch
 from kvraft.internal.v1.row_pb2 import RevocationRow
 from kvraft.machine import features, leases
 from kvraft.machine.machine import BATCH_VERSION, Machine
-from kvraft.machine.new_beginning import begin_anew
+from kvraft.machine.restored_state import begin_anew
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import calendar_time
-from kvraft.node.leader_clock import LeaderClock
+from kvraft.node.replica.leader_clock import LeaderClock
 from kvraft.raft.configuration import Configuration
 from tests.unit.machine.plain_state import PlainState
 

@@ -9,7 +9,7 @@ import pytest
 from kvraft.api.limits import DEVICES_MAX, GATEWAY_LEASE_TTL_MS
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine.new_beginning import begin_anew
+from kvraft.machine.restored_state import begin_anew
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import gateway_leases, sessions
 from kvraft.machine.users.check import StateCheck

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from kvraft.api.limits import PREKEYS_MAX, PREKEYS_TAKEN_MAX
 from kvraft.api.reasons import Reason
-from kvraft.machine import new_beginning
+from kvraft.machine import restored_state
 from kvraft.machine.machine import Machine
 from kvraft.machine.users.check import StateCheck
 from kvraft.v1 import prekey_pb2, session_pb2
@@ -124,7 +124,7 @@ def test_nothing_is_left_of_a_device(bob: Bob) -> None:
 
 def test_after_a_restore_none_is_left_that_may_have_been_taken_since(bob: Bob) -> None:
     bob.upload(prekeys(1, 2, 3, last_resort=9))
-    new_beginning.begin_anew(bob.state, bob.now_ms * 1_000, bob.now_ms)
+    restored_state.begin_anew(bob.state, bob.now_ms * 1_000, bob.now_ms)
     bob.machine = Machine(bob.state)
     check_laws(bob.state)
     assert bob.taken() == [-9]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvraft.machine.machine import Machine
-from kvraft.machine.new_beginning import begin_anew
+from kvraft.machine.restored_state import begin_anew
 from tests.unit.node.deliveries.delivery_world import AckConfirmed, Attached, Delivered, QueueEmpty, World
 
 RESTORED = 1_700_000_000_000_000

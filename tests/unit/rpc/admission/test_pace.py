@@ -6,7 +6,7 @@ import pytest
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.wire.pace import Pace
+from kvraft.wire.rate_limit import Pace
 
 
 def test_what_was_asked_for_together_is_paid_for_afterwards() -> None:

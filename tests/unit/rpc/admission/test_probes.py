@@ -10,9 +10,9 @@ from structlog.testing import capture_logs
 
 from kvraft.client.errors import ResourceExhausted
 from kvraft.proxy import policy
-from kvraft.rpc.auth import authority
+from kvraft.rpc.auth import authentication
 from kvraft.v1.lease_pb2 import GetLeaseRequest
-from kvraft.wire.pace import Pace
+from kvraft.wire.rate_limit import Pace
 from tests.unit.rpc.auth.test_end_users import clock, signed
 from tests.unit.rpc.secured_port import secured_port, until
 
@@ -22,7 +22,7 @@ STOPPED_PACE = partial(Pace, clock_s=lambda: 0.0)
 
 
 def test_probes_have_their_own_rate_limit_at_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(authority, "Pace", STOPPED_PACE)
+    monkeypatch.setattr(authentication, "Pace", STOPPED_PACE)
 
     async def story() -> None:
         async with secured_port() as port:

@@ -11,7 +11,7 @@ from kvraft.machine.users.auth import rbac
 from kvraft.machine.users.core import keys
 from kvraft.rpc.admission.callers import Credentials
 from kvraft.rpc.auth.auth_alarms import FIRST_ROWS_POLLS, AuthAlarms
-from kvraft.rpc.auth.authority import Authority
+from kvraft.rpc.auth.authentication import Authority
 from kvraft.v1 import auth_pb2, cluster_pb2
 from tests.unit.rpc.auth.test_end_users import ISSUER, NOW_S
 from tests.unit.rpc.secured_port import LaggingNode, secured_port

@@ -21,11 +21,11 @@ from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine import features
-from kvraft.machine.new_beginning import begin_anew
+from kvraft.machine.restored_state import begin_anew
 from kvraft.machine.users.core import keys
 from kvraft.rpc.admission.callers import Refused
-from kvraft.rpc.auth import authority, jwks, token_clock
-from kvraft.rpc.auth.authority import Authority
+from kvraft.rpc.auth import authentication, jwks, token_clock
+from kvraft.rpc.auth.authentication import Authority
 from kvraft.rpc.auth.end_users import EndUser
 from kvraft.v1 import (
     auth_pb2,
@@ -40,7 +40,7 @@ from kvraft.v1 import (
     prekey_pb2,
     session_pb2,
 )
-from tests.unit.rpc.auth.test_authority import Caller, authenticate
+from tests.unit.rpc.auth.test_authentication import Caller, authenticate
 from tests.unit.rpc.fake_node import FakeNode
 
 ISSUER, AUDIENCE = "https://login.example.com", "chat"
@@ -182,7 +182,7 @@ def test_only_the_failing_token_is_throttled(node: FakeNode, monkeypatch: pytest
     monkeypatch.setattr(time, "monotonic", lambda: now_s)
     authority_ = Authority(node)
     bad = signed(iat=NOW_S - 9, exp=NOW_S - 1)
-    for _ in range(authority.FAILURES_MAX):
+    for _ in range(authentication.FAILURES_MAX):
         assert authenticated(node, bad, authority_).reason is Reason.CREDENTIALS_INVALID
     assert authenticated(node, bad, authority_).reason is Reason.RATE_LIMITED
     assert authenticated(node, signed(OTHER), authority_).reason is Reason.CREDENTIALS_INVALID

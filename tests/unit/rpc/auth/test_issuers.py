@@ -15,7 +15,7 @@ from structlog.testing import capture_logs
 from kvraft.client import FailedPrecondition, SyncClient, user_id_of
 from kvraft.commands.init.secrets import generate
 from kvraft.machine import features
-from kvraft.machine.new_beginning import begin_anew
+from kvraft.machine.restored_state import begin_anew
 from kvraft.machine.users.core import keys
 from kvraft.rpc.auth import token_clock
 from kvraft.rpc.auth.auth_alarms import AuthAlarms

@@ -15,7 +15,7 @@ from grpc_status import rpc_status
 from kvraft.api import errors
 from kvraft.internal.v1 import command_pb2
 from kvraft.node.connection_limits import ConnectionLimit
-from kvraft.node.proposals import HEAVY_WORK_MIN
+from kvraft.node.writes.proposals import HEAVY_WORK_MIN
 from kvraft.v1 import kv_pb2, kv_pb2_grpc, message_pb2, message_pb2_grpc
 from tests.fakes.servers import needs_nghttp2
 from tests.unit.rpc.secured_port import secured_port, until

@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 
 from kvraft.internal.v1 import row_pb2
 from kvraft.machine.users.core import keys
-from kvraft.node.stages import STAGES, of_write
+from kvraft.node.writes.stages import STAGES, of_write
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.core.meters import SUCCEEDED, Meters
 from kvraft.rpc.users.delivery.pulling import pull

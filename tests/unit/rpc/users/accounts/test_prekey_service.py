@@ -10,7 +10,7 @@ import pytest
 from kvraft.internal.v1 import command_pb2
 from kvraft.rpc.users.accounts import prekey_service
 from kvraft.v1 import prekey_pb2, prekey_pb2_grpc
-from kvraft.wire.pace import Pace
+from kvraft.wire.rate_limit import Pace
 from tests.unit.rpc.conftest import Failed, Service
 
 

@@ -11,7 +11,7 @@ import pytest
 from kvraft.internal.v1 import command_pb2, row_pb2
 from kvraft.machine.users.core import keys
 from kvraft.node.connection_limits import ConnectionLimit
-from kvraft.node.erasures import ErasureProgress
+from kvraft.node.disk.erasures import ErasureProgress
 from kvraft.rpc.core import page_tokens
 from kvraft.rpc.users.admin import admin_service
 from kvraft.v1 import admin_pb2

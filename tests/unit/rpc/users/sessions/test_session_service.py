@@ -15,7 +15,7 @@ from kvraft.internal.v1.row_pb2 import RevocationRow
 from kvraft.machine.users.accounts.sessions import DAY_MS
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys
-from kvraft.rescue.repairs import Repairs
+from kvraft.restore.repairs import Repairs
 from kvraft.v1 import client_pb2, common_pb2, lease_pb2, pipeline_pb2, session_pb2
 from tests.unit.rpc.conftest import Failed, Service
 

@@ -1,0 +1,11 @@
+"""Arguments and options that several commands share.
+
+parameters     parameter types
+encoding       bytes as text
+units          times, durations and sizes
+consistency    the options of reads
+grants         RBAC grants
+retention      history limits
+conversations  conversations and their settings
+feed_leases    leases on the push feed and the change feed
+"""

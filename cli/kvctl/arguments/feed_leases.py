@@ -1,0 +1,42 @@
+"""The options of the commands that lease from the push feed or the change feed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import click
+
+from kvctl.arguments.parameters import Seconds
+
+_Function = Callable[..., None]
+
+
+def lease_options(
+    item: str, items: str, *, count_max: int, lease_s_max: int
+) -> Callable[[_Function], _Function]:
+    """Gives a command `--max` (as `max_<items>`), `--duration` and `--wait`."""
+    count = click.option(
+        "--max",
+        f"max_{items}",
+        type=click.IntRange(1, count_max),
+        default=100,
+        show_default=True,
+        help=f"Maximum number of {items} to lease.",
+    )
+    duration = click.option(
+        "--duration",
+        "lease_s",
+        type=Seconds(at_least=1, at_most=lease_s_max),
+        default=30.0,
+        metavar="SECONDS",
+        help=f"Seconds until unacknowledged {items} return to the feed (default: 30).",
+    )
+    wait = click.option(
+        "--wait",
+        "wait_s",
+        type=Seconds(),
+        default=0.0,
+        metavar="SECONDS",
+        help=f"Seconds to wait for an {item} if none is available (default: 0).",
+    )
+    return lambda command: count(duration(wait(command)))

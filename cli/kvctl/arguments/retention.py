@@ -1,0 +1,75 @@
+"""The options that limit the history of a user or a group."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import wraps
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kvctl.arguments.parameters import Seconds
+from kvraft.api import limits
+
+if TYPE_CHECKING:
+    from kvraft.client import Retention
+
+_DAY_S = 86_400
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionChange:
+    """The limits given on the command line. None keeps a limit, and 0 restores its default."""
+
+    max_age_s: float | None
+    max_messages: int | None
+
+    def applied_to(self, read_current: Callable[[], Retention]) -> Retention:
+        """Returns the new retention. An update replaces both limits, so an omitted one is read first."""
+        from kvraft.client import Retention
+
+        max_age_s, max_messages = self.max_age_s, self.max_messages
+        if max_age_s is None:
+            max_age_s = read_current().max_age_s
+        elif max_messages is None:
+            max_messages = read_current().max_messages
+        return Retention(max_age_s=max_age_s or None, max_messages=max_messages or None)
+
+
+def retention_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Adds both options to a command, which receives them as `retention`: None if neither is given."""
+
+    @click.option(
+        "--history-max-age",
+        "max_age_s",
+        type=Seconds(at_most=limits.HISTORY_AGE_MS_MAX // 1000),
+        metavar="SECONDS",
+        help="Delete history that is older than this (0: the default of 366 days).",
+    )
+    @click.option(
+        "--history-max-messages",
+        "max_messages",
+        type=click.IntRange(0, limits.HISTORY_MESSAGES_MAX),
+        metavar="N",
+        help="Keep at most this many messages per conversation (0: the default of 100,000).",
+    )
+    @wraps(command)
+    def with_retention(
+        *arguments: Any, max_age_s: float | None, max_messages: int | None, **options: Any
+    ) -> None:
+        if max_age_s is not None and 0 < max_age_s < 1:
+            raise click.UsageError("--history-max-age must be 0 or at least 1 second")
+        is_given = max_age_s is not None or max_messages is not None
+        command(
+            *arguments, retention=RetentionChange(max_age_s, max_messages) if is_given else None, **options
+        )
+
+    return with_retention
+
+
+def describe(retention: Retention) -> str:
+    """Returns the effective limits, such as "366 days, 100,000 messages"."""
+    age_s = retention.max_age_s or limits.HISTORY_AGE_MS_DEFAULT / 1000
+    age = f"{age_s:,.10g} s" if age_s % _DAY_S or age_s == _DAY_S else f"{age_s / _DAY_S:,.0f} days"
+    return f"{age}, {retention.max_messages or limits.HISTORY_MESSAGES_DEFAULT:,} messages"

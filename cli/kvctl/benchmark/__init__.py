@@ -1,0 +1,5 @@
+"""The measurements of `kvctl bench`.
+
+load       runs concurrent callers
+histogram  latency percentiles in bounded memory
+"""

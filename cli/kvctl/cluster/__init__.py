@@ -1,0 +1,8 @@
+"""Access to a cluster and its backups.
+
+connection      the client, with its errors as exit codes
+endpoints       the status of each node
+log_comparison  compares the nodes' logs and states
+audit_log       reads and exports the audit log
+restore_points  the contents of a backup directory
+"""

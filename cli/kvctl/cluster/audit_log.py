@@ -1,0 +1,46 @@
+"""Reads and exports the audit log of one cell."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from kvctl.printing.objects import fields_of, to_object
+from kvctl.printing.output import to_document
+from kvctl.process.files import open_output
+
+if TYPE_CHECKING:
+    from kvraft.client import AuditEntry, SyncClient
+
+
+def entries_from(client: SyncClient, revision: int) -> Sequence[AuditEntry]:
+    """Returns the entries after a revision and the last one before them, oldest first."""
+    entries: list[AuditEntry] = []
+    for entry in client.admin.all_audit_entries():
+        entries.append(entry)
+        if entry.revision <= revision:
+            break
+    return entries[::-1]
+
+
+def exported(cell_id: int | None, entry: AuditEntry) -> dict[str, Any]:
+    """Returns an entry's fields for JSON, with its cell if the cluster is sharded."""
+    return fields_of(entry) if cell_id is None else {"cell_id": cell_id, **fields_of(entry)}
+
+
+def write_export(file: Path | None, entries: Iterable[tuple[int | None, AuditEntry]], since: int = 0) -> None:
+    """Writes the entries after a revision, each with its cell, to a file or stdout in the format of `kvctl
+    audit export`. If there are none, it records where the others end."""
+    from kvraft.backup.audit_files import nothing_after, numbered
+
+    objects, last = [], None
+    for cell_id, entry in entries:
+        last = to_object(exported(cell_id, entry), hexadecimal=False)
+        if entry.revision > since:
+            objects.append(last)
+    if last is not None and not objects:  # the file still links to the hash chain
+        objects = [nothing_after(last)]
+    with open_output(file, is_private=True, may_compress=False) as out:
+        for line in numbered(objects):
+            out.write(f"{to_document(line)}\n".encode())

@@ -1,0 +1,111 @@
+"""What every endpoint says about itself, or why it says nothing: in a line, in a table and as JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from kvctl.failure import unavailable_error
+from kvctl.printing.objects import fields_of
+
+if TYPE_CHECKING:
+    from kvraft.client import KvraftError, Status
+
+AnswerT = TypeVar("AnswerT")
+
+
+def objects_of(answers: Mapping[str, object]) -> list[dict[str, Any]]:
+    """Returns for JSON what each endpoint answered, or why it did not."""
+    from kvraft.client import KvraftError
+
+    return [
+        {"endpoint": endpoint, "reachable": False, "reason": answer.reason, "message": str(answer)}
+        if isinstance(answer, KvraftError)
+        else {"endpoint": endpoint, "reachable": True, **fields_of(answer)}
+        for endpoint, answer in answers.items()
+    ]
+
+
+def answering(answers: Mapping[str, AnswerT | KvraftError]) -> dict[str, AnswerT]:
+    """Returns the endpoints that answer, and what."""
+    from kvraft.client import KvraftError
+
+    return {endpoint: each for endpoint, each in answers.items() if not isinstance(each, KvraftError)}
+
+
+def authorized(answers: dict[str, AnswerT | KvraftError]) -> dict[str, AnswerT | KvraftError]:
+    """Returns the answers. Raises the denial if all nodes that responded rejected the caller's credentials:
+    nothing is known about those nodes."""
+    from kvraft.client import PermissionDenied, Unauthenticated
+
+    if not answering(answers):
+        for answer in answers.values():
+            if isinstance(answer, PermissionDenied | Unauthenticated):
+                raise answer
+    return answers
+
+
+def of_member(answers: Mapping[str, Status | KvraftError], member_id: int) -> tuple[str, Status]:
+    """Returns the endpoint of a member, and what it answered. Raises Failure."""
+    for endpoint, answer in answering(answers).items():
+        if answer.header.member_id == member_id:
+            return endpoint, answer
+    raise unavailable_error(f"node {member_id} is not among the reachable endpoints; add it to --endpoints")
+
+
+def answered(
+    value_of: Callable[[AnswerT], object], otherwise: Callable[[KvraftError], object] = lambda _: None
+) -> Callable[[tuple[str, AnswerT | KvraftError]], object]:
+    """Returns a column of a table of endpoints and answers; `otherwise` is for one that did not answer."""
+
+    def cell(row: tuple[str, AnswerT | KvraftError]) -> object:
+        from kvraft.client import KvraftError
+
+        answer = row[1]
+        return otherwise(answer) if isinstance(answer, KvraftError) else value_of(answer)
+
+    return cell
+
+
+def unreachable(error: KvraftError) -> str:
+    """Returns why an endpoint gave no result. One that returned an error is not unreachable."""
+    from kvraft.client import DeadlineExceeded, Unavailable
+
+    if error.reason == "UNIMPLEMENTED":
+        return f"not a client port ({error.reason})"
+    is_silent = isinstance(error, Unavailable | DeadlineExceeded)
+    return f"{'unreachable' if is_silent else 'request rejected'} ({error.reason})"
+
+
+@dataclass(frozen=True, slots=True)
+class Health:
+    """Of one endpoint."""
+
+    endpoint: str
+    answers: bool
+    is_healthy: bool
+    text: str
+    """What it is, or what is wrong."""
+
+
+def healths(answers: Mapping[str, Status | KvraftError]) -> list[Health]:
+    """Of every endpoint, those with something wrong too."""
+    return [_health(endpoint, answer) for endpoint, answer in answers.items()]
+
+
+def _health(endpoint: str, answer: Status | KvraftError) -> Health:
+    from kvraft.client import KvraftError
+
+    if isinstance(answer, KvraftError):
+        return Health(endpoint, False, False, unreachable(answer))
+    role = f"member {answer.header.member_id}, {answer.role}"
+    if not answer.header.leader_id:
+        return Health(endpoint, True, False, f"{role}, no leader (term {answer.header.term})")
+    if answer.alarms:
+        alarms = ", ".join(f"{alarm.kind}: {alarm.message}" for alarm in answer.alarms)
+        return Health(endpoint, True, False, f"{role}, {alarms}")
+    behind = answer.commit_index - answer.applied_index
+    return Health(
+        endpoint, True, True, f"{role}, healthy" + (f", {behind:,} entries to apply" if behind > 0 else "")
+    )

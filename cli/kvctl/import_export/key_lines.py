@@ -1,0 +1,95 @@
+"""Keys and values as lines of a file: what `export` writes and `import` reads (docs/reference/kvctl.md)."""
+
+from __future__ import annotations
+
+import base64
+import json
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from kvctl.arguments.encoding import printable_json
+from kvctl.import_export.json_lines import BadLineError, Fields
+from kvraft.api.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
+
+if TYPE_CHECKING:
+    from kvraft.client import KeyValue
+
+_FORMS = ("", "_b64", "_hex")
+_METADATA = ("create_revision", "mod_revision", "version", "lease_id")
+FIELDS = frozenset(
+    {"ttl_s", "type", *_METADATA, *(name + form for name in ("key", "value") for form in _FORMS)}
+)
+
+
+def render(kv: KeyValue) -> bytes:
+    """Returns the line of a key."""
+    fields: dict[str, Any] = {**_field("key", kv.key), **_field("value", kv.value)}
+    if kv.lease_id:
+        fields["lease_id"] = kv.lease_id
+    return printable_json(json.dumps(fields, ensure_ascii=False, separators=(",", ":"))).encode() + b"\n"
+
+
+class Record(NamedTuple):
+    """A key to import."""
+
+    key: bytes
+    value: bytes
+    ttl_s: float | None
+    is_leased: bool = False
+    """Whether the key was attached to a lease that is not imported."""
+
+    def check(self) -> None:
+        """Raises BadLineError if the key or the value exceeds a limit."""
+        key, size = self.key, len(self.value)
+        if not 1 <= len(key) <= KEY_BYTES_MAX:
+            raise BadLineError(f"key {key[:80]!r} has {len(key):,} bytes; 1 to {KEY_BYTES_MAX} are allowed")
+        if size > VALUE_BYTES_MAX:
+            raise BadLineError(
+                f"the value of {key[:80]!r} has {size:,} bytes; at most {VALUE_BYTES_MAX:,} are allowed"
+            )
+
+
+def parse(fields: Fields) -> Record:
+    """Reads a line. Raises BadLineError."""
+    key = _data(fields, "key")
+    if (kind := fields.text("type", "string")).lower() != "string":
+        raise BadLineError(f"key {key[:80]!r} has the unsupported type {kind}")
+    if _is_from_etcdctl(fields):
+        raise BadLineError(
+            "this looks like etcdctl's JSON, where `key` and `value` are base64: rename them to `key_b64` "
+            "and `value_b64`, or remove `create_revision` if they are text"
+        )
+    is_leased = fields.text("lease_id", "") not in ("", "0")
+    return Record(key, _data(fields, "value"), fields.number("ttl_s"), is_leased)
+
+
+def _is_from_etcdctl(fields: Fields) -> bool:
+    if "create_revision" not in fields or "lease_id" in fields or "key_b64" in fields:
+        return False
+    try:
+        return bool(fields.from_base64("key") + fields.from_base64("value"))
+    except BadLineError:
+        return False
+
+
+def _field(name: str, data: bytes) -> dict[str, str]:
+    try:
+        return {name: data.decode()}
+    except UnicodeDecodeError:
+        return {f"{name}_b64": base64.b64encode(data).decode()}
+
+
+def _data(fields: Fields, name: str) -> bytes:
+    """`ls -o json` prints two forms of the same bytes. They differ if only one was edited."""
+    forms = {}
+    if name in fields:
+        forms[name] = fields.text(name).encode()
+    if (form := f"{name}_b64") in fields:
+        forms[form] = fields.from_base64(form)
+    if (form := f"{name}_hex") in fields:
+        forms[form] = fields.from_hex(form)
+    if not forms:
+        raise fields.missing(f"`{name}` or `{name}_b64`")
+    data, *others = set(forms.values())
+    if others:
+        raise BadLineError(f"`{'` and `'.join(forms)}` conflict; keep only one")
+    return data

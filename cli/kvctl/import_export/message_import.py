@@ -1,0 +1,393 @@
+"""Sends the lines of a file, many at a time, but to each user and group in the order of the file.
+
+Every destination belongs to a lane, which has one call in flight and batches all that waits. Message IDs
+deduplicate sends, so resending a line is harmless. A mark in the cluster, updated periodically, records the
+line up to which everything is done; the next run resumes there.
+
+What was sent is known by the ids of the messages, so a line may be sent again without harm. A mark in the
+cluster, moved now and then, says up to which line everything is done; the next run goes on from there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import json
+import time
+import zlib
+from bisect import bisect_left
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterator
+from dataclasses import dataclass, field
+from enum import StrEnum
+from itertools import accumulate
+from typing import TYPE_CHECKING
+
+from kvctl.import_export.json_lines import BadLineError, Fields, IgnoredFields
+from kvctl.import_export.message_lines import FIELDS, ROLE_FIELDS, ROLES_LEVEL, parse
+from kvctl.printing.output import warn
+from kvraft.api.copyable import Copyable
+
+if TYPE_CHECKING:
+    from kvraft.client import Client, KvraftError, OutgoingMessage, SendResult
+
+MARK_PREFIX = b"kvctl/import/"
+MARK_EVERY_S = 1.0
+LINES_AT_ONCE = 1_000
+"""Read from the file in one go."""
+RETRY_S, RETRY_S_MAX = 0.2, 2.0
+LANES = 16
+CALL_MESSAGES_MAX = 100
+CALL_BYTES_MIN = 8 << 10
+CALL_BYTES_MAX = 2 << 20
+"""A call ends with the message that reaches it."""
+_OTHER_INPUT = (
+    "the input does not start with the {:,} lines that were imported under this name; "
+    "use another --name, or --from-start"
+)
+
+
+class Policy(StrEnum):
+    """What to do about a line that is bad, or whose queue is full."""
+
+    STOP = "stop"
+    SKIP = "skip"
+    WAIT = "wait"
+    """Only for full queues."""
+
+
+@dataclass(slots=True)
+class Counts:
+    """What came of it so far."""
+
+    done: int = 0
+    """Lines up to which everything is done, those of earlier runs included."""
+    resumed: int = 0
+    """Lines that earlier runs had done."""
+    sent: int = 0
+    duplicates: int = 0
+    skipped: int = 0
+    users: int = 0
+    """Users that were registered."""
+    waiting: int = 0
+    """Messages that wait for room in a queue just now."""
+    began_s: float = field(default_factory=time.monotonic)
+
+    @property
+    def elapsed_s(self) -> float:
+        return time.monotonic() - self.began_s
+
+    @property
+    def per_s(self) -> float:
+        return (self.sent + self.duplicates) / max(self.elapsed_s, 1e-9)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    """How to import."""
+
+    name: bytes
+    """Of the mark; empty: there is none."""
+    device_id: str
+    """What a user's first device is called."""
+    register: bool
+    concurrency: int
+    bad_lines: Policy
+    full_queues: Policy
+    patience_s: float
+    """How long the cluster may be unavailable."""
+
+
+class StoppedError(Copyable):
+    """A line stopped the import; `__cause__` is the KvraftError if the cluster refused it."""
+
+    def __init__(self, number: int, why: str) -> None:
+        super().__init__(f"line {number:,}: {why}")
+        self.number = number
+
+
+Waiting = list[tuple[int, "OutgoingMessage"]]
+"""Messages with the numbers of their lines."""
+
+
+class _Lane:
+    """Messages that are sent one after the other: those of the same destination are on the same lane."""
+
+    __slots__ = ("_has_come", "_is_closed", "_waiting", "taken")
+
+    def __init__(self) -> None:
+        self._waiting: deque[tuple[int, OutgoingMessage]] = deque()
+        self._has_come = asyncio.Event()
+        self._is_closed = False
+        self.taken = 0
+        """How many the last `take` has taken."""
+
+    def add(self, number: int, message: OutgoingMessage) -> None:
+        self._waiting.append((number, message))
+        self._has_come.set()
+
+    def close(self) -> None:
+        """Nothing more comes."""
+        self._is_closed = True
+        self._has_come.set()
+
+    async def take(self) -> Waiting:
+        """Returns what fits one call; nothing: it is the end."""
+        while not self._waiting and not self._is_closed:
+            self._has_come.clear()
+            await self._has_come.wait()
+        taken: Waiting = []
+        size_bytes = 0
+        while self._waiting and len(taken) < CALL_MESSAGES_MAX and size_bytes < CALL_BYTES_MAX:
+            taken.append(self._waiting.popleft())
+            size_bytes += len(taken[-1][1].payload)
+        self.taken = len(taken)
+        return taken
+
+
+class Importer:
+    """One run."""
+
+    def __init__(self, client: Client, plan: Plan, tell: Callable[[str], None]) -> None:
+        """`tell` receives a human-readable message for each skipped line."""
+        self._client = client
+        self._plan = plan
+        self._tell = tell
+        self.counts = Counts()
+        self._ignored = IgnoredFields(warn)
+        self._call_bytes = CALL_BYTES_MAX
+        """Shrinks after a timeout, because the link may be slow, and grows with each success."""
+        self._level = 0
+        """The cluster's feature level, once a line depends on it."""
+        self._checksums: dict[int, int] = {}
+        """The CRC-32 of the input up to each line, from the last one that is done."""
+        self._room = asyncio.Semaphore(plan.concurrency)
+        self._lanes = [_Lane() for _ in range(LANES)]
+        self._users: dict[str, asyncio.Task[None]] = {}
+        self._done: set[int] = set()
+        """Lines that are done before an earlier one is."""
+        self._stopped: BaseException | None = None
+        self._is_over = False
+        """Nothing more is sent, not even what was read: it was interrupted, or the cluster is gone."""
+
+    async def find_mark(self) -> int:
+        """Returns how many lines earlier runs have done. Raises KvraftError."""
+        if not self._plan.name:
+            return 0
+        found = (await self._client.kv.get(MARK_PREFIX + self._plan.name)).kv
+        mark = {"lines": 0} if found is None else json.loads(found.value)
+        if "crc32" in mark:
+            self._checksums[mark["lines"]] = mark["crc32"]
+        return int(mark["lines"])
+
+    async def run(self, lines: Iterator[str], first: int) -> None:
+        """Sends everything behind the first lines. Raises StoppedError, KvraftError. The mark is set in any
+        case."""
+        self.counts.done = self.counts.resumed = first
+        marking = asyncio.create_task(self._mark_now_and_then())
+        sending = [asyncio.create_task(self._send_all(lane)) for lane in self._lanes]
+        try:
+            try:
+                await self._add_all(lines, first)
+                for lane in self._lanes:
+                    lane.close()
+                await asyncio.wait(sending)
+            except BaseException:
+                # Interrupted, or the file is broken. Wait for calls in flight: the mark must be accurate.
+                self._is_over = True
+                for lane in self._lanes:
+                    lane.close()
+                await asyncio.wait(sending)
+                raise
+        finally:
+            marking.cancel()
+            await self._mark()
+        if self._stopped is not None:
+            raise self._stopped
+
+    async def _add_all(self, lines: Iterator[str], first: int) -> None:
+        number = checksum = 0
+        async for number, line in _numbered(lines):
+            checksum = zlib.crc32(line.strip().encode(errors="surrogatepass"), checksum)
+            if number >= first and self._checksums.setdefault(number, checksum) != checksum:
+                raise OSError(_OTHER_INPUT.format(first))
+            if number > first:
+                await self._add(number, line)
+            if self._stopped is not None:
+                break
+        if number < first:
+            raise OSError(_OTHER_INPUT.format(first))
+
+    async def _add(self, number: int, line: str) -> None:
+        if not line.strip():
+            self._finish(number)
+            return
+        try:
+            fields = Fields.parse(line, FIELDS)
+            if not self._level and any(name in fields for name in ROLE_FIELDS):
+                self._level = await self._feature_level()
+            message = parse(fields, self._level)
+        except BadLineError as error:
+            self._bad(number, str(error), None)
+            return
+        self._ignored.report(number, fields)
+        await self._room.acquire()
+        destination = f"g:{message.group}" if message.group else f"u:{message.to}"
+        self._lanes[zlib.crc32(destination.encode()) % LANES].add(number, message)
+
+    async def _feature_level(self) -> int:
+        """If it is unknown, the cluster decides on each message, so that no field is lost needlessly."""
+        from kvraft.client import KvraftError
+
+        with contextlib.suppress(KvraftError):
+            return (await self._client.cluster.status()).feature_level or ROLES_LEVEL
+        return ROLES_LEVEL
+
+    # --- lanes ----------------------------------------------------------------------------------
+
+    async def _send_all(self, lane: _Lane) -> None:
+        """What comes on a lane, in order, as much at a time as has come."""
+        while waiting := await lane.take():
+            try:
+                backoff_s = RETRY_S
+                while waiting and not self._is_over:
+                    before, waiting = len(waiting), await self._send(waiting, backoff_s)
+                    backoff_s = min(2 * backoff_s, RETRY_S_MAX) if len(waiting) == before else RETRY_S
+            except Exception as error:  # noqa: BLE001 - whatever it is, it ends the import
+                self._stopped, self._is_over = self._stopped or error, True
+            finally:
+                for _ in range(lane.taken):
+                    self._room.release()
+
+    async def _send(self, waiting: Waiting, backoff_s: float) -> Waiting:
+        """Makes one call. Returns the messages that did not fit in it, after those for full queues."""
+        from kvraft.client import KvraftError
+
+        results = await self._patiently([message for _, message in waiting])
+        full: Waiting = []
+        for (number, message), result in zip(waiting, results, strict=False):
+            if isinstance(result, KvraftError):
+                is_full = result.reason == "QUEUE_FULL"
+                if is_full and self._plan.full_queues is Policy.WAIT:
+                    full.append((number, message))
+                elif is_full and self._plan.full_queues is Policy.SKIP:
+                    self._skip(number, "the queue is full")
+                else:
+                    self._bad(number, str(result), result)
+                continue
+            _warn_if_dropped(number, result)
+            self.counts.duplicates += result.duplicate
+            self.counts.sent += not result.duplicate
+            self._finish(number)
+        if full:
+            self.counts.waiting += len(full)
+            await asyncio.sleep(backoff_s)
+            self.counts.waiting -= len(full)
+        return full + waiting[len(results) :]
+
+    async def _patiently(self, messages: list[OutgoingMessage]) -> list[SendResult | KvraftError]:
+        """Sends the first messages, and returns their results. Retries while the cluster is unavailable."""
+        from kvraft.client import DeadlineExceeded, OutcomeUnknown, ResourceExhausted, Unavailable
+
+        gives_up_s = time.monotonic() + self._plan.patience_s
+        backoff_s = RETRY_S
+        while True:
+            sizes = list(accumulate(len(each.payload) for each in messages))
+            messages = messages[: bisect_left(sizes, self._call_bytes) + 1]
+            size_bytes = sizes[len(messages) - 1]
+            try:
+                if self._plan.register:
+                    users = {user for each in messages for user in (each.sender_id, each.to) if user}
+                    await asyncio.gather(*map(self._known, users))
+                results = await self._client.messages.send_in_order(messages)
+            except (Unavailable, DeadlineExceeded, OutcomeUnknown, ResourceExhausted) as error:
+                # Sent again, those that were accepted are found to be duplicates.
+                if self._is_over or time.monotonic() >= gives_up_s:
+                    raise
+                if isinstance(error, DeadlineExceeded | OutcomeUnknown):
+                    self._call_bytes = min(self._call_bytes, max(size_bytes // 4, CALL_BYTES_MIN))
+            else:
+                self._call_bytes += size_bytes // (8 * LANES)
+                return results
+            await asyncio.sleep(max(0.0, min(backoff_s, gives_up_s - time.monotonic())))
+            backoff_s = min(2 * backoff_s, RETRY_S_MAX)
+
+    async def _known(self, user_id: str) -> None:
+        """Every user has a device from now on."""
+        task = self._users.get(user_id)
+        # One that failed is tried again: it may have been the cluster.
+        if task is None or (task.done() and task.exception() is not None):
+            task = self._users[user_id] = asyncio.create_task(self._register(user_id))
+        await asyncio.shield(task)
+
+    async def _register(self, user_id: str) -> None:
+        from kvraft.client import InvalidArgument, NotFound
+
+        with contextlib.suppress(InvalidArgument):  # the send fails too, and reports the line
+            try:
+                await self._client.sessions.list_devices(user_id)
+            except NotFound:
+                registered = await self._client.sessions.register_device(user_id, self._plan.device_id)
+                self.counts.users += registered.created
+
+    # --- what is done ---------------------------------------------------------------------------
+
+    def _bad(self, number: int, why: str, cause: BaseException | None) -> None:
+        if self._plan.bad_lines is Policy.SKIP:
+            self._skip(number, why)
+            return
+        stopped = StoppedError(number, why)
+        stopped.__cause__ = cause
+        # What was read before it is still sent.
+        self._stopped = self._stopped or stopped
+
+    def _skip(self, number: int, why: str) -> None:
+        self.counts.skipped += 1
+        self._tell(f"line {number:,} is skipped: {why}")
+        self._finish(number)
+
+    def _finish(self, number: int) -> None:
+        self._done.add(number)
+        while self.counts.done + 1 in self._done:
+            self._checksums.pop(self.counts.done, None)
+            self.counts.done += 1
+            self._done.remove(self.counts.done)
+
+    async def _mark_now_and_then(self) -> None:
+        while True:
+            await asyncio.sleep(MARK_EVERY_S)
+            await self._mark()
+
+    async def _mark(self) -> None:
+        from kvraft.client import KvraftError
+
+        if not self._plan.name or self.counts.done == self.counts.resumed:
+            return
+        mark = json.dumps({"lines": self.counts.done, "crc32": self._checksums[self.counts.done]}).encode()
+        try:
+            await self._client.kv.put(MARK_PREFIX + self._plan.name, mark)
+        except KvraftError:
+            # The next one, or else the next run, sends some lines once more, which does no harm.
+            return
+
+
+async def _numbered(lines: Iterator[str]) -> AsyncIterator[tuple[int, str]]:
+    """Yields the lines from 1 on. Reading may take as long as it likes: it holds up nothing else."""
+    number = 0
+    while chunk := await asyncio.to_thread(_read_chunk, lines):
+        for line in chunk:
+            number += 1
+            yield number, line
+
+
+def _read_chunk(lines: Iterator[str]) -> list[str]:
+    return list(itertools.islice(lines, LINES_AT_ONCE))
+
+
+def _warn_if_dropped(number: int, result: SendResult) -> None:
+    """An accepted message may still miss some or all of its queues."""
+    if full := [each.device_id for each in result.device_results or () if each.queue_full]:
+        warn(f"line {number:,} was not queued for devices whose queues are full: {', '.join(full)}")
+    elif result.queued_devices == 0 and not result.pending_members and not result.duplicate:
+        warn(f"line {number:,} was accepted but not queued for any device ({result.outcome})")

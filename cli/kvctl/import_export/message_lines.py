@@ -1,0 +1,176 @@
+"""Messages as lines of a file: what `msg import` reads and `msg export` writes (docs/reference/kvctl.md)."""
+
+from __future__ import annotations
+
+import base64
+import json
+from typing import TYPE_CHECKING, Any
+
+from kvctl.arguments.encoding import printable_json
+from kvctl.import_export.json_lines import EPOCH_SECONDS_MAX, BadLineError, Fields
+from kvraft.api import text_files
+from kvraft.api.limits import GROUP_ID_BYTES_MAX
+
+if TYPE_CHECKING:
+    from kvraft.client import Delivery, Media, OutgoingMessage
+
+_CONTENT = ("text", "payload", "media")
+ROLE_FIELDS = ("reply_to", "silent", "scope_group", "system")
+"""Up to 0.4.0 these were unknown, so a file may have them with another meaning, which is not an error."""
+ROLES_LEVEL = 4
+FIELDS = frozenset(
+    {
+        "id",
+        "from",
+        "from_device",
+        "to",
+        "group",
+        "type",
+        "conversation",
+        "time",
+        "receipt",
+        "queue",
+        *ROLE_FIELDS,
+        *_CONTENT,
+    }
+)
+
+
+def parse(fields: Fields, level: int = ROLES_LEVEL) -> OutgoingMessage:
+    """Returns the message of a line, for a cluster at this feature level. Raises BadLineError."""
+    from kvraft.client import ContentType, OutgoingMessage
+
+    kind = fields.text("type", "")
+    try:
+        content_type = text_files.keyword(kind, ContentType) if kind else ContentType.TEXT
+    except ValueError:
+        kinds = ", ".join(each.name for each in ContentType if each is not ContentType.EVENT)
+        raise BadLineError(f"`type` is {kind!r}, not one of {kinds}") from None
+    to, group = fields.identifier("to", ""), fields.identifier("group", "")
+    if (to == "") == (group == ""):
+        raise BadLineError("exactly one of `to` and `group` is required")
+    if not (message_id := fields.identifier("id")):
+        raise BadLineError("`id` is empty, so the message could not be deduplicated")
+    return OutgoingMessage(
+        message_id=message_id,
+        sender_id=fields.identifier("from"),
+        sender_device_id=fields.identifier("from_device", ""),
+        to=to,
+        group=group,
+        content_type=content_type,
+        payload=_payload(fields),
+        media=_media(fields),
+        conversation_id=fields.identifier("conversation", ""),
+        client_time=fields.time("time"),
+        request_receipt=fields.flag("receipt"),
+        for_service=True,
+        **_role(fields, level, is_direct=not group),
+    )
+
+
+def render(delivery: Delivery, user_id: str, device_id: str) -> bytes:
+    """Returns the line of a message in the queue of a device."""
+    message = delivery.message
+    fields: dict[str, Any] = {"id": message.message_id, "from": message.sender_id}
+    if message.sender_device_id:
+        fields["from_device"] = message.sender_device_id
+    fields["group" if message.group_id else "to"] = message.group_id or message.user_id
+    fields["type"] = message.content_type.value.upper()
+    try:
+        fields["text"] = message.payload.decode()
+    except UnicodeDecodeError:
+        fields["payload"] = base64.b64encode(message.payload).decode()
+    if message.media is not None:
+        media = message.media
+        fields["media"] = {
+            "uri": media.uri,
+            "size_bytes": media.size_bytes,
+            "mime_type": media.mime_type,
+            "sha256": media.sha256.hex(),
+        }
+    if message.conversation_id:
+        fields["conversation"] = message.conversation_id
+    if message.client_time is not None:
+        seconds = message.client_time.timestamp()
+        fields["time"] = seconds if seconds < EPOCH_SECONDS_MAX else message.client_time.isoformat()
+    options = {
+        "receipt": message.request_receipt,
+        "reply_to": message.reply_to_revision,
+        "silent": message.silent,
+        "scope_group": message.scope_group_id,
+        "system": message.system,
+    }
+    fields |= {name: value for name, value in options.items() if value}
+    fields["queue"] = {
+        "user": user_id,
+        "device": device_id,
+        "seq": delivery.seq,
+        "accept_time": delivery.accept_time.isoformat(),
+    }
+    return printable_json(json.dumps(fields, ensure_ascii=False, separators=(",", ":"))).encode() + b"\n"
+
+
+def _role(fields: Fields, level: int, *, is_direct: bool) -> dict[str, Any]:
+    """Returns those of `ROLE_FIELDS` that the cluster accepts, and marks the others as unusable."""
+    role: dict[str, Any] = {}
+    for name in filter(fields.__contains__, ROLE_FIELDS):
+        try:
+            if not (value := _role_value(fields, name)):
+                continue
+            if name == "system" and is_direct:
+                raise BadLineError("it needs `group`")
+            if name == "scope_group" and not (is_direct and "silent" in role):
+                raise BadLineError("it needs `to` and `silent`")
+            if level < ROLES_LEVEL:
+                raise BadLineError(f"it needs feature level {ROLES_LEVEL}; see 'kvctl upgrade status'")
+            role[name] = value
+        except BadLineError as error:
+            fields.unusable[name] = str(error)
+    return role
+
+
+def _role_value(fields: Fields, name: str) -> int | str:
+    from kvraft.client.messaging.limits import check_id
+
+    if name == "reply_to":
+        if (revision := fields.number(name) or 0) % 1:
+            raise BadLineError("it is not a revision")
+        return int(revision)
+    if name != "scope_group":
+        return fields.flag(name)
+    if group_id := fields.identifier(name):
+        try:
+            check_id("it", group_id, GROUP_ID_BYTES_MAX)
+        except ValueError as error:
+            raise BadLineError(str(error)) from None
+    return group_id
+
+
+def _payload(fields: Fields) -> bytes:
+    if not any(name in fields for name in _CONTENT):
+        raise fields.missing('`text`, `payload` or `media` (write "text":"" for an empty message)')
+    text = fields.text("text", "").encode()
+    payload = fields.from_base64("payload") if "payload" in fields else b""
+    if text and payload and text != payload:
+        raise BadLineError("`text` and `payload` conflict; keep only one")
+    return text or payload
+
+
+def _media(fields: Fields) -> Media | None:
+    from kvraft.client import Media
+
+    if "media" not in fields:
+        return None
+    media = fields.nested("media", ("uri", "size_bytes", "mime_type", "sha256"))
+    try:
+        size_bytes = media.number("size_bytes") or 0
+        if size_bytes % 1:
+            raise BadLineError("`size_bytes` is not an integer")
+        return Media(
+            uri=media.text("uri"),
+            size_bytes=int(size_bytes),
+            mime_type=media.text("mime_type", ""),
+            sha256=media.from_hex("sha256"),
+        )
+    except ValueError as error:
+        raise BadLineError(f"`media`: {error}") from None

@@ -1,0 +1,130 @@
+"""Answers as text for people and as JSON for scripts. Both go to stdout through its buffer, so that
+large listings are fast."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from kvctl.arguments.encoding import printable, printable_json, to_cell
+
+if TYPE_CHECKING:
+    from kvctl.settings import Settings
+
+RowT = TypeVar("RowT")
+
+Columns = Mapping[str, Callable[[RowT], object]]
+"""The headings of a table, and what of a row stands below each."""
+
+
+@dataclass(frozen=True, slots=True)
+class Table(Generic[RowT]):
+    """Text in columns."""
+
+    columns: Columns[RowT]
+    rows: Iterable[RowT]
+
+
+def show(
+    settings: Settings,
+    answer: object,
+    *text: str | Table[Any],
+    notes: Iterable[str] = (),
+    without: Collection[str] = (),
+) -> None:
+    """Prints an answer: as JSON, without the fields that were not asked for, or as the text that says the
+    same to people, with notes on stderr. It is read at once, also from a command that goes on."""
+    if settings.as_json:
+        _print_object(settings, answer, without)
+    else:
+        for part in text:
+            if isinstance(part, Table):
+                _print_table(settings, part)
+            else:
+                print_line(part)
+        for note in notes:
+            print_note(note)
+    sys.stdout.flush()
+
+
+def show_each(
+    settings: Settings,
+    answers: Iterable[RowT],
+    text: Callable[[RowT], str] | Columns[RowT],
+    *,
+    without: Collection[str] = (),
+) -> None:
+    """Prints a list of answers: a JSON object, a line of text or a row of a table for each."""
+    if settings.as_json:
+        for answer in answers:
+            _print_object(settings, answer, without)
+    elif isinstance(text, Mapping):
+        _print_table(settings, Table(text, answers))
+    else:
+        for answer in answers:
+            print_line(text(answer))
+
+
+def print_line(text: str) -> None:
+    """Of whatever it is made, it does not control the terminal."""
+    print_value(printable(text))
+
+
+def print_value(text: str) -> None:
+    """As it is."""
+    sys.stdout.write(text)
+    sys.stdout.write("\n")
+
+
+def print_note(text: str) -> None:
+    """Beside the answer: to stderr."""
+    sys.stderr.write(f"{printable(text)}\n")
+
+
+def warn(text: str) -> None:
+    """Prints a warning to stderr, in every output format."""
+    print_note(f"kvctl: warning: {text}")
+
+
+def to_document(answer: Any) -> str:
+    """JSON of one line, readable and without anything that controls a terminal."""
+    return printable_json(json.dumps(answer, ensure_ascii=False))
+
+
+def _print_object(settings: Settings, answer: object, without: Collection[str]) -> None:
+    from kvctl.printing.objects import to_object
+
+    print_value(to_document(to_object(answer, hexadecimal=settings.hex, without=without)))
+
+
+def _print_table(settings: Settings, table: Table[Any]) -> None:
+    """Never cut, however narrow the terminal."""
+    from rich.console import Console
+    from rich.table import Table as RichTable
+    from rich.text import Text
+
+    shown = RichTable(*table.columns, box=None, pad_edge=False, header_style="bold")
+    for row in table.rows:
+        cells = (_cell(settings, value_of(row)) for value_of in table.columns.values())
+        shown.add_row(*(Text(printable(cell)) for cell in cells))
+    Console(file=sys.stdout, width=10_000).print(shown)
+
+
+def _cell(settings: Settings, value: object) -> str:
+    match value:
+        case None | False:
+            return ""
+        case True:
+            return "yes"
+        case bytes():
+            return to_cell(value, hexadecimal=settings.hex)
+        case float():
+            return f"{value:g}"
+        case datetime():
+            return value.isoformat(timespec="seconds")
+        case _:
+            return str(value)

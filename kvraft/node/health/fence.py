@@ -1,0 +1,133 @@
+"""Fences a diverged node: it neither leads nor serves until its state is replaced.
+
+The leader compares all members' digests at one index (`divergence`) and notifies those that differ from the
+majority. They record it in their log, so the fence survives restarts until they are reseeded.
+"""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.node.core import Core
+from kvraft.node.deliveries.delivery import DeliveryHub
+from kvraft.node.ports import Peers
+from kvraft.node.protocols.divergence import (
+    DigestAnswer,
+    DigestComparison,
+    DigestMessage,
+    DigestQuestion,
+    DivergenceFound,
+)
+from kvraft.node.watches.watching import WatchHub
+from kvraft.raft.events import StateDiverged, TransferLeadership
+from kvraft.raft.types import Index, NodeId, Term
+from kvraft.storage.interfaces import ReadableState
+
+
+class FenceReplica(Core, Protocol):
+    """The parts of a replica that this module uses."""
+
+    watches: WatchHub
+    deliveries: DeliveryHub
+
+    @property
+    def state(self) -> ReadableState: ...
+
+    def reject_clients(self, refusal: RequestError, why: str) -> None: ...
+
+
+class Fence:
+    """Whether one replica's state has diverged, and its part in the digest comparison."""
+
+    def __init__(self, replica: FenceReplica, peers: Peers, now_ms: int) -> None:
+        self._replica = replica
+        self._peers = peers
+        self.digests = DigestComparison(replica.settings.digests_kept)
+        self.refusal: RequestError | None = None
+        """The error for every request while this state has diverged, or None."""
+        self._owed_digest: tuple[NodeId, Index] | None = None
+        """The leader and index of a request that waits for that index to be applied."""
+        self._round_due_ms = now_ms
+        self._round_term: Term | None = None
+        """The term in which this node last started a round."""
+
+    def close(self) -> None:
+        """Rejects all clients until a snapshot replaces the state."""
+        if self.refusal is None:
+            self.refusal = errors.diverged()
+            self._replica.reject_clients(self.refusal, "the state of this node differs from the majority's")
+
+    def open(self) -> None:
+        """Serves clients again, after a snapshot has replaced the state."""
+        if self.refusal is not None:
+            self.refusal = None
+            self._replica.watches.reopen()
+            self._replica.deliveries.reopen()
+
+    def receive(self, peer: NodeId, message: DigestMessage) -> None:
+        """Handles a message of the digest comparison."""
+        replica = self._replica
+        match message:
+            case DigestQuestion(index=index):
+                self._owed_digest = (peer, index)
+            case DigestAnswer() if replica.leads:
+                found = self.digests.compare(peer, message, replica.node_id, replica.raft.configuration)
+                for node, verdict in found.items():
+                    self._report_divergence(node, verdict)
+            case DivergenceFound(index=index, digest=digest) if peer == replica.raft.leader_id:
+                # A fence requires a reseed, so the node confirms the difference with its own digest first.
+                if self.digest_at(index) not in (None, digest):
+                    self._report_divergence(replica.node_id, message)
+            case _:
+                pass  # from or for a former leader
+
+    def _report_divergence(self, node: NodeId, verdict: DivergenceFound) -> None:
+        """Logs a divergence, and fences this node or notifies the member concerned."""
+        self._peers.log_diverged(node, verdict.index)
+        if node == self._replica.node_id:
+            self._replica.enqueue(StateDiverged())
+            self.close()
+        else:
+            self._peers.send_digest(node, verdict)
+
+    def answer_digest(self) -> None:
+        """Responds to the leader's request once its index is applied. There is no response if that digest has
+        been evicted, or a snapshot skipped the index."""
+        if self._owed_digest is None:
+            return
+        leader, index = self._owed_digest
+        if self._replica.state.applied.index < index:
+            return
+        self._owed_digest = None
+        digest = self.digest_at(index)
+        if digest is not None:
+            self._peers.send_digest(leader, DigestAnswer(index, digest))
+
+    def digest_at(self, index: Index) -> int | None:
+        """Returns this node's digest as of an index, or None if it is unknown. The current one comes from the
+        state, because none has been stored just after a start or a snapshot."""
+        applied = self._replica.state.applied
+        return applied.digest if applied.index == index else self.digests.at(index)
+
+    def compare_if_due(self, now_ms: int) -> None:
+        """On the leader, periodically starts a round at its applied index."""
+        replica = self._replica
+        if replica.leads and now_ms >= self._round_due_ms:
+            self._round_due_ms = now_ms + replica.settings.digest_interval_ms
+            self._transfer_if_outvoted()
+            self._round_term = replica.raft.term
+            applied = replica.state.applied
+            question = self.digests.begin_round(replica.node_id, applied.index, applied.digest)
+            for peer in replica.raft.followers:
+                self._peers.send_digest(peer, question)
+
+    def _transfer_if_outvoted(self) -> None:
+        """Transfers leadership to a larger group of agreeing voters, after a round without a majority. They
+        are more likely to be right, and a leader spreads its own state through responses and snapshots."""
+        replica = self._replica
+        if self._round_term == replica.raft.term:
+            better = self.digests.outvoted_by(replica.node_id, replica.raft.configuration)
+            if better is not None:
+                replica.enqueue(TransferLeadership(target=better))

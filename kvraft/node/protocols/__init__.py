@@ -1,0 +1,7 @@
+"""The protocols between the nodes of a cell, apart from Raft. `kvraft.peers` carries their messages.
+
+forwarding  requests from followers to the leader
+divergence  continuous comparison of state digests
+levels      feature levels
+violations  counts the peers' protocol violations
+"""

@@ -1,0 +1,8 @@
+"""A client's command, from its acceptance by this node to its result.
+
+proposals     batches the commands, and tracks their outcomes
+estimate      estimates a command's work
+refusals      converts a command's failure to an error
+stages        a request's latency by stage
+entry_traces  the progress of individual log entries, for tracing
+"""

@@ -1,0 +1,72 @@
+"""The process in which a node tests a restore, of a backup or of the log archive to its end.
+
+    --backup FILE KEY_FILE SCRATCH
+    LOCATION CLUSTER_NAME ENDPOINT REGION CELL KEY_FILE SCRATCH [HISTORY]
+
+It prints what is wrong, and then exits with 1. The node deletes the scratch directory. After a package
+upgrade, a running node of an earlier release starts this version, so the arguments must stay compatible.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+import sys
+import threading
+from pathlib import Path
+
+import structlog
+
+from kvraft.backup.archive.store import open_store
+from kvraft.backup.errors import BackupError
+from kvraft.process.descriptors import leave_no_core
+from kvraft.restore.replay import replay
+from kvraft.restore.restoring import check_invariants, rehearse
+from kvraft.restore.source import Source
+from kvraft.storage.errors import StorageError
+from kvraft.storage.state import open_received
+
+
+def _replay_archive(location: str, cluster_name: str, endpoint: str, region: str, *rest: str) -> None:
+    cell_id, key_file, scratch = int(rest[0]), Path(rest[1]), Path(rest[2])
+    store = open_store(location, cluster_name, endpoint or None, region or None)
+    key = key_file.read_bytes()
+    source = Source(store, [key], f"cell{cell_id}")
+    found = [each for each in source.histories if not rest[3:] or each.origin.history_id == int(rest[3])]
+    if not found:
+        raise BackupError("the files of this history are gone")
+    scratch.mkdir(mode=0o700)
+    with source.downloading(scratch / "downloads"):
+        replayed = replay(source, found[-1], key, None, scratch)
+    if replayed.skipped:
+        raise BackupError(replayed.skipped[0])
+    with contextlib.closing(open_received(scratch / "state", replayed.generation)) as state:
+        check_invariants(state, "the replayed state")
+
+
+def _exit_with_node() -> None:
+    os.read(0, 1)
+    os._exit(1)
+
+
+def _main(*arguments: str) -> int:
+    os.nice(10)
+    leave_no_core()
+    if stat.S_ISFIFO(os.fstat(0).st_mode):  # releases before 0.7.0 pass no pipe
+        threading.Thread(target=_exit_with_node, daemon=True).start()
+    structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
+    try:
+        match arguments:
+            case "--backup", file, key_file, scratch:
+                rehearse(Path(file), Path(key_file).read_bytes() if key_file else None, Path(scratch))
+            case _:
+                _replay_archive(*arguments)
+    except (BackupError, StorageError, OSError) as error:
+        sys.stdout.write(str(error))
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(_main(*sys.argv[1:]))

@@ -1,0 +1,73 @@
+"""Who is logged in, and for how long."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from kvraft.console import sessions
+from kvraft.console.sessions import IDLE_S, LOGIN_S, VISITORS_MAX, Visitors
+
+
+class AnyClient:
+    """One that every cluster lets in."""
+
+    closed = 0
+
+    def __init__(self, *_: object, **__: object) -> None:
+        self.auth = self
+
+    async def who_am_i(self) -> None:
+        """It does not matter who."""
+
+    async def close(self) -> None:
+        AnyClient.closed += 1
+
+
+class Clock:
+    """Stands still."""
+
+    now_s = 0.0
+
+    def __call__(self) -> float:
+        return self.now_s
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    clock = Clock()
+    monkeypatch.setattr(sessions, "monotonic", clock)
+    monkeypatch.setattr(sessions, "Client", AnyClient)
+    return clock
+
+
+def test_a_page_that_is_left_open_keeps_nobody_logged_in(clock: Clock) -> None:
+    found = Visitors("127.0.0.1:1", None, 1)
+    cookie = asyncio.run(found.log_in("token"))
+    clock.now_s += IDLE_S / 2
+    assert found.find(cookie, is_active=True).is_logged_in
+    for _ in range(2):
+        clock.now_s += IDLE_S / 2
+        assert found.find(cookie, is_active=False).is_logged_in
+    clock.now_s += 1
+    assert not found.find(cookie, is_active=True).is_logged_in
+
+
+def test_one_has_to_log_in_again_after_a_day_of_work(clock: Clock) -> None:
+    found = Visitors("127.0.0.1:1", None, 1)
+    cookie = asyncio.run(found.log_in("token"))
+    while clock.now_s <= LOGIN_S:
+        assert found.find(cookie, is_active=True).is_logged_in
+        clock.now_s += IDLE_S / 2
+    assert not found.find(cookie, is_active=True).is_logged_in
+
+
+def test_there_is_an_end_to_how_many_are_remembered(clock: Clock) -> None:
+    async def story() -> None:
+        found = Visitors("127.0.0.1:1", None, 1)
+        cookies = [await found.log_in("token") for _ in range(VISITORS_MAX + 1)]
+        logged_in = [found.find(cookie, is_active=True).is_logged_in for cookie in cookies]
+        assert logged_in == [False] + [True] * VISITORS_MAX
+
+    asyncio.run(story())

@@ -1,0 +1,153 @@
+"""What a node says is wrong, and since when."""
+
+from __future__ import annotations
+
+import re
+from types import SimpleNamespace
+
+import pytest
+
+from kvraft.api import errors
+from kvraft.node.disk.erasures import Erasures
+from kvraft.node.disk.jobs import Jobs
+from kvraft.node.protocols.divergence import DigestAnswer, DigestComparison
+from kvraft.node.protocols.violations import PeerRefusals
+from kvraft.node.replica.alarms import Alarms
+from kvraft.node.settings import NodeSettings
+from kvraft.raft.configuration import Configuration
+from kvraft.raft.types import Fullness, Index, NodeId
+from kvraft.v1 import cluster_pb2
+
+OWN, OTHER, THIRD = NodeId(1), NodeId(2), NodeId(3)
+EPOCH_MS = 1_700_000_000_000
+
+
+class Asked:
+    """Node 1, a follower, of which only what is told is there; and its clock."""
+
+    def __init__(self) -> None:
+        self.now_ms = 1_000_000
+        erasures = Erasures(None)
+        self.replica = SimpleNamespace(
+            node_id=OWN,
+            settings=NodeSettings(),
+            raft=SimpleNamespace(followers={}, configuration=Configuration.of((OWN, OTHER, THIRD))),
+            fence=SimpleNamespace(refusal=None, digests=DigestComparison(16)),
+            health=SimpleNamespace(faults=dict),
+            refusals=PeerRefusals(),
+            growth=SimpleNamespace(own=Fullness.ROOMY, voters=dict),
+            upkeep=SimpleNamespace(
+                shortage="has 5 MB of free disk",
+                erasures=erasures,
+                overdue_ms=erasures.overdue_ms,
+                jobs=Jobs(),
+            ),
+            time_ms=lambda now_ms: now_ms,
+            clock_skews=lambda _: {},
+            time_ahead_ms=lambda _: 0,
+            leader_id=OTHER,
+            leads=False,
+        )
+        self.certificates: dict[cluster_pb2.AlarmKind, str] = {}
+        self._alarms = Alarms(self.replica, self.certificates)  # type: ignore[arg-type]
+
+    def lead(self) -> None:
+        """It heard node 2 just now, and node 3 a while ago."""
+        self.replica.leads, self.replica.leader_id = True, OWN
+        self.replica.raft.followers = {
+            OTHER: SimpleNamespace(last_heard_ms=1 << 60),
+            THIRD: SimpleNamespace(last_heard_ms=self.now_ms),
+        }
+
+    def alarms(self, after_ms: int = 0) -> list[cluster_pb2.Alarm]:
+        self.now_ms += after_ms
+        return self._alarms.evaluate(self.now_ms, EPOCH_MS + self.now_ms)
+
+
+@pytest.fixture
+def node() -> Asked:
+    return Asked()
+
+
+def named(alarms: list[cluster_pb2.Alarm]) -> list[tuple[str, int]]:
+    return [
+        (cluster_pb2.AlarmKind.Name(alarm.kind).removeprefix("ALARM_KIND_"), alarm.member_id)
+        for alarm in alarms
+    ]
+
+
+def test_where_nothing_is_wrong_there_is_no_alarm(node: Asked) -> None:
+    assert node.alarms() == []
+
+
+@pytest.mark.parametrize("fullness", set(Fullness) - {Fullness.ROOMY})
+def test_too_little_space_is_told_with_what_there_is_and_what_to_do(node: Asked, fullness: Fullness) -> None:
+    node.replica.growth.own = fullness
+    (alarm,) = node.alarms()
+    assert named([alarm]) == [("SPACE_LOW" if fullness is Fullness.LOW else "NO_SPACE", OWN)]
+    assert alarm.message.startswith("node 1 has 5 MB of free disk: ")
+    assert re.search(r"free (the )?disk space .*on that node", alarm.message)
+
+
+def test_an_erasure_that_is_in_the_files_after_7_days_raises_an_alarm(node: Asked) -> None:
+    node.replica.upkeep.erasures.applied(5, node.now_ms)
+    assert node.alarms(after_ms=7 * 86_400_000) == []
+    assert named(node.alarms(after_ms=1)) == [("ERASURE_OVERDUE", OWN)]
+
+
+def test_an_alarm_has_the_time_when_it_began_and_ends_with_its_cause(node: Asked) -> None:
+    node.replica.growth.own = Fullness.FULL
+    began_ms = EPOCH_MS + node.now_ms
+    assert [alarm.since.ToMilliseconds() for alarm in node.alarms()] == [began_ms]
+    assert [alarm.since.ToMilliseconds() for alarm in node.alarms(after_ms=70_000)] == [began_ms]
+    node.replica.growth.own = Fullness.ROOMY
+    assert node.alarms() == []
+    node.replica.growth.own = Fullness.FULL
+    assert [alarm.since.ToMilliseconds() for alarm in node.alarms()] == [began_ms + 70_000]
+
+
+def test_the_leader_tells_who_is_full_and_who_is_silent_for_longer_than_a_restart(node: Asked) -> None:
+    node.replica.growth.voters = lambda: {OWN: Fullness.ROOMY, OTHER: Fullness.FULL}
+    assert node.alarms() == []
+    node.lead()
+    assert named(node.alarms()) == [("NO_SPACE", OTHER)]
+    assert named(node.alarms(after_ms=4_000)) == [("NO_SPACE", OTHER)]
+    assert named(node.alarms(after_ms=5_000)) == [("NO_SPACE", OTHER), ("MEMBER_DOWN", THIRD)]
+
+
+def test_who_knows_no_leader_for_longer_than_an_election_says_so(node: Asked) -> None:
+    node.replica.leader_id = None
+    assert node.alarms() == []
+    assert named(node.alarms(after_ms=5_000)) == [("NO_LEADER", OWN)]
+
+
+def test_the_leader_names_whose_state_differs(node: Asked) -> None:
+    digests, configuration = node.replica.fence.digests, node.replica.raft.configuration
+    digests.begin_round(OWN, Index(5), 1)
+    digests.compare(THIRD, DigestAnswer(Index(5), 2), OWN, configuration)
+    assert not node.alarms()  # what a former leader remembers may long be mended
+    node.lead()
+    (alarm,) = node.alarms()
+    assert named([alarm]) == [("DIVERGED", THIRD)]
+    assert "no majority confirms either" in alarm.message
+
+    digests.compare(OTHER, DigestAnswer(Index(5), 1), OWN, configuration)
+    (alarm,) = node.alarms()
+    assert named([alarm]) == [("DIVERGED", THIRD)]
+    assert "differs from the majority's at index 5" in alarm.message
+
+
+def test_a_node_whose_state_differs_says_so(node: Asked) -> None:
+    node.replica.fence.refusal = errors.diverged()
+    (alarm,) = node.alarms()
+    assert named([alarm]) == [("DIVERGED", OWN)]
+    assert "move its data directory aside" in alarm.message
+
+
+def test_a_certificate_that_ends_soon_is_named(node: Asked) -> None:
+    node.certificates[cluster_pb2.ALARM_KIND_CERTIFICATE_EXPIRING] = "peer.pem expires"
+    (alarm,) = node.alarms()
+    assert named([alarm]) == [("CERTIFICATE_EXPIRING", OWN)]
+    assert "node 1: peer.pem expires; replace" in alarm.message
+    node.certificates.clear()
+    assert node.alarms() == []

@@ -1,0 +1,76 @@
+"""A survivor becomes a cluster of its own, whole or not at all."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from kvraft.commands.main import main
+from kvraft.node.protocols import levels
+from kvraft.process import exit_codes
+from kvraft.raft.types import Standing
+from kvraft.restore.inspection import Found, inspect
+from kvraft.restore.terminal import WORDS
+from kvraft.storage.data_directory import DataDirectory
+from tests.unit.restore.nodes import make_node
+
+
+def recover(path: Path, *words: str, typed: str = "") -> Result:
+    return CliRunner().invoke(main, ["recover", str(path), *words], input=typed)
+
+
+def found_in(path: Path) -> Found:
+    found = inspect(path, reads_all=True)
+    assert isinstance(found, Found), found
+    return found
+
+
+def test_the_survivor_begins_a_cluster_with_all_that_it_has(tmp_path: Path) -> None:
+    path = make_node(tmp_path / "node", 2, last=10, applied=5, term=3)
+    started_us = time.time_ns() // 1_000
+    result = recover(path, "--unsafe-new-cluster", typed=f"{WORDS}\n")
+    assert result.exit_code == 0, result.output
+    new, old = found_in(path), found_in(path / "replaced")
+    assert new.identity.cluster_id != old.identity.cluster_id == 7
+    assert new.identity.incarnation != old.identity.incarnation
+    assert (new.identity.node_id, new.configuration.voters, new.configuration.last_id) == (2, (2,), 3)
+    assert new.configuration.records[0].incarnation == new.identity.incarnation
+    assert (new.rows, new.applied.index, new.configuration.level) == (13, 10, levels.OWN.level_max)
+    assert started_us <= new.revision <= time.time_ns() // 1_000
+    assert (old.revision, old.last_index, old.configuration.voters) == (5, 10, (1, 2, 3))
+    assert f"{new.identity.cluster_id:016x}" in result.stdout
+
+
+@pytest.mark.parametrize(
+    ("words", "typed"),
+    [
+        (("--unsafe-new-cluster",), "yes\n"),
+        (("--unsafe-new-cluster",), ""),
+        (("--unsafe-new-cluster", "--yes", "y"), ""),
+        ((), ""),
+    ],
+)
+def test_nothing_is_changed_until_the_words_are_said(
+    words: tuple[str, ...], typed: str, tmp_path: Path
+) -> None:
+    path = make_node(tmp_path / "node")
+    assert recover(path, *words, typed=typed).exit_code != exit_codes.OK
+    assert found_in(path).identity.cluster_id == 7
+    assert not (path / "replaced").exists()
+
+
+def test_who_cannot_be_the_survivor_is_refused(tmp_path: Path) -> None:
+    words = ("--unsafe-new-cluster", "--yes", WORDS)
+    diverged = make_node(tmp_path / "diverged", standing=Standing.DIVERGED)
+    result = recover(diverged, *words)
+    assert (result.exit_code, "choose another survivor" in result.stderr) == (4, True)
+    running = make_node(tmp_path / "running")
+    directory = DataDirectory.open(running)
+    assert "in use by process" in recover(running, *words).stderr
+    directory.close()
+    (running / "replaced").mkdir()
+    assert "replaced by an earlier recovery" in recover(running, *words).stderr
+    assert found_in(running).identity.cluster_id == 7
