@@ -18,9 +18,5 @@ Modules:
     problems     error mapping for every route
     web          shared command-line flags
     web_server   the HTTP server
-    web_connections  accepts, limits and relays its connections
-    web_tls      their TLS
-    websocket    WebSockets over HTTP/1.1
-    http2_fragments  fragmented messages of WebSockets over HTTP/2
-    connect_headers  recognizes their handshakes
+    h2corn_workarounds  its connections, TLS and WebSockets, which h2corn cannot be left to handle
 """

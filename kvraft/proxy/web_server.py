@@ -1,6 +1,6 @@
 """The server of `kvraft gateway` and `kvraft console`: HTTP/1.1, HTTP/2 and WebSockets on one port.
 
-`web_connections` accepts the connections and terminates TLS. h2corn serves HTTP behind it.
+`h2corn_workarounds.relay` accepts the connections and terminates TLS. h2corn serves HTTP behind it.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ from contextlib import (
     ExitStack,
     asynccontextmanager,
     contextmanager,
-    suppress,
 )
 from tempfile import TemporaryDirectory
 from typing import Protocol
@@ -32,25 +31,14 @@ from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.process import descriptors, exit_codes, signals
 from kvraft.process.heap import collect_rarely
 from kvraft.process.usage import refuse
-from kvraft.proxy.http2_fragments import FRAME_BYTES_MAX, STREAMS_PER_CONNECTION
+from kvraft.proxy.h2corn_workarounds.http2_fragments import FRAME_BYTES_MAX, STREAMS_PER_CONNECTION
+from kvraft.proxy.h2corn_workarounds.relay import FIRST_BYTE_S, HEAD_BYTES_MAX, Connection, Connections
+from kvraft.proxy.h2corn_workarounds.startup import Config, Server
+from kvraft.proxy.h2corn_workarounds.tls import context_of
+from kvraft.proxy.h2corn_workarounds.websocket import PING_INTERVAL_S
 from kvraft.proxy.web import STOP_GRACE_S, WebSettings
-from kvraft.proxy.web_connections import FIRST_BYTE_S, HEAD_BYTES_MAX, Connection, Connections
-from kvraft.proxy.web_tls import context_of
-from kvraft.proxy.websocket import PING_INTERVAL_S
 from kvraft.tls.files import TlsError, WatchedFiles
 from kvraft.tls.renewal import until_renewed
-
-# h2corn's allocator reads this when it is loaded. With any delay, memory that is freed in a burst
-# stays resident, and an autoscaler never removes a gateway.
-os.environ.setdefault("MIMALLOC_PURGE_DELAY", "0")
-
-from h2corn import Config, Server
-
-# Its banner would name the private socket as the address. It has no option for that, so this is best effort.
-with suppress(ImportError):
-    from h2corn import _lib
-
-    _lib.emit_banner = lambda *_: None
 
 _BACKLOG = 1_024
 _FLUSH_S = 1.0
@@ -67,7 +55,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Control(Protocol):
-    """An application that has streams, and a file to read again."""
+    """The application's hooks for shutdown, draining and reload."""
 
     async def stop(self) -> None:
         """Ends the open-ended streams, for which a shutdown cannot wait."""
@@ -79,7 +67,7 @@ class Control(Protocol):
         """Closes the open WebSockets with a retry delay."""
 
     def reload(self) -> None:
-        """Does what SIGHUP asks for."""
+        """Handles SIGHUP."""
 
 
 def serve(
@@ -171,7 +159,7 @@ async def _serve(app: ASGIApp, server: AbstractAsyncContextManager[None], contro
     signals.on_stop(lambda: loop.call_soon_threadsafe(stopped.set))
     if control is not None:
         signals.on_reload(lambda: loop.call_soon_threadsafe(control.reload))
-    async with _living(app), server:
+    async with _lifespan(app), server:
         await stopped.wait()
 
 
@@ -219,9 +207,8 @@ async def serving(
         stack.push_async_callback(connections.close, _FLUSH_S)
         tasks = await stack.enter_async_context(asyncio.TaskGroup())
         server = await start()
-        os.environ.pop(
-            "NOTIFY_SOCKET", None
-        )  # or a draining h2corn reports to systemd that the process stops
+        # Otherwise a draining h2corn tells systemd that the whole process is stopping.
+        os.environ.pop("NOTIFY_SOCKET", None)
         port = await asyncio.get_running_loop().create_server(
             lambda: Connection(connections), sock=listening, backlog=_BACKLOG
         )
@@ -254,20 +241,20 @@ async def _until_client_cas_change(watched: WatchedFiles, connections: Connectio
 
 
 @asynccontextmanager
-async def _living(app: ASGIApp) -> AsyncIterator[None]:
+async def _lifespan(app: ASGIApp) -> AsyncIterator[None]:
     """Sends the application its ASGI lifespan events."""
-    told, said = asyncio.Queue[Message](), asyncio.Queue[Message]()
+    events, replies = asyncio.Queue[Message](), asyncio.Queue[Message]()
 
-    async def live() -> None:
-        await app({"type": "lifespan", "asgi": {"version": "3.0"}}, told.get, said.put)
+    async def run() -> None:
+        await app({"type": "lifespan", "asgi": {"version": "3.0"}}, events.get, replies.put)
 
-    living = asyncio.create_task(live())
-    living.add_done_callback(lambda _: said.put_nowait({"type": "lifespan.startup.failed"}))
-    told.put_nowait({"type": "lifespan.startup"})
-    if (await said.get())["type"] == "lifespan.startup.failed":
-        await living  # raises why
+    task = asyncio.create_task(run())
+    task.add_done_callback(lambda _: replies.put_nowait({"type": "lifespan.startup.failed"}))
+    events.put_nowait({"type": "lifespan.startup"})
+    if (await replies.get())["type"] == "lifespan.startup.failed":
+        await task  # raises the cause
     try:
         yield
     finally:
-        told.put_nowait({"type": "lifespan.shutdown"})
-        await living
+        events.put_nowait({"type": "lifespan.shutdown"})
+        await task

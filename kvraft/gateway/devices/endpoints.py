@@ -19,9 +19,9 @@ from kvraft.gateway.devices.connection import Connection, Devices, Frame
 from kvraft.gateway.devices.outbox import BEHIND_BYTES
 from kvraft.gateway.multiplexing.methods import Method
 from kvraft.proxy.budget import Upload, too_large
+from kvraft.proxy.h2corn_workarounds.websocket import EXTENSION, WebSocket
 from kvraft.proxy.parsing import decode, invalid, is_cheap_json, off_loop
 from kvraft.proxy.problems import problem_of
-from kvraft.proxy.websocket import EXTENSION, WebSocket
 from kvraft.v1.device_pb2 import ConnectDeviceRequest, DeviceError
 
 SOCKET_PATH = "/v1/device"

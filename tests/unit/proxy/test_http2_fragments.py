@@ -7,8 +7,8 @@ import random
 
 import hpack
 
-from kvraft.proxy.connect_headers import ConnectHeaders
-from kvraft.proxy.http2_fragments import Http2Fragments
+from kvraft.proxy.h2corn_workarounds.connect_headers import ConnectHeaders
+from kvraft.proxy.h2corn_workarounds.http2_fragments import Http2Fragments
 from tests.hostile import http2
 from tests.unit.proxy.test_web_server import BINARY, CONNECT, PING, TEXT, fragments, frame
 

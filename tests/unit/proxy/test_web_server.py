@@ -24,7 +24,8 @@ from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.console.commands import console as command
 from kvraft.gateway.media_download import STALL_S
 from kvraft.local.certs import HOSTS
-from kvraft.proxy import web_connections, web_server, websocket
+from kvraft.proxy import web_server
+from kvraft.proxy.h2corn_workarounds import relay, websocket
 from kvraft.proxy.web import WebSettings
 from kvraft.tls.authority import Authorities
 from kvraft.tls.files import WatchedFiles
@@ -459,7 +460,7 @@ def test_websockets_count_less_towards_the_open_file_limit(run: Run, monkeypatch
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs TCP_USER_TIMEOUT")
 def test_the_kernel_ends_a_connection_without_progress(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(web_connections, "WEBSOCKET_USER_TIMEOUT_MS", 300)
+    monkeypatch.setattr(relay, "WEBSOCKET_USER_TIMEOUT_MS", 300)
     monkeypatch.setattr(websocket, "PING_INTERVAL_S", 3_600)
 
     async def story(echo: Echo) -> None:
@@ -474,10 +475,8 @@ def test_the_kernel_ends_a_connection_without_progress(run: Run, monkeypatch: py
 @pytest.mark.skipif(sys.platform != "linux", reason="needs TCP_USER_TIMEOUT")
 def test_a_download_may_pause_for_longer_than_a_websocket(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     accepted: list[Any] = []
-    add = web_connections.Connections.add
-    monkeypatch.setattr(
-        web_connections.Connections, "add", lambda self, new: accepted.append(new) or add(self, new)
-    )
+    add = relay.Connections.add
+    monkeypatch.setattr(relay.Connections, "add", lambda self, new: accepted.append(new) or add(self, new))
 
     def timeout_s() -> float:
         tcp = accepted[-1]._transport.get_extra_info("socket")

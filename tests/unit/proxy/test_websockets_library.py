@@ -1,4 +1,4 @@
-"""What `kvraft.proxy.websocket` assumes about the internals of `websockets`. Run it to raise the bound."""
+"""What the WebSocket workaround assumes about the internals of `websockets`. Run it to raise the bound."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 from packaging.requirements import Requirement
 from websockets.protocol import SERVER, Protocol
 
-from kvraft.proxy import websocket
+from kvraft.proxy.h2corn_workarounds import websocket
 from tests.unit.proxy.test_web_server import BINARY, CLOSE, MASK, PING, TEXT, fragments, frame
 
 

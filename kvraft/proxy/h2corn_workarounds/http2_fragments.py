@@ -14,19 +14,19 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from websockets.frames import BINARY, CONT, TEXT, CloseCode
 
 from kvraft.api.limits import REQUEST_BYTES_MAX
-from kvraft.proxy.connect_headers import ConnectHeaders
+from kvraft.proxy.h2corn_workarounds.connect_headers import ConnectHeaders
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 FRAME_BYTES_MAX = 64 << 10
 STREAMS_PER_CONNECTION = 1_024
-"""As nodes have it."""
+"""The same limit as a node's."""
 _EARLY_FRAMES_MAX = 1_024
-"""Before the application has a stream. A client should wait for the response, and so send none."""
+"""The limit before the application takes a stream. A correct client waits for the response first."""
 _STREAM_FIELD = b"kvraft-stream"
 """A header that tells the application its stream ID, which ASGI lacks."""
 
 _HEAD = struct.Struct("!IBI")
-"""Of an HTTP/2 frame: the length with the type, the flags, and the stream ID."""
+"""An HTTP/2 frame header: the length with the type, the flags, and the stream ID."""
 _DATA, _HEADERS, _CONTINUATION = 0, 1, 9
 _END_HEADERS, _PADDED, _PRIORITY = 0x04, 0x08, 0x20
 _STREAM_ID = 0x7FFF_FFFF
@@ -45,14 +45,14 @@ class Http2Fragments:
 
     def __init__(self) -> None:
         self._preface = PREFACE
-        """What has not arrived of it."""
+        """The part of the connection preface that has not arrived yet."""
         self._is_http2 = True
         self._input = bytearray()
         """An incomplete frame."""
         self._block = bytearray()
         self._headers = ConnectHeaders()
         self._waiting: dict[int, _Stream] = {}
-        """For the application; the oldest first. Those that h2corn refuses never reach it."""
+        """Streams that await the application, oldest first. Those that h2corn refuses never reach it."""
         self._open: dict[int, _Stream] = {}
 
     def rewrite(self, data: bytes) -> bytes:
@@ -169,7 +169,7 @@ class _Messages:
     def __init__(self, firsts: bytearray, receive: Receive, send: Send) -> None:
         self._firsts, self._receive, self._send = firsts, receive, send
         self._opcode = 0
-        """Of the incomplete message, if there is one."""
+        """The opcode of the incomplete message, or 0."""
         self._fragments = bytearray()
         self._disconnect: Message | None = None
 

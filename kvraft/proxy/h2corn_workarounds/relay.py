@@ -18,14 +18,14 @@ from typing import Any, cast
 
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from kvraft.proxy.http2_fragments import PREFACE, Http2Fragments
-from kvraft.proxy.web_tls import TlsSession
-from kvraft.proxy.websocket import WebSocket
+from kvraft.proxy.h2corn_workarounds.http2_fragments import PREFACE, Http2Fragments
+from kvraft.proxy.h2corn_workarounds.tls import TlsSession
+from kvraft.proxy.h2corn_workarounds.websocket import WebSocket
 
 FIRST_BYTE_S = 30.0
 """From `accept` to the first byte of a request. It includes the TLS handshake on a slow link."""
 LINGER_S = 5.0
-"""For a caller to close its side. Closing ours with unread input could destroy the end of a response."""
+"""The timeout for a caller to close its side. Closing ours with unread input could truncate a response."""
 WEBSOCKET_USER_TIMEOUT_MS = 30_000
 """Replaces the longer TCP_USER_TIMEOUT of the port: the client of a WebSocket does not pause."""
 HEAD_BYTES_MAX = 64 << 10

@@ -34,7 +34,7 @@ except ImportError:  # it was installed without its C extension
 PING_INTERVAL_S = 15.0
 """Proxies commonly close a connection that is idle for 30 or 60 seconds."""
 SILENT_INTERVALS_MAX = 2
-"""After a ping."""
+"""The intervals without input after a ping, before the connection is dropped."""
 BYTES_PER_INTERVAL = 240_000
 """What a link of 128 kbit/s carries. A ping gets more time for the data ahead of it."""
 EXTENSION = "kvraft.websocket"
@@ -125,9 +125,9 @@ class WebSocket:
         self._writers: list[asyncio.Future[None]] = []
         self._timer: asyncio.TimerHandle | None = None
         self._sent_bytes = 0
-        """Since the last ping."""
+        """The bytes sent since the last ping."""
         self._intervals_left = 0
-        """For the pong; 0 if none is awaited."""
+        """The intervals until the pong is overdue; 0 if none is expected."""
 
     async def run(self, app: ASGIApp, scope: Scope) -> None:
         """Runs the application, and then closes the connection."""
@@ -329,7 +329,7 @@ class WebSocket:
         self._schedule()
 
     def _respond(self, status: HTTPStatus, headers: list[tuple[bytes, bytes]]) -> None:
-        lines = b"".join(b"%b: %b\r\n" % each for each in headers)
+        lines = b"".join(b"%b: %b\r\n" % header for header in headers)
         self._link.write(b"HTTP/1.1 %d %b\r\n%b\r\n" % (status, status.phrase.encode(), lines))
 
     def _flush(self) -> None:
