@@ -18,7 +18,7 @@ from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.groups import memberships
 from kvraft.machine.users.history import history, journal, recent
 from kvraft.machine.users.messages import read_markers
-from kvraft.node.cells import parts, router
+from kvraft.node.cells import parts, routed_write, router
 from kvraft.node.cells.cells import Cells
 from kvraft.v1 import history_pb2
 from tests.sim.cells import rollbacks
@@ -91,8 +91,8 @@ def play(steps) -> None:
 async def test_sends_and_markers_fetch_no_rows(chat: Story) -> None:
     await (team := Team(chat)).create(membership_events=True)
     with pytest.MonkeyPatch.context() as patch:
-        patch.delattr(router.Write, "_start_parsed")
-        patch.delattr(router.Write, "_prepare_listed")
+        patch.delattr(routed_write.Write, "_start_parsed")
+        patch.delattr(router.RoutedParts, "_prepare_listed")
         assert [await team.mark(BOB, each) for each in (0, 2, 2, 1)] == [(0, 3), (2, 1), (2, 1), (2, 1)]
         await team.post(2)
         assert [await team.mark(BOB, each) for each in (2, 4)] == [(2, 3), (4, 1)]
@@ -240,7 +240,9 @@ async def lower_feature_level(team: Team) -> None:
 MUTANTS = {
     deletion: _edit(history, "note_deletion_in_view", "recent.forget", ""),
     deletion_during_a_backup: _edit(parts, "_is_local_marker", "hold_id_at(state, host.time_ms())", "0"),
-    deletion_after_the_node_has_decided: _edit(router.Write, "_retry", "elif part.is_to_group", "elif False"),
+    deletion_after_the_node_has_decided: _edit(
+        routed_write.Write, "_retry", "elif part.is_to_group", "elif False"
+    ),
     shorter_retention: _edit(journal, "_group_changed", "recent.forget", ""),
     quota: _edit(history, "add_to_group", "decode_thread(row)", "log"),
     displacement_by_a_blocked_sender: _edit(fanout, "_record_blocked", "recent.forget", ""),

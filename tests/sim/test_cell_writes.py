@@ -14,7 +14,7 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.results import Failed
-from kvraft.node.cells import host, router
+from kvraft.node.cells import host, routed_write, router
 from kvraft.peers.channels import MESSAGE_BYTES_MAX
 from kvraft.v1 import push_pb2
 from tests.sim.cells.cluster import Node, SimulatedCells
@@ -234,7 +234,7 @@ def test_a_bug_in_routing_fails_only_its_write(broken: str, monkeypatch: pytest.
         command = send(site.user(2), "1", collapse_key="not plain" if broken == "_new_part" else "")
         with monkeypatch.context() as patch:
             patch.delattr(SimulatedCells, "report")  # which ends a simulation at any bug
-            patch.setattr(router.Write, broken, lambda *_: 1 / 0)
+            patch.setattr(routed_write.Write, broken, lambda *_: 1 / 0)
             error = await site.write(1, batch(command) if is_list else command)
         assert isinstance(error, RequestError)
         assert error.reason is Reason.INTERNAL
@@ -264,11 +264,11 @@ def test_a_routed_write_keeps_its_traces(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_a_routed_send_is_freed_without_the_garbage_collector(
     cell_id: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    writes, start = [], router.Write.start
+    writes, start = [], routed_write.Write.start
 
     async def story(site: ThreeCells) -> None:
         monkeypatch.setattr(
-            router.Write, "start", lambda write: (writes.append(weakref.ref(write)), start(write))
+            routed_write.Write, "start", lambda write: (writes.append(weakref.ref(write)), start(write))
         )
         assert succeeded(
             await site.write(1, send(site.user(cell_id, 1), "1", site.user(1), keep_history=True))

@@ -1,6 +1,7 @@
 """A node's part in a sharded cluster. `kvraft.machine.cells` has the replicated state.
 
 cells          the entry point: `Serving.cells`
+routed_write   splits a write into commands, and applies those for cell 0
 router         sends each command to the cell that owns it
 parts          the commands of a routed write, and their order
 foreign_rows   attaches the rows that they read in other shards

@@ -33,7 +33,7 @@ from kvraft.machine.results import Answer
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import Touched
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
-from kvraft.node.cells import host, router, urgent
+from kvraft.node.cells import host, routed_write, router, urgent
 from kvraft.node.cells.batch_limit import BatchLimit
 from kvraft.node.cells.breaker import Breaker
 from kvraft.node.cells.endpoint import Endpoint
@@ -256,7 +256,7 @@ class Cells:
     ) -> None:
         """Applies a client's command in the cells that own its parts. As in an unsharded cluster, the
         caller schedules a turn for what reaches this node's replica at once."""
-        router.Write(self._router, command, grows_state, work, traces, options, on_answer).start()
+        routed_write.Write(self._router, command, grows_state, work, traces, options, on_answer).start()
 
     def report(self, error: Exception) -> RequestError:
         if isinstance(error, RequestError):

@@ -1,29 +1,26 @@
 cimport cython
 
-from kvraft.machine.plain cimport Outgoing
 from kvraft.machine.results cimport Answer
-from kvraft.node.cells.parts cimport Order, Part, lone_part
+from kvraft.node.cells.parts cimport Order, Part
 
-cdef _answers(Answer answer)
-cdef _reason(Answer answer)
+cpdef answers_of(Answer answer)
+cpdef reason_of(Answer answer)
 
 @cython.final
 cdef class Router:
     cdef readonly object host, node, frames, senders, forwarder, arrivals
 
-@cython.final
-cdef class Write:
+cdef class RoutedParts:
     cdef Router _router
     cdef Order _order
     cdef object _host, _parsed, _traces, _options, _on_answer, _started_s, _answered_s
     cdef bytes _data
-    cdef list _parts, _open, _unprepared, _at_home, _timers
+    cdef list _parts, _open, _at_home, _timers
     cdef set _busy_cells
     cdef dict _turns
-    cdef bint _is_list, _has_id, _grows_state, _is_starting, _has_stored_results, _is_stalled, _has_proposed
+    cdef bint _is_list, _has_id, _grows_state, _is_starting, _is_stalled, _has_proposed
     cdef Py_ssize_t _work, _holds, _reported_open
 
-    cdef _add(self, Part part)
     cdef _prepare_send(self, Part part)
     cdef _advance(self)
     @cython.locals(part=Part, blocker=Part, owners=object)

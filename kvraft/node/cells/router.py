@@ -1,17 +1,12 @@
-"""Applies each command of a write in the cell that owns it.
+"""Applies each command of a write in the cell that owns it. `routed_write` splits the write into parts.
 
-    _begin      checks the idempotency key, and applies the commands for cell 0 under the request ID
-    _prepare    attaches the rows that the other commands read in other shards (`foreign_rows`, `sender_rows`)
-    _advance    gathers the prepared commands of each cell into one list
+    _prepare    attaches the rows that the commands read in other shards (`foreign_rows`, `sender_rows`)
+    _advance    batches the prepared commands of each cell into one list
     _dispatch   proposes that list; refused and lost commands are retried (`retry`)
     _finish     waits for the effects that their callers must see (`arrivals`), and records the results
 
 A command waits only for the cells that it needs, and for earlier commands of the same user or group
-(`parts`). For the first `STALL_S` the steps also wait for each other, so that a list is normally applied in
-its order, with one log entry in each cell.
-
-End users write one command at a time. Such a write takes the same steps, but usually without a list, a task
-or a protobuf object of its own (`Part.encoded`).
+(`parts`).
 """
 
 from __future__ import annotations
@@ -23,15 +18,11 @@ from functools import partial
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import features, plain, shards
-from kvraft.machine.cells import routing
-from kvraft.machine.plain import Outgoing
+from kvraft.machine import features, shards
 from kvraft.machine.results import Answer, Failed, ListResult
-from kvraft.machine.shards import FEED, HOME
-from kvraft.machine.users.changes import recording, subscriptions
-from kvraft.machine.users.commands import reads_of
+from kvraft.machine.shards import FEED
+from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import outbox
 from kvraft.node.cells import feeds, foreign_rows, list_outcome, request_ids, urgent
 from kvraft.node.cells.arrivals import Arrivals
@@ -40,8 +31,8 @@ from kvraft.node.cells.forwarder import Forwarder
 from kvraft.node.cells.frames import Frames, Stream
 from kvraft.node.cells.host import Proposed, RoutingHost
 from kvraft.node.cells.local_node import LocalNode
-from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage, has_error, is_send, lone_part
-from kvraft.node.cells.retry import STALL_S, TRANSIENT, Retries, in_doubt
+from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage, has_error
+from kvraft.node.cells.retry import TRANSIENT, Retries, in_doubt
 from kvraft.node.cells.sender_rows import SenderRows
 from kvraft.node.writes.proposals import OnAnswer
 from kvraft.node.writes.refusals import request_error
@@ -51,21 +42,19 @@ LIST_BYTES_MAX = 1 << 20
 _ELSEWHERE = (Reason.SHARD_MOVED, Reason.SHARD_MOVING)
 _OVERTAKABLE = ("open_session", "mark_read")
 """While these wait for another cell, they hold back no later command, such as a send or a logout."""
-_PREREQUISITES = ("register_device", "block_user", "unblock_user")
-"""These write rows that later commands of other owners may read."""
 
 
-def _answers(answer: Answer) -> Sequence[Answer]:
+def answers_of(answer: Answer) -> Sequence[Answer]:
     return answer.result.answers if isinstance(answer.result, ListResult) else (answer,)
 
 
-def _reason(answer: Answer) -> Reason | None:
+def reason_of(answer: Answer) -> Reason | None:
     return answer.result.reason if isinstance(answer.result, Failed) else None
 
 
 def has_moved(answer: Answer) -> bool:
     """Returns whether a command, or one in its list, was refused because another cell owns it."""
-    return any(_reason(each) in _ELSEWHERE for each in _answers(answer))
+    return any(reason_of(each) in _ELSEWHERE for each in answers_of(answer))
 
 
 def is_numbered_and_moved(data: bytes, answer: Answer) -> bool:
@@ -85,8 +74,10 @@ class Router:
         self.arrivals = Arrivals(host)
 
 
-class Write:
-    """An encoded `Command` on its way. `on_answer` is called once."""
+class RoutedParts:
+    """The commands of one write, until each has an outcome.
+
+    Each cell has at most one list of them in flight, and a command's first outcome is final."""
 
     def __init__(  # noqa: PLR0917 - keywords would cost every write a dictionary
         self,
@@ -109,9 +100,7 @@ class Write:
         self._is_starting = True  # within `start`, whose caller schedules the turn
         self._parts: list[Part] = []
         self._open: list[Part] = []  # those without an outcome, as of the last `_advance`
-        self._unprepared: list[Part] = []  # those not yet given to `_prepare`
         self._at_home: list[Part] = []  # those whose result comes from cell 0, or may
-        self._has_stored_results = False  # whether any command of a shard is not a send
         self._holds = 0  # running steps that precede the first proposal
         self._is_stalled = options.is_unordered  # the commands no longer wait for each other
         self._timers: list[asyncio.TimerHandle] = []
@@ -132,190 +121,7 @@ class Write:
     def _retries(self) -> Retries:
         return Retries(self._host, since_s=self._started_s)  # all steps share one time limit
 
-    def start(self) -> None:
-        self._step(self._start)
-        self._is_starting = False
-
-    def _start(self) -> None:
-        advance = partial(self._step, _nothing)  # `_step` ends with `_advance`
-        part = lone_part(self._data, advance, self._host)
-        if part is None:
-            self._start_parsed(advance)
-            return
-        self._add(part)
-        if part.sender_id:
-            self._prepare_send(part)
-
-    def _add(self, part: Part) -> None:
-        self._parts.append(part)
-        self._open.append(part)
-        if part.owner_id and not self._options.is_unordered:
-            self._order.append(part)
-
-    def _start_parsed(self, advance: Callable[[], None]) -> None:
-        """Splits a request into parts, and starts the steps that must precede their first proposal."""
-        request = self._request
-        self._is_list, self._has_id = request.HasField("list"), request_ids.has_id(request)
-        commands = request.list.commands[:] if self._is_list else [request]
-        has_subscriptions = bool(subscriptions.of(self._host.state))
-        for position, scanned in enumerate(plain.of_command(self._data, len(commands))):
-            if self._is_list and isinstance(scanned, Outgoing):  # its message ID deduplicates it
-                part = Part(commands[position], shard_of(scanned.user_id), scanned.user_id, advance)
-                part.has_effects = scanned.keep_history or scanned.copy_to_sender
-                if (
-                    not part.has_effects
-                    or self._is_within_cell(scanned)
-                    or foreign_rows.skips_reads(self._host, part)
-                ):
-                    part.stage = Stage.READY
-            else:
-                part = self._new_part(commands[position], position, advance)
-            if (
-                part.stage is Stage.READY
-                and has_subscriptions
-                and foreign_rows.follows_events(self._host, part)
-            ):
-                part.stage = Stage.PREPARING
-            if part.owner_id and part.stage is Stage.READY and not (self._is_list or self._has_id):
-                part.encoded = self._data
-            self._add(part)
-        if self._may_predate_sharding():  # only cell 0 would have the results of an earlier attempt
-            self._at_home = [each for each in self._parts if not is_send(each)]
-            for part in self._at_home:
-                part.stage = Stage.PREPARING
-        self._unprepared = [
-            each for each in self._parts if each.stage is Stage.PREPARING and each.shard != HOME
-        ]
-        if self._at_home or self._unprepared or self._claims_key():
-            self._hold(self._begin)
-        elif self._options.on_progress:
-            self._start_stall_timer()
-        if self._options.partial_after_s is not None:
-            self._give_up_after(self._options.partial_after_s, self._host.now_s())
-
-    def _is_within_cell(self, message: Outgoing) -> bool:
-        """Returns whether this node leads the cell of both users, and no registration, block or effect must
-        precede the message."""
-        host, sender = self._host, shard_of(message.sender_id)
-        return (
-            host.is_leading
-            and not self._order.has_prerequisites()
-            and host.serves_shard(sender)
-            and host.serves_shard(shard_of(message.user_id))
-            and not urgent.backlog(host.state, sender, [message.user_id])
-        )
-
-    def _new_part(self, command: Command, position: int, advance: Callable[[], None]) -> Part:
-        """Returns a command's part. Unless it is a send, it needs a `shard_key` to be safe to retry."""
-        shard = routing.shard_of_command(command)
-        if shard is None or shard == HOME:
-            self._at_home.append(part := Part(command, HOME, "", advance))
-            return part
-        if not self._is_list:
-            command = Command(user_data=command.user_data)
-        part = Part(command, shard, routing.owner_of(command.user_data), advance)
-        if not is_send(part) and not request_ids.is_empty_acknowledgement(command):
-            part.is_idempotent = self._has_id
-            if self._has_id:
-                command.shard_key = request_ids.shard_key(self._request, position)
-        if reads_of(command.user_data) is None or foreign_rows.skips_reads(self._host, part):
-            part.stage = Stage.READY
-        if command.user_data.WhichOneof("command") in _PREREQUISITES:
-            part.ended = asyncio.Event()
-        self._has_stored_results |= not is_send(part)
-        return part
-
-    # --- before the commands are routed ---------------------------------------------------------
-
-    def _may_predate_sharding(self) -> bool:
-        return self._has_stored_results and request_ids.may_predate_sharding(self._host.state, self._request)
-
-    def _claims_key(self) -> bool:
-        """A claim would reorder the key-value batches of a stream, and libraries never reuse their keys."""
-        return (
-            bool(self._request.idempotency_key)
-            and not (self._is_list and self._at_home)
-            and not all(request_ids.is_empty_acknowledgement(each.command) for each in self._parts)
-        )
-
-    async def _begin(self) -> None:
-        """Rejects a reused idempotency key, applies the commands for cell 0, and prepares the others."""
-        if self._claims_key():
-            shard = self._parts[0].shard
-            refusal = await request_ids.claim_key(
-                self._host, self._request, self._data, shard, self._grows_state
-            )
-            if refusal is not None:
-                self._respond(refusal)
-                return
-        if self._is_stalled:
-            self._prepare_unless_held()
-        elif self._options.on_progress or any(part.shard != HOME for part in self._parts):
-            self._start_stall_timer()
-        if self._at_home:
-            await self._apply_at_home()
-            self._at_home = []
-        self._prepare_unless_held()
-
-    async def _apply_at_home(self) -> None:
-        """Applies `_at_home`. A request with an ID goes whole, because cell 0 deduplicates it as a whole."""
-        host, parts, data = self._host, self._at_home, self._data
-        is_whole = len(parts) == len(self._parts)
-        if not self._has_id and not is_whole:
-            data = self._list_of(parts)
-        is_of_any_cell = all(routing.shard_of_command(part.command) is None for part in parts)
-        cell_id = host.cell_id if is_of_any_cell and is_whole and not self._has_id else 0
-        attempt = partial(self._call, cell_id, data, len(parts))
-        try:
-            if is_whole and cell_id == host.cell_id:
-                answer = await attempt()  # as in an unsharded cluster, where the client retries
-            else:
-                answer = await self._retries.run(attempt, is_idempotent=self._has_id)
-        except RequestError as error:
-            if error.reason in TRANSIENT:
-                self._fail(parts, error, cell_id)
-            else:
-                self._refuse(parts, error)
-            return
-        if self._is_list and not isinstance(answer.result, ListResult):
-            self._refuse(parts, answer)
-            return
-        # Cell 0 refuses the commands of shards, unless it has their results from before sharding.
-        asked = set(parts)
-        for part, each in zip(self._parts if self._has_id else parts, _answers(answer), strict=True):
-            is_awaited = part in asked or (
-                part.stage is Stage.READY and _reason(each) is not Reason.TOO_MUCH_WORK
-            )
-            if part.shard == HOME or (is_awaited and not has_moved(each)):
-                self._settle(part, each)
-
-    def _refuse(self, parts: list[Part], refusal: Outcome) -> None:
-        """Fails the whole request, or only `parts` if others may have been applied."""
-        if not self._has_proposed and not self._options.is_unordered:
-            self._respond(refusal)
-        for part in parts:
-            self._settle(part, refusal)
-
-    def _start_stall_timer(self) -> None:
-        if not self._is_stalled:
-            self._call_later(STALL_S, self._stall)
-
-    def _stall(self) -> None:
-        self._is_stalled = True  # a slow cell must not delay the commands for the others
-        self._prepare_unless_held()
-
     # --- prepare --------------------------------------------------------------------------------
-
-    def _prepare_unless_held(self) -> None:
-        """Prepares the commands that need not wait for cell 0. A session may use a lease of the same list."""
-        at_home, held, due = set(self._at_home), list[Part](), list[Part]()
-        for part in self._unprepared:
-            is_held = part in at_home or (bool(at_home) and part.command.user_data.HasField("open_session"))
-            if part.outcome is None:
-                (held if is_held else due).append(part)
-        self._unprepared = held
-        if due:
-            self._hold(partial(self._prepare, due))
 
     async def _prepare(self, parts: list[Part]) -> None:
         """Makes commands ready for `_dispatch`, or fails them."""
@@ -545,7 +351,7 @@ class Write:
             answer = await self._call(cell_id, self._list_of([part]), 1)
             if isinstance(answer.result, Failed):  # the list failed as a whole, so `Retries` decides
                 raise request_error(answer.result)
-            return _answers(answer)[0]
+            return answers_of(answer)[0]
 
         async def propose(cell_id: int) -> Answer:
             return await self._retries.run(partial(attempt, cell_id), is_idempotent=part.is_idempotent)
@@ -570,10 +376,10 @@ class Write:
             return awaiting
         if self._options.partial_after_s is not None:
             self._answered_s = self._host.now_s()
-        answers = _answers(outcome)
+        answers = answers_of(outcome)
         for position, part in enumerate(parts):
             answer = answers[position]
-            reason = _reason(answer)
+            reason = reason_of(answer)
             if reason is None and part.has_effects and self._may_await(part):
                 awaiting[part], part.may_be_overtaken = answer, True  # it is applied, so order is safe
                 self._wake_followers(part)
@@ -604,26 +410,13 @@ class Write:
             part.unavailable_cell = cell_id if error.reason in TRANSIENT else None
             self._settle(part, in_doubt(error) if part.is_in_doubt else error)
 
-    def _give_up_after(self, delay_s: float, since_s: float) -> None:
-        self._call_later(since_s + delay_s - self._host.now_s(), partial(self._give_up, delay_s, since_s))
-
-    def _give_up(self, delay_s: float, since_s: float) -> None:
-        """Fails the open commands after `delay_s` without progress, if others have results to return."""
-        if self._answered_s > since_s:
-            self._give_up_after(delay_s, self._answered_s)
-        elif any(isinstance(part.outcome, Answer) for part in self._parts):
-            owners = self._host.shard_map().owners
-            for part in self._open:
-                part.is_in_doubt |= part.stage in (Stage.BUSY, Stage.LOCAL)
-                self._fail([part], RequestError.of(Reason.NO_LEADER), owners[part.shard])
-
     def _settle(self, part: Part, outcome: Outcome) -> None:
         if part.outcome is None:  # the first outcome stands, as after `_give_up`
             part.outcome, part.stage = outcome, Stage.DONE
             if part.later is not None:
                 self._wake_followers(part)
             self._order.remove(part)
-            part.on_turn = _nothing  # breaks the reference cycle, because nodes rarely collect garbage
+            part.on_turn = no_step  # breaks the reference cycle, because nodes rarely collect garbage
 
     def _wake_followers(self, part: Part) -> None:
         for follower in part.followers():
@@ -663,24 +456,13 @@ class Write:
 
     # --- tasks ----------------------------------------------------------------------------------
 
-    def _call_later(self, delay_s: float, step: Callable[[], None]) -> None:
-        self._timers.append(asyncio.get_running_loop().call_later(delay_s, self._step, step))
-
-    def _hold(self, step: Callable[[], Awaitable[None]]) -> None:  # delays proposals, up to `STALL_S`
-        async def run() -> None:
-            await step()
-            self._holds -= 1
-
-        self._holds += 1
-        self._spawn(run)
-
     def _spawn(self, step: Callable[[], Awaitable[None]]) -> None:
         async def run() -> None:
             try:
                 await step()
             except Exception as error:  # noqa: BLE001 - fails this write only
                 self._respond(self._host.report(error))
-            self._step(_nothing)  # proposes what the step has made ready
+            self._step(no_step)  # proposes what the step has made ready
 
         self._host.spawn(run())
 
@@ -694,4 +476,4 @@ class Write:
             self._advance()
 
 
-def _nothing() -> None: ...
+def no_step() -> None: ...

@@ -34,7 +34,7 @@ from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import calendar_time, effects, fingerprints, outbox, timers
 from kvraft.machine.users.groups import repairs
 from kvraft.machine.users.queues import bodies
-from kvraft.node.cells import courier, host, leading, mover, parts, rejoin, remote_rows, router
+from kvraft.node.cells import courier, host, leading, mover, parts, rejoin, remote_rows, routed_write
 from kvraft.node.cells.batch_limit import BatchLimit
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.frames import Frames, Stream
@@ -248,7 +248,7 @@ MUTANTS = (
         _edit(
             routing, "shard_of_command", "kind in _OF_EVERY_CELL", 'kind in (*_OF_EVERY_CELL, "grant_lease")'
         ),
-        _edit(router.Write, "_apply_at_home", " and is_whole and not self._has_id", ""),
+        _edit(routed_write.Write, "_apply_at_home", " and is_whole and not self._has_id", ""),
     ),
     _mutant(
         "an import is reported to watchers",
@@ -265,7 +265,7 @@ MUTANTS = (
     ),
     _mutant(
         "a stored SHARD_MOVED is final",
-        _edit(router.Write, "_apply_at_home", " and not has_moved(each)", ""),
+        _edit(routed_write.Write, "_apply_at_home", " and not has_moved(each)", ""),
     ),
     _mutant(
         "an erasure is not announced", _edit(erasure_notices, "announce", "copy_notice(space, ", "(space, ")
@@ -277,7 +277,7 @@ MUTANTS = (
     _mutant(
         "a retry gets a new shard key",
         _edit(
-            router.Write,
+            routed_write.Write,
             "_new_part",
             "request_ids.shard_key(self._request, position)",
             "self._host.random_key()",
@@ -285,12 +285,12 @@ MUTANTS = (
     ),
     _mutant(
         "a command without a request ID is retried",
-        _edit(router.Write, "_retry", "not part.is_idempotent", "False"),
+        _edit(routed_write.Write, "_retry", "not part.is_idempotent", "False"),
     ),
     _mutant(
         "a failed retry hides an unknown outcome",
         _edit(
-            router.Write,
+            routed_write.Write,
             "_fail",
             "in_doubt(error) if part.is_in_doubt else error",
             "RequestError.of(Reason.NO_LEADER)",
@@ -298,7 +298,7 @@ MUTANTS = (
     ),
     _mutant(
         "a request from before sharding is applied again",
-        _edit(router.Write, "_start_parsed", "self._may_predate_sharding()", "False"),
+        _edit(routed_write.Write, "_start_parsed", "self._may_predate_sharding()", "False"),
     ),
     _mutant(
         "a shared body stays behind",
@@ -344,7 +344,8 @@ SENDS_OVERTAKE = _mutant(
     "a send overtakes one that waits", _edit(parts.Part, "blocker", "return earlier", "return None")
 )
 LISTS_STALL = _mutant(
-    "a list waits for its slowest command", _edit(router.Write, "_stall", "self._is_stalled = True", "pass")
+    "a list waits for its slowest command",
+    _edit(routed_write.Write, "_stall", "self._is_stalled = True", "pass"),
 )
 """These two show only in the stories of `test_cell_outages`."""
 
