@@ -1,5 +1,4 @@
-"""The `kvraft` command: what must stand before anything that takes long to import, then
-`kvraft.commands.main`."""
+"""The `kvraft` command: the set-up that must precede slow imports, and then `kvraft.commands.main`."""
 
 from __future__ import annotations
 

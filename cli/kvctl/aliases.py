@@ -1,4 +1,4 @@
-"""What fingers type that know etcdctl, redis-cli or nats: one table.
+"""Aliases and hints for users of etcdctl, redis-cli and nats.
 
 A word that means the same here is an alias, and works. Where the meaning is another one, or kvraft has
 another way, it is a hint, which names the command to use.
@@ -25,7 +25,7 @@ ALIASES: dict[Words, Words] = {
     ("msg", "recv"): ("msg", "receive"),
 }
 SAME_IN_GROUPS = {"ls": "list", "remove": "rm", "delete": "rm", "create": "add"}
-"""What a group may call either way; it holds where the group has only the other name."""
+"""Synonyms for subcommands. One applies if the group has only the other name."""
 
 ANY = ""
 """Any word that is no command."""
@@ -118,8 +118,8 @@ OPTION_HINTS: dict[tuple[str, str], str] = {
 
 
 def replaced(path: Words, word: str, following: list[str], known: set[str]) -> list[str] | None:
-    """Returns what `word` and the arguments behind it stand for in the group at `path`, where the words
-    `known` are commands; `None`: nothing else."""
+    """Expands the alias `word` and its arguments in the group at `path`, whose commands are `known`. Returns
+    None if it is no alias."""
     if not path:
         for length in (2, 1):
             words = (word, *following[: length - 1])
@@ -134,12 +134,12 @@ def replaced(path: Words, word: str, following: list[str], known: set[str]) -> l
 
 
 def option_hint(command: str, option: str) -> str | None:
-    """Returns what to use instead of an option of another tool, if the table knows."""
+    """Returns kvctl's equivalent of another tool's option, if there is one."""
     return OPTION_HINTS.get((command, option)) or OPTION_HINTS.get((ANY, option))
 
 
 def hint(path: Words, word: str, following: list[str]) -> str | None:
-    """Returns what to use instead, if the table knows."""
+    """Returns kvctl's equivalent of another tool's command, if there is one."""
     words = (*path, word, *following[:1])
     for length in range(len(words), len(path), -1):
         if words[:length] in HINTS:

@@ -1,4 +1,4 @@
-"""How kvctl says that something went wrong: to stderr, as text or as a JSON object, and with an exit code."""
+"""Reports an error on stderr, as text or as a JSON object, and with an exit code."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ class CommandGroup(click.Group):
     """Commands, of which each may be a function of `kvctl.commands` that is imported when it is needed."""
 
     def __init__(self, *args: Any, lazily: dict[str, str] | None = None, **attributes: Any) -> None:
-        """`lazily` says for names which attribute of which module they are, such as `msg_dead.dead`."""
+        """`lazily` maps each command's name to its module and attribute, such as `msg_dead.dead`."""
         super().__init__(*args, **attributes)
         self._lazily = lazily or {}
 

@@ -21,7 +21,7 @@ from kvraft.tls.files import TlsFiles
 
 @dataclass(slots=True)
 class Settings:
-    """What the global options say."""
+    """The values of the global options."""
 
     endpoints: str = "127.0.0.1:7001"
     timeout_s: float = 5.0
@@ -127,8 +127,7 @@ def global_options(*, of_command: bool) -> list[click.Parameter]:
 
 
 def settings_in(typed: Sequence[str]) -> Settings:
-    """Returns what the global options say in a command line that is wrong elsewhere, and was not read to its
-    end."""
+    """Returns the global options of a command line whose parsing has failed elsewhere."""
     reader = click.Command("kvctl", params=global_options(of_command=True), add_help_option=False)
     reader.ignore_unknown_options = reader.allow_extra_args = True
     settings = Settings()

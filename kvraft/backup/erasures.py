@@ -38,7 +38,7 @@ class ErasureList:
         self._part = path.with_name(f"{path.name}.{node_id}.part")
 
     def version(self) -> tuple[int, ...] | None:
-        """Returns what is another one when the file has changed; None: there is none."""
+        """Returns a value that changes with the file, or None if there is no file."""
         try:
             status = self.path.stat()
         except FileNotFoundError:

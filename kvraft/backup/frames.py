@@ -7,8 +7,8 @@
              data           zstd; if sealed, that in AES-256-GCM, with the frame's number as nonce
              chain          32 bytes: BLAKE2b over the chain before and the data; first, over what is above
 
-A frame that was changed, left out or put elsewhere breaks the chain, which needs no key. The cipher's key
-comes of the given one and the salt (HKDF), so that no two files have the same.
+A changed, missing or reordered frame breaks the chain, which can be verified without the key. The cipher's
+key is derived from the given key and the salt (HKDF), so it is unique to the file.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 KEY_BYTES_MIN = 32
 FRAME_BYTES_MAX = 64 << 20
-"""Of one that is unpacked: a row may have several MiB."""
+"""The limit on a decompressed frame. A row may have several MiB."""
 _MAGIC = b"kvraft backup 1\n"
 _HEAD = struct.Struct(">16sB16s")
 _LENGTH = struct.Struct(">I")
@@ -112,7 +112,7 @@ class FrameWriter:
         salt = os.urandom(16)
         self._sealed = None if key is None else _Sealed(key, salt)
         self.head = _HEAD.pack(_MAGIC, key is not None, salt)
-        """What the file begins with."""
+        """The file header."""
         self._chain = _chained(b"", self.head)
         self._count = 0
 

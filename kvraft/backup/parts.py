@@ -1,4 +1,4 @@
-"""The parts of a backup: a manifest, rows in the order of their keys, a summary that they have to come to."""
+"""The parts of a backup: a manifest, the rows in key order, and a summary that they must match."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ class BackupCell:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backup:
-    """What a backup says of itself."""
+    """A backup's metadata."""
 
     cluster_id: int
     cluster_name: str
     member_id: int
     """The node that was asked."""
     version: str
-    """Of kvraft there."""
+    """The kvraft version that wrote it."""
     data_format: int
     """Only versions with this number can restore it."""
     feature_level: int
@@ -131,7 +131,7 @@ class Contents:
         self._row_count += len(rows.keys)
 
     def finish(self) -> Backup:
-        """Returns what the whole is. Raises BackupError if it is not whole."""
+        """Returns the backup's description. Raises BackupError if it is incomplete."""
         if self.manifest is None or self.summary is None:
             raise BackupError("the backup is truncated")
         return Backup.of(self.manifest, self.summary)
@@ -158,7 +158,7 @@ def verify(file: IO[bytes], key: bytes | None = None, tell: Callable[[int], None
 
 
 def describe(file: IO[bytes], key: bytes | None = None) -> Backup:
-    """Returns what a backup says of itself, without looking at its rows. Raises BackupError."""
+    """Returns a backup's metadata without reading its rows. Raises BackupError."""
     first, last = (_decoded(data) for data in FrameReader(file, key).ends())
     if not first.HasField("manifest") or not last.HasField("summary"):
         raise BackupError("the backup is truncated")

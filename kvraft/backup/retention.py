@@ -48,11 +48,11 @@ class Retention:
         return sorted(set(times) - kept)
 
     def outdated(self, times: Iterable[datetime], *, now: datetime, done: datetime | None) -> list[datetime]:
-        """Returns those of the times of a directory that are to go. `done`: when the cluster had its last
-        backup, wherever that lies, that is loaded and handed on as it should be; None: nobody knows.
+        """Returns the times of the backups to delete from a directory. `done` is the time of the cluster's
+        last fully successful backup, in any directory, or None if it is unknown.
 
-        Since then only failed attempts were made, which push out nothing: the newest of them stays. What is
-        of a time to come is left alone, and counts for nothing."""
+        Later backups are failed attempts. They displace no other backup, and only the newest is kept. Backups
+        dated in the future are ignored."""
         there = sorted(time for time in times if time <= now)
         failed = [time for time in there if done is not None and time > done][:-1]
         return sorted({*failed, *self.obsolete([time for time in there if time not in failed])})

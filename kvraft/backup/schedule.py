@@ -1,5 +1,5 @@
-"""How nodes agree on who makes the next backup, and when: leases, which whoever sees leases can see. The time
-at which one was renewed is when something was done last."""
+"""The leases by which nodes agree on which of them makes the next backup, and when. They appear in lease
+listings. A lease's renewal time records when its job was last done."""
 
 from __future__ import annotations
 

@@ -85,7 +85,7 @@ class BackupSettings:
 
     @classmethod
     def of(cls, config: ServerConfig) -> BackupSettings:
-        """Returns what a configuration says that names a directory."""
+        """Returns the settings of a configuration that has a backup directory."""
         assert config.backup_directory is not None
         return cls(
             directory=config.backup_directory,
@@ -100,7 +100,7 @@ class BackupSettings:
 
 
 class ScheduledBackups:
-    """What one node does for the backups of its cluster."""
+    """One node's part in its cluster's scheduled backups."""
 
     def __init__(self, node: Serving, identity: Identity, settings: BackupSettings) -> None:
         self._node = node

@@ -268,7 +268,7 @@ def _rule(annotation: Any) -> Rule:
 
 
 def _words(annotation: Any) -> str:
-    """Returns what an annotation asks for."""
+    """Describes an annotation's type in words."""
     parts = get_args(annotation)
     if get_origin(annotation) in (Union, types.UnionType):
         return " or ".join(map(_words, parts))

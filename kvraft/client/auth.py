@@ -1,4 +1,4 @@
-"""Who may do what: roles, principals, and the tokens that stand for them."""
+"""RBAC: roles, principals and their tokens."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _USER_OPTIONS_LEVEL = 4
 _REQUIRED_CLAIMS_LEVEL = 5
 """Nodes of releases below this feature level would accept tokens without the claims."""
 FORM = "ACCESS:keys:PREFIX, ACCESS:users:PREFIX or ACCESS:RESOURCE"
-"""Of a grant."""
+"""The syntax of a grant."""
 
 
 class Access(StrEnum):

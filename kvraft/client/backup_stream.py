@@ -1,4 +1,4 @@
-"""A backup as it comes from a node."""
+"""A backup, streamed from a node."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 
 class _Shared:
-    """What a client and those that it made with another timeout have in common."""
+    """The state that a client shares with its copies that have another timeout."""
 
     def __init__(self, failover: Failover) -> None:
         self._failover = failover

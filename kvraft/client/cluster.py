@@ -1,4 +1,4 @@
-"""What the nodes say about themselves, and who belongs to the cluster."""
+"""Node status and cluster membership."""
 
 from __future__ import annotations
 
@@ -266,7 +266,7 @@ class Status:
 
 
 def alarms_of(statuses: Iterable[Status]) -> list[Alarm]:
-    """Returns what is wrong with the cluster, the oldest first, as these nodes together know it."""
+    """Returns the alarms that these nodes report, oldest first."""
     found: dict[tuple[AlarmKind, int], Alarm] = {}
     for status in statuses:
         for alarm in status.alarms:

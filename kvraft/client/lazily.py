@@ -1,5 +1,5 @@
-"""What a client is made of is imported with its first use: most programs need a part of it, and to import
-all of it takes longer than a command line may take."""
+"""Creates the parts of a client on first use. Most programs need few of them, and importing all would slow
+down every kvctl command."""
 
 from __future__ import annotations
 
@@ -11,9 +11,8 @@ MadeT = TypeVar("MadeT")
 
 
 class lazily(Generic[OwnerT, MadeT]):  # noqa: N801 - a decorator, like `property`
-    """An attribute that is made when it is first asked for. Of what threads make that ask at the same time
-    one is kept, for all of them. (`functools.cached_property` promises that no more, and a lock would stay
-    locked where Ctrl-C comes between two steps.)"""
+    """An attribute that is created on first access. If threads race, all get the same value.
+    `functools.cached_property` no longer guarantees that, and a lock could stay locked after Ctrl-C."""
 
     def __init__(self, make: Callable[[OwnerT], MadeT]) -> None:
         self._make = make

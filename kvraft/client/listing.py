@@ -1,4 +1,4 @@
-"""Lists that come in pages, read to their end."""
+"""Iteration over paginated lists."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ PAGE_SIZE = 1_000
 
 
 class Page(Protocol):
-    """What a call answers that reads a part of a list."""
+    """One page of a list."""
 
     @property
     def next_page_token(self) -> str: ...

@@ -1,4 +1,4 @@
-"""How much a node does in a second."""
+"""A node's throughput."""
 
 from __future__ import annotations
 

@@ -45,7 +45,8 @@ class Releases:
         take: Callable[[], Coroutine[Any, Any, ResultT]],
         give_back: Callable[[ResultT], Coroutine[Any, Any, object]],
     ) -> ResultT:
-        """Returns what `take` brings. If the waiting is cancelled, that is given back when it is there."""
+        """Returns the resource that `take` acquires. If the caller is canceled, it is released once
+        acquired."""
         taking = asyncio.create_task(take(), name="kvraft-take")
 
         async def undo() -> None:
@@ -60,11 +61,11 @@ class Releases:
             raise
 
     async def run(self, release: Callable[[], Coroutine[Any, Any, ResultT]]) -> ResultT:
-        """Returns what `release` does. If the waiting is cancelled, the release goes on."""
+        """Returns the result of `release`, which continues if the caller is canceled."""
         return await asyncio.shield(self.begin(release))
 
     def begin(self, release: Callable[[], Coroutine[Any, Any, ResultT]]) -> asyncio.Task[ResultT]:
-        """Begins a release; nobody has to wait for it."""
+        """Starts a release in the background."""
         return self._begin(release, asyncio.get_running_loop().time() + self._timeout_s)
 
     async def close(self) -> None:

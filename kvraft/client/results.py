@@ -1,4 +1,4 @@
-"""What calls answer: the messages of `kvraft.v1` as frozen values of plain Python types.
+"""Results: the messages of `kvraft.v1` as frozen values of plain Python types.
 
 Here is what nearly every program needs. The rest is beside the calls (`kv.results`, `leases.results`, ...),
 and is imported when it is used.

@@ -1,7 +1,7 @@
 """`kvraft dev`: a cluster of child processes on this machine, and a line for whatever happens to them.
 
-The nodes are ordinary `kvraft serve` processes; nothing here is needed for them to work. A node that
-dies stays dead, so that one can see the others go on without it.
+The nodes are ordinary `kvraft serve` processes, and do not depend on this module. A node that exits is not
+restarted, so that the user can observe the failover.
 """
 
 from __future__ import annotations
@@ -144,7 +144,7 @@ def _check_etcd_address(address: str) -> None:
 
 
 def _check_data(data_directory: Path, nodes: int, cells: int) -> None:
-    """Nodes of another cluster must not come up beside those that begin a new one."""
+    """Refuses to start another cluster's nodes together with those that bootstrap a new one."""
     if not data_directory.exists():
         return
     # (`Path.glob` finds nothing in a directory that it may not read.)

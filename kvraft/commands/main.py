@@ -303,8 +303,8 @@ for command in (certs, console, etcd, gateway, init, inspect, push, recover, res
 
 
 def run() -> int:
-    """Runs the command line of this process; its exit code. Whatever went wrong is said in a sentence; what
-    nobody expected, with its traceback."""
+    """Runs the command line, and returns the exit code. An expected error is printed as one sentence, and any
+    other with its traceback."""
     log_output.take_over("stderr")
     try:
         main(prog_name="kvraft")

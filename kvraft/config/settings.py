@@ -1,7 +1,7 @@
 """A node's configuration: a TOML file, overridden by KVRAFT_* variables, and those by flags.
 
-Every value is checked where it enters, so that an error can say where it was found; what concerns
-several values is checked at the end. docs/reference/configuration.md lists every key.
+Each value is validated as it is read, so that an error can name its source. Rules that involve several values
+are checked at the end. docs/reference/configuration.md lists every key.
 """
 
 from __future__ import annotations
@@ -115,16 +115,16 @@ class ServerConfig:
     tracing_endpoint: str | None = None
     """The URL of a collector that takes OTLP by HTTP; None: nothing is traced."""
     tracing_ratio: float = 0.001
-    """Of calls whose callers trace nothing, so many are traced."""
+    """The sampling ratio for calls without a trace context."""
     log_level: LogLevel = "info"
     log_format: LogFormat = "text"
     tls_cert_file: Path | None = None
-    """What the client port shows; it then speaks TLS alone."""
+    """The client port's certificate. With it, the port accepts only TLS."""
     tls_key_file: Path | None = None
     tls_client_ca_file: Path | None = None
     """The CAs of clients. A client without a certificate from one of them is rejected."""
     peer_tls_cert_file: Path | None = None
-    """What this node shows to the other members, on its peer port and as a caller at theirs."""
+    """The certificate for connections to and from other members."""
     peer_tls_key_file: Path | None = None
     peer_tls_ca_file: Path | None = None
     insecure: bool = False
@@ -179,8 +179,8 @@ class ServerConfig:
 
     @property
     def cluster_id(self) -> int:
-        """Of a cluster that begins, or that is joined: equal on all members. A new one's is a digest of its
-        name, cell and first members, so that they need not ask each other."""
+        """The ID of the cluster to bootstrap or join. A new cluster's ID is a digest of its name, cell and
+        initial members, so that they agree on it without communicating."""
         if self.join is not None:
             return self.join.cluster_id
         digest = hashlib.blake2b(self.cluster_name.encode(), digest_size=8)
@@ -211,8 +211,8 @@ def load_config(
 
 
 def reloaded(running: ServerConfig, found: ServerConfig) -> ServerConfig:
-    """Returns what a node is to go on with that finds another configuration. Raises ConfigError if more was
-    changed than `RELOADABLE`."""
+    """Returns the configuration to use after a reload. Raises ConfigError if a key outside `RELOADABLE` has
+    changed."""
     changed = {
         each.name for each in fields(running) if getattr(running, each.name) != getattr(found, each.name)
     }
@@ -270,7 +270,7 @@ class _Found:
     def __init__(self) -> None:
         self._values: dict[str, Any] = {}
         self.sources: dict[str, str] = {}
-        """Of each."""
+        """The source of each value."""
 
     def read_file(self, path: Path) -> None:
         try:
@@ -360,7 +360,8 @@ class _Found:
             self._refuse(key, "needs backup_key_file, because the archive also holds deleted messages")
 
     def _accept(self, invitation: Invitation) -> None:
-        """Whoever joins need not say again what the invitation says, and may not say otherwise."""
+        """Takes settings from the invitation. The configuration may omit them, but must not contradict
+        them."""
         if "initial_members" in self._values:
             self._refuse(
                 "join",
@@ -403,7 +404,8 @@ class _Found:
             )
 
     def _check_links(self, config: ServerConfig) -> None:
-        """Half a protection is none: whoever encrypts says it whole, and whoever does not says so."""
+        """Requires a complete TLS configuration or an explicit opt-out, because a partial one protects
+        nothing."""
         if config.client_address == config.peer_address:
             self._refuse(
                 "peer_address", f"is {config.peer_address}, which is also client_address; use two ports"

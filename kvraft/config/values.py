@@ -25,7 +25,7 @@ from kvraft.wire.transports import TransportSetting
 
 _NODE_ID_MAX = (1 << 63) - 1
 SOCKET_PATH_BYTES_MAX = 107
-"""What Linux has room for."""
+"""Linux's limit."""
 
 
 class ConfigError(Exception):
@@ -38,7 +38,7 @@ class ValueKind:
 
     allowed: str
     metavar: str
-    """What stands for the value in the usage of a command."""
+    """The value's placeholder in usage messages."""
     from_toml: Callable[[Any], Any]
     from_text: Callable[[str], Any]
 

@@ -26,7 +26,7 @@ class NodesError(Exception):
 
 
 class Nodes:
-    """The processes, their data, and what they say about themselves."""
+    """The demo's node processes, with their data and status."""
 
     def __init__(
         self,

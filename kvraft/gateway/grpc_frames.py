@@ -1,4 +1,4 @@
-"""gRPC over ASGI: a message is five bytes and what they announce, and a status comes behind the last."""
+"""gRPC over ASGI: each message has a 5-byte prefix with its length, and the status follows in trailers."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _UNITS_S = {b"H": 3_600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 
 _MEDIA_TYPES = (MEDIA_TYPE, MEDIA_TYPE + b"+proto")
 HEADERS = [(b"content-type", MEDIA_TYPE), (b"grpc-accept-encoding", b"identity,deflate,gzip")]
 START = {"type": "http.response.start", "status": 200, "headers": HEADERS, "trailers": True}
-"""Of an answer that ends with a status."""
+"""The start of a response with trailers."""
 
 Headers = list[tuple[bytes, bytes]]
 

@@ -1,4 +1,4 @@
-"""What tools read to know all this: OpenAPI 3.1, made from the contract and its comments by `make docs`."""
+"""The OpenAPI 3.1 document, which `make docs` generates from the protos and their comments."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ MessageT = TypeVar("MessageT", bound=Message)
 
 
 def read(text: str | bytes, message: MessageT) -> MessageT:
-    """Puts what a text says into a message, and returns it. Raises InvalidArgument."""
+    """Parses text into a message, and returns the message. Raises InvalidArgument."""
     data = text.encode() if isinstance(text, str) else text
     check_json(data)
     try:

@@ -1,9 +1,8 @@
 """gRPC streams, passed to a node and back unchanged, except for batches that the policy refuses.
 
-What `unary` does not answer comes here: the streams of the contract, reflection, health, and what no node
-knows either. A stream is opened at a node that is there, and shares its fate from then on: when that node
-dies or stops leading, the caller hears what they would have heard directly, and calls again. Only the leader
-serves receivers, so theirs go there.
+It handles all that `unary` does not: the API's streams, reflection, health checks and unknown methods. A
+stream is opened at an available node, and does not fail over: if that node exits or loses leadership, the
+caller gets the same error as on a direct connection, and retries. Receive streams go to the leader.
 """
 
 from __future__ import annotations
@@ -69,11 +68,11 @@ _INTERIM = PipelineResponse(interim=True).SerializeToString()
 _PASSED_ON = {b"traceparent"}
 """Headers that nodes read, beside the token."""
 _LOST = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.INTERNAL)
-"""What gRPC itself says where a connection broke."""
+"""gRPC's own status codes for a broken connection."""
 _NAMES_PEER = (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED, grpc.StatusCode.UNKNOWN)
 """Codes for which gRPC's own message may contain the address of the node."""
 _DETAILS = "grpc-status-details-bin"
-"""What nodes say besides."""
+"""The trailer with a node's error details."""
 _ACCEPTED: Message = {**START, "headers": [*HEADERS, tuple(map(str.encode, media_uris.ACCEPTED))]}
 
 Call = grpc.aio.StreamStreamCall[bytes, bytes]
@@ -209,7 +208,7 @@ class _Relay:
             await asyncio.wait((asking,))
 
     async def _answer(self) -> Headers | None:
-        """Passes on what the node says. Returns how it ended; None: the caller has gone."""
+        """Relays the node's responses. Returns the final status, or None if the caller has disconnected."""
         try:
             while isinstance(message := await self._call.read(), bytes):
                 await self._emit(message)
@@ -225,7 +224,8 @@ class _Relay:
         return trailers(grpc.StatusCode.OK, "", await self._call.trailing_metadata())
 
     async def _ask(self, read: Callable[[], Awaitable[bytes | None]]) -> None:
-        """Passes on what the caller says, at the pace of the node, and waits until they go."""
+        """Relays the caller's requests with the node's backpressure, and waits for the caller to
+        disconnect."""
         try:
             while (message := await read()) is not None:
                 await self._forward(message)

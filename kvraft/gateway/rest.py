@@ -265,7 +265,8 @@ def _events(caller: Caller, route: Route, asked: Message, request: Request) -> A
 
 
 def _refuse_others(name: str, asked: Message) -> None:
-    """Refuses what says more than whose changes are asked for: events are of all of them, and whole."""
+    """Rejects fields other than the selection to watch, because an event stream has all its changes, in
+    full."""
     for field, _ in asked.ListFields():
         if field.name != name:
             raise invalid(f"{field.json_name} is not supported for event streams; omit it")

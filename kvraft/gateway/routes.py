@@ -1,4 +1,4 @@
-"""Which call is at which address, as `http.yaml` says."""
+"""The HTTP routes of the RPCs, from `http.yaml`."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Route:
 
     @property
     def pattern(self) -> re.Pattern[str]:
-        """What a path is, that leads here, still encoded."""
+        """The pattern of this route's percent-encoded paths."""
         parts, end = [], 0
         for match in _VARIABLE.finditer(self.template):
             parts += [re.escape(self.template[end : match.start()]), "(.+)" if match[2] else "([^/]+?)"]

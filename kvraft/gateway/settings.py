@@ -1,4 +1,4 @@
-"""What a gateway is to be."""
+"""The gateway's settings."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from kvraft.proxy.web import WebSettings
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewaySettings(WebSettings):
-    """What the flags say."""
+    """The values of the flags."""
 
     origins: tuple[str, ...]
-    """Of pages that may call (CORS)."""
+    """The allowed CORS origins."""
     policy_file: Path | None
     """What callers may ask for; None: nothing is forbidden."""
     metrics_address: str | None

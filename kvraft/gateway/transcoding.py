@@ -35,8 +35,7 @@ def has_opaque_body(route: Route) -> bool:
 
 
 def request_of(route: Route, path: Mapping[str, bytes], query: bytes, body: bytes) -> Message:
-    """Returns what is asked for: what the address says counts, whatever the body says of it. Raises
-    InvalidArgument."""
+    """Builds the request. Fields in the URL override those in the body. Raises InvalidArgument."""
     message: Any = message_factory.GetMessageClass(route.method.input_type)()
     if route.body == "*":
         read(body or b"{}", message)

@@ -10,7 +10,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 REQUEST_SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
-"""What a caller waits for."""
+"""The buckets for request latencies."""
 STEP_SECONDS = (
     0.0001,
     0.00025,
@@ -42,7 +42,7 @@ class Histogram:
         """The largest value of each bucket; one more bucket has what is larger."""
         self.counts = [0] * (len(bounds) + 1)
         self.total: float = 0
-        """Of all values."""
+        """The sum of all values."""
 
     def note(self, value: float, count: int = 1) -> None:
         """Counts a value `count` times."""
@@ -50,7 +50,7 @@ class Histogram:
         self.total += value * count
 
     def time(self, job: Callable[[], T]) -> T:
-        """Returns what a job does, and notes the seconds that it took. What it raises is not counted."""
+        """Runs a job and returns its result. Records its duration unless it raises."""
         started_s = time.perf_counter()
         result = job()
         self.note(time.perf_counter() - started_s)

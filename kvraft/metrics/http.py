@@ -1,8 +1,8 @@
-"""HTTP for a few callers who are expected, and for any number who are not: one request per connection, each
-in limited time, and the newest caller never waits for those who say nothing.
+"""A minimal HTTP server that idle connections cannot exhaust: one request per connection, each with a
+timeout, and a new caller never waits for silent ones.
 
-(uvicorn gives a request all the time that it wants to come in, and answers nobody once its connections are
-taken: thirty silent ones, and a supervisor would take the node for dead.)
+uvicorn has no timeout for reading a request, and stops responding at its connection limit. Thirty silent
+connections would make a supervisor consider the node dead.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import h11
 
 CONNECTIONS_MAX = 64
 REQUEST_TIMEOUT_S = 5.0
-"""For a request to come in, and for its answer to be taken."""
+"""The timeout for reading a request, and for writing its response."""
 REQUEST_BYTES_MAX = 16 << 10
 
 
@@ -31,14 +31,14 @@ class Request:
     path: str
     query: Mapping[str, str]
     accept: str
-    """The media types that are wanted, as the header says it."""
+    """The Accept header."""
     caller: str
     """The IP address."""
 
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """What is answered."""
+    """An HTTP response."""
 
     body: str | bytes
     status: int = 200
@@ -49,7 +49,7 @@ Answer = Callable[[Request], Awaitable[Response]]
 
 
 class HttpServer:
-    """Answers what comes to one socket."""
+    """Serves the requests of one listening socket."""
 
     def __init__(self, answer: Answer) -> None:
         self._answer = answer

@@ -1,4 +1,4 @@
-"""What a row of a table of metrics is: what it is called and means, and how it is read at each scrape."""
+"""The declaration of a metric: its name, its help text, and how each scrape reads it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 from kvraft.metrics.histogram import Histogram
 
 SeenT = TypeVar("SeenT")
-"""What the metrics are of, at one moment."""
+"""The sample from which the metrics are read."""
 
 
 class Kind(Enum):

@@ -12,7 +12,7 @@ from kvraft.wire.servers import KEEPALIVE, ChannelOptions
 from kvraft.wire.transports import TransportSetting, select
 
 MESSAGE_BYTES_MAX = 16 << 20
-"""Of one message between nodes: an AppendEntries of one entry as large as a request may be, with room."""
+"""The limit on a message between nodes: an AppendEntries with one entry of the maximum size, and a margin."""
 CONNECTIONS_MAX = 128
 """At the peer port: two for each peer, and room for those whose other end is gone."""
 LIMITS = Limits(message_bytes_max=MESSAGE_BYTES_MAX, connections_max=CONNECTIONS_MAX, window_bytes=8 << 20)

@@ -1,7 +1,7 @@
 """Between the algorithm's messages and their protobuf form.
 
-What comes from a peer is checked here, before the algorithm sees it: a message that no correct
-node sends is refused with `PeerProtocolError`.
+A peer's messages are validated here, before Raft sees them. One that no correct node sends raises
+`PeerProtocolError`.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ from kvraft.raft.types import Entry, EntryKind, Fault, Fullness, Index, NodeId, 
 from kvraft.v1 import cluster_pb2
 
 StreamedRequest = AppendEntries | Heartbeat | TimeoutNow
-"""What travels in the AppendEntries stream from the leader."""
+"""The leader's messages in the AppendEntries stream."""
 StreamedResponse = AppendEntriesAccepted | AppendEntriesRefused | HeartbeatResponse
-"""What travels back."""
+"""The follower's messages in that stream."""
 
 _KIND_TO_PROTO = {
     EntryKind.NOOP: raft_pb2.LOG_ENTRY_KIND_NOOP,

@@ -126,7 +126,7 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
             }
 
     async def _meet_peer(self, peer: int, stub: Any) -> raft_pb2.MeetResponse | None:
-        """Returns what another initial member says; None: it does not answer."""
+        """Returns another initial member's response, or None if it is unreachable."""
         envelope = raft_pb2.Envelope(
             cluster_id=self._cluster_id,
             sender_id=self._node_id,

@@ -109,7 +109,7 @@ class _Link:
 
 
 class PeerNetwork:
-    """Everything that leaves for another node, and the answers that come back."""
+    """Sends this node's messages to its peers, and receives their responses."""
 
     def __init__(
         self,
@@ -138,7 +138,7 @@ class PeerNetwork:
         self.from_followers = InboundStreams[raft_pb2.ForwardResponse]()
         """On which this node answers what followers forward."""
         self._votes: dict[tuple[NodeId, bool], asyncio.Future[RequestVoteResponse]] = {}
-        """Who waits for this node's vote of which kind: (candidate, whether it is a pre-vote)."""
+        """The pending vote requests, by (candidate, whether it is a pre-vote)."""
 
     @property
     def node(self) -> Node:
@@ -162,7 +162,7 @@ class PeerNetwork:
         self._snapshot_reader.shutdown()
 
     def envelope(self, target: NodeId) -> raft_pb2.Envelope:
-        """Says who speaks to whom, and for which data directories."""
+        """Returns the header that identifies the sender, the recipient and their data directories."""
         member = self._members.member(target)
         return raft_pb2.Envelope(
             cluster_id=self.identity.cluster_id,
@@ -325,7 +325,7 @@ class PeerNetwork:
         self.node.wake()
 
     def on_refused(self, peer: NodeId, error: grpc.aio.AioRpcError) -> None:
-        """Notes what a peer has said that did not take a call."""
+        """Records a peer's reason for refusing a call."""
         if REMOVED in tuple(error.trailing_metadata()):
             self.node.replica.members.note_removed_by(peer)
 

@@ -1,5 +1,5 @@
-"""The port for peers. It opens once in the life of a node and serves one service after the other, so that no
-peer finds it closed in between, and nobody else can take it."""
+"""The peer port. It stays open while the node changes from one service to the next, so that no peer finds it
+closed and no other process can bind it."""
 
 from __future__ import annotations
 

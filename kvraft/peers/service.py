@@ -1,4 +1,4 @@
-"""What peers ask of this node: `RaftService`, thin. Decode, check who speaks, hand to the replica."""
+"""`RaftService`: decodes a peer's requests, checks the sender, and passes them to the replica."""
 
 from __future__ import annotations
 
@@ -212,7 +212,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
                 return await snapshots.receive(parts, metadata, self._new_receiver, check)
 
     async def _open(self, frames: AsyncIterator[Any], context: Context) -> NodeId:
-        """Reads the first frame of a stream, which says who speaks."""
+        """Reads the first frame of a stream, which identifies the sender."""
         first = await anext(frames, None)
         if first is None:
             await _refuse(context, "a stream must begin with its envelope")
@@ -259,9 +259,9 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         raise AssertionError("abort raises")
 
     async def _check(self, envelope: raft_pb2.Envelope, context: Context) -> None:
-        """Refuses strangers: another cluster, a message for another node, a sender that was removed, that has
-        lost its data, or that shows the certificate of another host. Whoever is not known yet may have joined
-        in an entry that has still to come."""
+        """Refuses a message for another cluster or node, and a sender that was removed, has lost its data, or
+        presents another host's certificate. An unknown sender is accepted, because it may have joined in an
+        entry that this node has not received yet."""
         own, replica = self._network.identity, self._node.replica
         members, sender = replica.raft.configuration, NodeId(envelope.sender_id)
         if envelope.cluster_id != own.cluster_id:

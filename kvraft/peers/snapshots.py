@@ -1,7 +1,7 @@
 """Snapshots on the wire: a state as logical rows in key order, with a checksum over the whole.
 
-No file is ever taken from a peer. Rows are read and written in threads, a chunk at a time, so that
-the loop goes on turning.
+Only rows are transferred, never files. Threads read and write them in chunks, so that the event loop is not
+blocked.
 """
 
 from __future__ import annotations
@@ -193,8 +193,8 @@ async def receive(
 
 
 async def _in_thread(work: Callable[[], None]) -> None:
-    """Does `work` in a thread. Whoever is cancelled meanwhile learns of it when the thread has ended, as
-    nothing can stop that, and two that write at once know nothing of each other."""
+    """Runs `work` in a thread. Cancellation waits for the thread, which cannot be interrupted, and would
+    otherwise write concurrently with the next one."""
     running = asyncio.get_running_loop().run_in_executor(None, work)
     cancelled: asyncio.CancelledError | None = None
     while not running.done():

@@ -22,8 +22,7 @@ Update = tuple[int, tuple[Event, ...]]
 
 
 class Changes:
-    """The changes of a range of keys from a revision on (0: from now on), over streams that outlive the nodes
-    they come from."""
+    """The changes of a key range from a revision on (0: from now on), with failover."""
 
     def __init__(
         self,

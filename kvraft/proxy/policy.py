@@ -67,7 +67,7 @@ class Policy:
 
 
 class Allowance:
-    """What one caller may still do."""
+    """One caller's remaining rate limits."""
 
     __slots__ = ("_pace", "_policy", "filters_pipeline", "is_restricted")
 

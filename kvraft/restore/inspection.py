@@ -1,4 +1,4 @@
-"""What lies in a data directory, read without a node and without changing a byte.
+"""Inspects a data directory offline and read-only.
 
 The log holds the node's identity and last index; the state holds the applied index. The commit index is not
 stored, but is at least the applied index.
@@ -41,20 +41,20 @@ class Found:
     is_diverged: bool
     """Whether its state was found to differ from a majority's."""
     first_index: Index
-    """Of the entries that the log holds."""
+    """The index of the log's first entry."""
     last_index: Index
     last_term: Term
     """Of the last entry."""
     torn_bytes: int
-    """Of a write that was not finished, which the next start cuts off."""
+    """The size of a torn write, which the next start truncates."""
     applied: Applied
-    """What the state on the disk stands for; all of it was committed."""
+    """The last entry applied to the state on disk. It is committed."""
     revision: int
     """Of that state."""
     rows: int | None
     """How many were read and found as they were written; None: only a few were read."""
     configuration: Configuration
-    """Who belongs to the cluster, by the newest entry that says so."""
+    """The latest configuration in the log."""
     log_bytes: int
     state_bytes: int
     """On the disk, with the history of changes."""
@@ -81,8 +81,7 @@ class Unreadable:
 
 
 def inspect(path: Path, *, reads_all: bool = False) -> Found | Unreadable:
-    """Returns what lies in a data directory. With `reads_all` every row of the state is compared with its
-    checksum, and all with the digest."""
+    """Describes a data directory. `reads_all` also verifies each row's checksum and the state's digest."""
     try:
         with contextlib.closing(DataDirectory.examine(path)) as directory:
             return _read(directory, reads_all=reads_all)
@@ -157,7 +156,8 @@ def _read(directory: DataDirectory, *, reads_all: bool) -> Found:
 def _read_state_in_child(
     directory: Path, generation: int, reads_all: bool
 ) -> tuple[Applied, int, int | None]:
-    """In a process of its own: LMDB reads its file as memory, and a damaged one may end whoever reads it."""
+    """Reads the state in a child process, because LMDB maps its file, and a damaged one can crash the
+    reader."""
     with ProcessPoolExecutor(max_workers=1, mp_context=get_context("spawn")) as reader:
         try:
             return reader.submit(_read_state, directory, generation, reads_all).result()
@@ -171,6 +171,6 @@ def _read_state(directory: Path, generation: int, reads_all: bool) -> tuple[Appl
 
 
 def _disk_bytes(directory: Path) -> int:
-    """Returns what the files below a directory take on the disk."""
+    """Returns a directory's disk usage."""
     paths = (Path(parent) / name for parent, _, names in os.walk(directory) for name in names)
     return sum(path.stat().st_blocks * 512 for path in paths)

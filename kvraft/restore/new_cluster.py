@@ -1,9 +1,9 @@
 """A cluster of one node out of a survivor, when a majority of the old one is lost for good.
 
-What the survivor has, committed or not, is what the new cluster begins with (`kvraft.machine.restored_state`
-says what becomes of sessions, leases and revisions). It has an id of its own, so the other old nodes, should
-they come back, are refused by it and it by them. Everything is made beside the old node, whose place it takes
-in one step: a crash leaves the old node or the new one.
+The new cluster starts with all of the survivor's entries, committed or not. See
+`kvraft.machine.restored_state` for sessions, leases and revisions. It has a new ID, so it and any returning
+old nodes refuse each other. The new files replace the old ones atomically: a crash leaves the old node or the
+new one.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _SEGMENT_BYTES = 1 << 16
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NewCluster:
-    """What came of a survivor."""
+    """The result of a recovery."""
 
     identity: Identity
     member: Member
@@ -157,7 +157,7 @@ def begin_cluster(
 
 
 def _apply_all(log: LogStorage, state: StateStore) -> None:
-    """Applies what the log has beyond the state. Nobody is left who could say what of it was committed."""
+    """Applies all remaining log entries, because without a quorum it is unknown which were committed."""
     levels.check(state.applied.configuration, levels.OWN)
     machine = Machine(state)
     for entry in entries_after(log, state.applied.index):

@@ -1,4 +1,4 @@
-"""What an operator asks of `kvraft restore`, besides the source."""
+"""The options of `kvraft restore`, apart from the source."""
 
 from __future__ import annotations
 

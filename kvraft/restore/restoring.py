@@ -63,7 +63,7 @@ NEW_TOKEN_DAYS = 90
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Restored:
-    """What came of a backup."""
+    """The result of a restore."""
 
     backup: Backup
     identity: Identity
@@ -379,7 +379,7 @@ def _new_tokens(
 
 
 def _identity(config: ServerConfig, level: int, origin: Origin) -> Identity:
-    """Returns that of the first node, which votes alone until the others have come."""
+    """Returns the identity of the first node, which is the only voter until the others join."""
     incarnation = new_incarnation()
     founders = first_members(config.initial_members)
     learners = tuple(replace(each, is_voter=False) for each in founders.records)

@@ -1,4 +1,4 @@
-"""What `kvraft inspect`, `recover` and `restore` say to people and scripts."""
+"""The output of `kvraft inspect`, `recover` and `restore`."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ others. Prefer to restore all cells from a backup (docs/operating/recovery.md).
 
 
 def show_directories(paths: Sequence[Path], *, as_json: bool, reads_all: bool) -> int:
-    """Prints what lies in data directories, and which one to go on with. Returns the exit code."""
+    """Describes data directories, and recommends one to recover from. Returns the exit code."""
     found = [inspect(path, reads_all=reads_all) for path in paths]
     chosen = survivor(found) if len(found) > 1 else None
     if as_json:

@@ -1,4 +1,4 @@
-"""Which member a data directory makes its node: said once, when it is new, and compared at every start."""
+"""The member identity of a data directory. It is recorded at creation, and verified at every start."""
 
 from __future__ import annotations
 

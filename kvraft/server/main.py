@@ -184,7 +184,7 @@ def _tracing(config: ServerConfig) -> Tracing | None:
 
 
 async def _unless(stop_requested: asyncio.Event, work: Coroutine[Any, Any, T]) -> T | None:
-    """Returns what comes out; None if the node is to stop before."""
+    """Returns the result, or None if the node is asked to stop first."""
     working, stopped = asyncio.create_task(work), asyncio.create_task(stop_requested.wait())
     await asyncio.wait((working, stopped), return_when=asyncio.FIRST_COMPLETED)
     stopped.cancel()
@@ -209,7 +209,7 @@ class _Server:
         ops: OpsEndpoint | None,
         supervisor: Supervisor,
     ) -> None:
-        """Opens what lies in the directory; serves nobody yet."""
+        """Opens the data directory, without serving yet."""
         self._ops = ops
         self._config = config
         self._tls = tls
@@ -495,8 +495,8 @@ class _Server:
         self._role_changed.set()
 
     async def _watch(self) -> None:
-        """Looks at every role change and twice a second whether there is a leader to serve with and a state
-        to serve from, and room on the disk; and gives back the memory that a burst has left."""
+        """Checks for a leader, a usable state and free disk space, at each role change and twice per second.
+        Also releases the memory that a burst has left."""
         heap = Heap()
         serving: bool | None = None
         was_auth_enabled: bool | None = None
@@ -594,8 +594,8 @@ class _Server:
 
 
 async def until_set(event: asyncio.Event, seconds: float) -> None:
-    """Waits for an event, or for so long. (`asyncio.wait_for` of Python 3.11 swallows a cancellation that
-    comes together with the event, and whoever awaits the cancelled task then waits for ever.)"""
+    """Waits for an event, with a timeout. Python 3.11's `asyncio.wait_for` swallows a cancellation that
+    coincides with the event, so that awaiting the canceled task would hang."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             await event.wait()

@@ -51,8 +51,8 @@ def log_build(config: ServerConfig) -> None:
 
 
 def is_new(config: ServerConfig) -> bool:
-    """Returns whether the start would make the data directory: not if the node cannot listen. Of one that is
-    there its lock says more than a port that is taken."""
+    """Returns whether this start would create the data directory, which it must not if the node cannot
+    listen. For an existing directory, its lock gives a better error than a port in use."""
     return not os.path.exists(config.data_dir)
 
 

@@ -1,8 +1,8 @@
 """From a failed request to a gRPC status.
 
-Every status this node means carries `google.rpc.ErrorInfo` with the reason and whether the request
-was applied, so that a client need not read prose. What nobody expected is logged here and answered
-as INTERNAL: its text may hold keys or values, so neither the client nor the log sees it.
+Each of the node's own errors carries `google.rpc.ErrorInfo` with the reason and whether the request was
+applied, so that a client need not parse text. An unexpected exception is logged here and returned as
+INTERNAL. Its text may hold keys or values, so neither the client nor the log sees it.
 """
 
 from __future__ import annotations

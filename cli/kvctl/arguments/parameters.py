@@ -1,4 +1,4 @@
-"""What options and arguments may be: checked where they are typed, so that nothing else has to be."""
+"""Parameter types. They validate their input, so that commands need not."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ import click
 
 UINT64_MAX = 2**64 - 1
 SECONDS_MAX = 100 * 365 * 86_400
-"""A hundred years: what every date and every deadline can still express."""
+"""100 years, which every date and deadline can represent."""
 
 
 class _Text(click.ParamType[str]):
-    """Ids, names, addresses: UTF-8, whatever the locale is. What every argument is that says nothing else."""
+    """The default type, for IDs, names and addresses: UTF-8 in every locale."""
 
     name = "text"
 

@@ -1,4 +1,4 @@
-"""How long many calls took, in the memory of a few: what `kvctl bench` measures with and prints."""
+"""A latency histogram in bounded memory, for `kvctl bench`."""
 
 from __future__ import annotations
 
@@ -29,8 +29,7 @@ class Histogram:
         self.max_s = max(self.max_s, latency_s)
 
     def percentile_s(self, percent: float) -> float:
-        """Returns what `percent` of the calls did not exceed, at most 2.2 % too much. There is at least one
-        call."""
+        """Returns a latency percentile, overestimated by at most 2.2%. The histogram must not be empty."""
         assert self.count, "no call was counted"
         wanted = math.ceil(self.count * percent / 100)
         seen = 0

@@ -70,7 +70,7 @@ class Run:
 
     @classmethod
     def planned(cls, callers: int, count: int | None, seconds: float | None) -> Run:
-        """Returns what the options say."""
+        """Returns the run that the options describe."""
         if count is not None and seconds is not None:
             raise click.UsageError("specify --count or --seconds, not both")
         return cls(callers, count, seconds or 5.0)
@@ -141,8 +141,8 @@ async def measure(
     about: Mapping[str, object],
     more: Iterable[str] = (),
 ) -> None:
-    """Runs a load and prints what was measured, also after Ctrl-C, which cancels this task. `about` says in
-    JSON what was called with, and `more` are further lines of the text."""
+    """Runs a load and prints the results, also after Ctrl-C, which cancels this task. `about` has the load's
+    parameters for JSON output, and `more` has further lines for text output."""
     total = run.calls_max or run.seconds
     try:
         async with polled_bar(name, lambda: total, lambda: _so_far(run)):

@@ -106,7 +106,7 @@ def _prepare(settings: Settings) -> None:
 
 @contextmanager
 def checked() -> Iterator[None]:
-    """Turns what the library says of its arguments into an error of the command line."""
+    """Converts the library's argument errors to usage errors."""
     try:
         yield
     except ValueError as error:

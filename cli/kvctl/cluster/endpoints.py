@@ -1,4 +1,4 @@
-"""What every endpoint says about itself, or why it says nothing: in a line, in a table and as JSON."""
+"""The status or error of each endpoint, as a line, a table and JSON."""
 
 from __future__ import annotations
 
@@ -80,17 +80,17 @@ def unreachable(error: KvraftError) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """Of one endpoint."""
+    """The health of one endpoint."""
 
     endpoint: str
     answers: bool
     is_healthy: bool
     text: str
-    """What it is, or what is wrong."""
+    """Its status, or the problem."""
 
 
 def healths(answers: Mapping[str, Status | KvraftError]) -> list[Health]:
-    """Of every endpoint, those with something wrong too."""
+    """Returns the health of every endpoint, including those that failed."""
     return [_health(endpoint, answer) for endpoint, answer in answers.items()]
 
 

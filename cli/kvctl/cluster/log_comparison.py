@@ -28,7 +28,7 @@ class Difference:
     what: str
     """log or state."""
     index: int
-    """Of the first entry that differs, or after which the states do."""
+    """The index of the first entry that differs, or after which the states differ."""
     odd: tuple[int, ...]
     """The members that differ from a majority; all of them, if there is none."""
     has_majority: bool
@@ -36,13 +36,13 @@ class Difference:
 
 @dataclass(slots=True)
 class Comparison:
-    """What the nodes have in common."""
+    """The result of comparing the nodes."""
 
     first_index: int
     last_index: int
     compared_until: int = 0
     digests: dict[int, int] = field(default_factory=dict)
-    """Of the state after the last entry that was compared, by member, where it is remembered."""
+    """Each member's state digest after the last compared entry, if it still has that digest."""
     difference: Difference | None = None
 
 

@@ -1,4 +1,4 @@
-"""What can be restored from a backup directory or a bucket."""
+"""The restore points in a backup directory or a bucket."""
 
 from __future__ import annotations
 

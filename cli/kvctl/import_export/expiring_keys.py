@@ -1,4 +1,4 @@
-"""Keys that are to end after a time, as they did where they come from.
+"""Imports keys that have a TTL in their source.
 
 Each needs a lease; those that end at about the same time share one, so that a million keys have some hundred.
 """

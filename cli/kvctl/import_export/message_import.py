@@ -4,8 +4,8 @@ Every destination belongs to a lane, which has one call in flight and batches al
 deduplicate sends, so resending a line is harmless. A mark in the cluster, updated periodically, records the
 line up to which everything is done; the next run resumes there.
 
-What was sent is known by the ids of the messages, so a line may be sent again without harm. A mark in the
-cluster, moved now and then, says up to which line everything is done; the next run goes on from there.
+Message IDs deduplicate the sends, so a line can safely be sent again. A checkpoint in the cluster
+periodically records the last completed line, and the next run resumes there.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ _OTHER_INPUT = (
 
 
 class Policy(StrEnum):
-    """What to do about a line that is bad, or whose queue is full."""
+    """The handling of a line that is invalid, or whose queue is full."""
 
     STOP = "stop"
     SKIP = "skip"
@@ -59,7 +59,7 @@ class Policy(StrEnum):
 
 @dataclass(slots=True)
 class Counts:
-    """What came of it so far."""
+    """The import's results so far."""
 
     done: int = 0
     """Lines up to which everything is done, those of earlier runs included."""
@@ -88,9 +88,9 @@ class Plan:
     """How to import."""
 
     name: bytes
-    """Of the mark; empty: there is none."""
+    """The checkpoint's name; empty for none."""
     device_id: str
-    """What a user's first device is called."""
+    """The ID of a user's first device."""
     register: bool
     concurrency: int
     bad_lines: Policy
@@ -128,12 +128,12 @@ class _Lane:
         self._has_come.set()
 
     def close(self) -> None:
-        """Nothing more comes."""
+        """Marks the end of the input."""
         self._is_closed = True
         self._has_come.set()
 
     async def take(self) -> Waiting:
-        """Returns what fits one call; nothing: it is the end."""
+        """Returns the next batch, which is empty at the end."""
         while not self._waiting and not self._is_closed:
             self._has_come.clear()
             await self._has_come.wait()
@@ -247,7 +247,7 @@ class Importer:
     # --- lanes ----------------------------------------------------------------------------------
 
     async def _send_all(self, lane: _Lane) -> None:
-        """What comes on a lane, in order, as much at a time as has come."""
+        """Sends a lane's messages in order, and batches those that are waiting."""
         while waiting := await lane.take():
             try:
                 backoff_s = RETRY_S

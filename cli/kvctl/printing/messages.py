@@ -25,7 +25,7 @@ def with_sender(message: Message, text: str) -> str:
 
 
 def content(message: Message, *, hexadecimal: bool) -> str:
-    """Returns what it says, on one line."""
+    """Returns a message's content on one line."""
     marks = {
         "system": message.system,
         "silent": message.silent,

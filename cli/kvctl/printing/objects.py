@@ -26,7 +26,7 @@ _ONE_OF = frozenset({"user_id", "peer_id", "group_id"})
 
 
 def to_object(answer: Any, *, hexadecimal: bool, without: Collection[str] = ()) -> Any:
-    """Returns what `json.dumps` takes. Fields named in `without` are left out wherever they are."""
+    """Converts a value for `json.dumps`. Fields named in `without` are omitted at any depth."""
     if isinstance(answer, list | tuple):
         return [to_object(each, hexadecimal=hexadecimal, without=without) for each in answer]
     if isinstance(answer, date):

@@ -36,8 +36,8 @@ def show(
     notes: Iterable[str] = (),
     without: Collection[str] = (),
 ) -> None:
-    """Prints an answer: as JSON, without the fields that were not asked for, or as the text that says the
-    same to people, with notes on stderr. It is read at once, also from a command that goes on."""
+    """Prints a result as JSON, without the fields that were not requested, or as text with notes on stderr.
+    The output is flushed, because the command may continue."""
     if settings.as_json:
         _print_object(settings, answer, without)
     else:
@@ -70,7 +70,7 @@ def show_each(
 
 
 def print_line(text: str) -> None:
-    """Of whatever it is made, it does not control the terminal."""
+    """Prints a line, with terminal control characters escaped."""
     print_value(printable(text))
 
 

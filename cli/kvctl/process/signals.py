@@ -89,7 +89,7 @@ def _redeliver(otherwise: Callable[[sys.UnraisableHookArgs], object], lost: sys.
 
 
 def _not_ignored() -> list[signal.Signals]:
-    """Whoever started kvctl may have wanted some to be ignored: nohup, a job of a script."""
+    """Omits the signals that the parent has set to be ignored, as nohup and a script's background jobs do."""
     return [signum for signum in ENDING if signal.getsignal(signum) is not signal.SIG_IGN]
 
 

@@ -56,7 +56,7 @@ def _stand_in(name: str) -> TextIO:
 
 
 def give_up_stdout() -> None:
-    """What is still buffered would fail again when Python exits."""
+    """Discards stdout, because buffered output would fail again when Python exits."""
     with contextlib.suppress(OSError):
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return

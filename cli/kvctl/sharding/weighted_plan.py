@@ -34,7 +34,7 @@ class NoSpaceError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Measure:
-    """What a plan spreads."""
+    """The quantity that a plan balances."""
 
     heading: str
     field: str

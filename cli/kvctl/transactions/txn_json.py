@@ -18,7 +18,7 @@ from kvraft.api import text_files
 from kvraft.client import Compare, Delete, DeleteRange, Get, KeyRange, Put, Range, Txn, TxnOperation
 
 _DEPTH_MAX = 8
-"""What nodes take, the outermost transaction counted."""
+"""The nodes' nesting limit, including the outermost transaction."""
 _RELATIONS = ("=", "!=", "<", ">")
 _NUMBERS = {
     "version": Compare.version,

@@ -1,4 +1,4 @@
-"""What a transaction answered, as JSON and as the rows of a table."""
+"""A transaction's result, as JSON and as the rows of a table."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ COLUMNS: Columns[_Row] = {
 
 
 def answer_object(asked: Txn, result: TxnResult) -> dict[str, Any]:
-    """Returns what a transaction answered, without its header, each answer under the name of its request."""
+    """Returns a transaction's result without its header. Each response has the name of its request."""
     results = [_object(operation, each) for operation, each in _done(asked, result)]
     return {"succeeded": result.succeeded, "results": results}
 

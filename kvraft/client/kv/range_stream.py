@@ -1,4 +1,4 @@
-"""Ranges of any size, read as a stream that outlives the node it comes from."""
+"""Streams a range of any size, with failover."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ class RangeStream:
         )
 
     def _after(self, page: tuple[KeyValue, ...], revision: int) -> RangeStream | None:
-        """Returns what is left to read behind a page; `None`: nothing."""
+        """Returns the range that remains after a page, or None."""
         keys = self.keys.after(page[-1].key, reverse=self.reverse)
         if keys.is_empty or (self.limit and len(page) >= self.limit):
             return None

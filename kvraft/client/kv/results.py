@@ -1,4 +1,4 @@
-"""What the calls of `kv` answer beside those that every program makes."""
+"""The results of the less common `kv` calls."""
 
 from __future__ import annotations
 

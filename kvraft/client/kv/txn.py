@@ -1,4 +1,4 @@
-"""Transactions: what they do, and what they answer.
+"""Transactions and their results.
 
 The operations are those of `operations`, and transactions themselves. Results are of the same types as
 those of the calls that do the same alone; all of them have the header of the transaction.
@@ -58,7 +58,7 @@ TxnOperationResult = PutResult | DeleteResult | DeleteRangeResult | GetResult | 
 def txn_request(
     compare: Sequence[Compare], success: Sequence[TxnOperation], failure: Sequence[TxnOperation]
 ) -> kv_pb2.TxnRequest:
-    """Returns what is sent."""
+    """Encodes a transaction."""
     return kv_pb2.TxnRequest(
         compares=[each.message for each in compare],
         success=list(map(_operation, success)),
@@ -67,7 +67,7 @@ def txn_request(
 
 
 def txn_result(header: Header, response: kv_pb2.TxnResponse) -> TxnResult:
-    """Returns what came back."""
+    """Decodes a transaction's response."""
     results = tuple([_operation_result(header, each) for each in response.results])
     return TxnResult(header, response.succeeded, results)
 

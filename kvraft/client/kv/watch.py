@@ -1,4 +1,4 @@
-"""Changes of keys as they are made, over a stream that outlives the node it comes from."""
+"""Watches keys for changes, with failover."""
 
 from __future__ import annotations
 

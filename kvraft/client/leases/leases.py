@@ -55,8 +55,8 @@ _RENEWALS_PER_TTL = 3
 _ATTEMPTS_PER_TTL = 6
 _PAUSE_S_MAX = 0.2
 CLOCK_MARGIN = 1e-3
-"""Of the time to live, by which it is counted shorter: the nodes' clocks may run as much faster. (NTP
-corrects by half of that at most.)"""
+"""The fraction by which the client shortens the TTL, because the nodes' clocks may run that much faster. NTP
+slews by at most half of it."""
 
 # Goes on while the machine sleeps, as the nodes' clocks do; where there is none, the monotonic one.
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
@@ -304,7 +304,7 @@ class HeldLease:
         return sent_s, granted.lease_id
 
     async def _give_back(self, granted: tuple[float, int]) -> None:
-        """Revokes a lease for which nobody waited any more when it was granted."""
+        """Revokes a lease that was granted after its caller had stopped waiting."""
         _, self._lease_id = granted
         await self._revoke()
 

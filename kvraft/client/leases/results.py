@@ -1,4 +1,4 @@
-"""What calls about leases answer."""
+"""The results of lease calls."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ class DeviceSession(Protocol):
         ...
 
     def failure(self, error: BaseException) -> BaseException:
-        """Returns what the receiver fails with where the node ended it with this error."""
+        """Returns the receiver's exception for an error with which the node has closed it."""
         ...
 
     async def close(self) -> None:
@@ -51,12 +51,12 @@ class GivenSession:
         return error
 
     async def close(self) -> None:
-        """Whoever keeps it does that."""
+        """Does nothing, because the session's owner closes it."""
 
 
 class OwnSession:
-    """A session under a lease of its own. If it expires, no node could be reached for so long: that is no
-    refusal, and whoever receives again has another one."""
+    """A session with its own lease. Expiry means that no node was reachable for the TTL, and not that the
+    device was refused: receiving again opens a new session."""
 
     __slots__ = ("_device", "_gateway", "_session")
 

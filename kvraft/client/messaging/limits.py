@@ -1,5 +1,5 @@
-"""Limits that are kept at the call: what breaks them would be said later, in a stream that others share, and
-answered there, when its caller is gone.
+"""Limits that the client checks in the call itself. The node would reject a violation only later, in a shared
+stream, after the call has returned.
 
 The numbers are those of `kvraft.api.limits`. Each check raises ValueError, with the limit.
 """

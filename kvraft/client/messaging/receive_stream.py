@@ -58,7 +58,7 @@ class Attachable(Protocol):
         ...
 
     def take_commands(self) -> list[Command]:
-        """Returns what it has to say now."""
+        """Returns the device's pending commands."""
         ...
 
     def take(self, event: Event) -> None:
@@ -70,7 +70,7 @@ class Attachable(Protocol):
         ...
 
     def interrupted(self) -> None:
-        """Notes that the stream's task was cancelled. Whoever still waits for it calls `resume`."""
+        """Records that the stream's task was canceled. A remaining waiter calls `resume`."""
         ...
 
     def detached(self) -> None:
@@ -91,7 +91,7 @@ class ReceiveStream:
         self._devices: dict[int, Attachable] = {}
         self._next_id = 1
         self._due: dict[int, None] = {}
-        """Which have something to say."""
+        """The devices with pending commands."""
         self._attach: deque[int] = deque()
         """Which are to be attached."""
         self._wake = asyncio.Event()
@@ -123,7 +123,7 @@ class ReceiveStream:
             self._runner.add_done_callback(self._ran)
 
     def say(self, attachment_id: int) -> None:
-        """Notes that the device has something to say."""
+        """Records that the device has pending commands."""
         if attachment_id in self._devices:
             self._due[attachment_id] = None
             self._wake.set()
@@ -208,8 +208,8 @@ class ReceiveStream:
         self._wake.set()
 
     async def next_frame(self, listening: _Listening) -> message_pb2.ReceiveMessagesRequest:
-        """Returns what is to be said next, when there is something. Raises StopAsyncIteration when this
-        stream is left: who still waits for a frame of it must not get one."""
+        """Waits for the next frame to send. Raises StopAsyncIteration once this stream is abandoned, so that
+        its writer cannot take a frame from the next one."""
         while not listening.is_over:
             commands: list[Command] = []
             while self._attach and len(commands) < COMMANDS_MAX:
@@ -226,7 +226,7 @@ class ReceiveStream:
         raise StopAsyncIteration
 
     def _ask(self, attachment_id: int, ask: Callable[[Attachable, int], list[Command]]) -> list[Command]:
-        """Returns what a device has to say. One that says what no command can hold ends alone."""
+        """Returns a device's pending commands. If they cannot be encoded, only that device fails."""
         device = self._devices.get(attachment_id)
         if device is None:
             return []

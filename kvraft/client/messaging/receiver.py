@@ -103,7 +103,7 @@ class ReceivedMessage:
 
 
 class _Acks:
-    """What was handed out and not yet confirmed, of one life of the queue."""
+    """The delivered messages without a confirmed acknowledgement, for one incarnation of the queue."""
 
     __slots__ = ("confirming", "delivered_seq", "floor", "handed", "refused", "unsaid")
 
@@ -113,7 +113,7 @@ class _Acks:
         self.confirming: dict[int, asyncio.Future[None]] = {}
         """Messages it has acknowledged, and who waits for that to be applied."""
         self.unsaid: dict[int, None] = {}
-        """Of these: those that are to be said at the next occasion."""
+        """The acknowledgements to send in the next frame."""
         self.refused: dict[int, message_pb2.Nack | None] = {}
         """Rejected messages, until they are redelivered; None: the rejection was sent."""
         self.floor = 0
@@ -121,7 +121,7 @@ class _Acks:
         """The highest number that came in this attachment: no later one can be acknowledged."""
 
     def take(self) -> tuple[int, list[int]]:
-        """Returns what is to be said: everything up to a number, and further ones."""
+        """Returns the acknowledgements to send: a cumulative sequence number, and individual ones."""
         sayable = sorted(seq for seq in self.unsaid if seq <= self.delivered_seq)
         for seq in sayable:
             del self.unsaid[seq]
@@ -141,7 +141,7 @@ class _Acks:
             del self.refused[seq]
 
     def take_refused(self) -> list[message_pb2.Nack]:
-        """Returns what is to be said of these."""
+        """Returns the negative acknowledgements to send."""
         nacks = [nack for seq, nack in self.refused.items() if nack is not None and seq <= self.delivered_seq]
         for nack in nacks:
             self.refused[nack.seq] = None
@@ -161,9 +161,9 @@ class _Acks:
             waiter.set_result(None)
 
     def fail(self, error: BaseException | None) -> None:
-        """Ends receiving, because of `error` or in good order. Which of these acknowledgements reached the
-        log nobody says any more. Where the device was refused to this receiver they fail as it does: whoever
-        receives again after an unknown outcome is not to take it back."""
+        """Stops receiving, with `error` or normally. The outcome of pending acknowledgements is then unknown.
+        If this receiver was refused the device, they fail with that error instead: a caller that receives
+        again after an unknown outcome must not take the device back."""
         why = "" if error is None else f" {error}"
         reason = error.reason if isinstance(error, KvraftError) else "CANCELLED"
         for seq, waiter in self.confirming.items():
@@ -224,7 +224,7 @@ class Receiver:
 
 
 class Reception:
-    """Receiving for one device: what the messages say of themselves, and what the stream brings."""
+    """One device's receiving state: its acknowledgements, and the events of the stream."""
 
     def __init__(
         self,
@@ -295,7 +295,7 @@ class Reception:
             await self._session.close()
 
     async def _end(self) -> None:
-        """Says what is still to be said, and lets go in good order."""
+        """Sends the pending acknowledgements, and detaches."""
         ended = Unavailable(
             "The receiver has stopped; the message was not acknowledged and will be redelivered.",
             reason="CANCELLED",
@@ -405,7 +405,7 @@ class Reception:
                 pass  # of a later version
 
     def leave(self, why: KvraftError) -> asyncio.Future[None]:
-        """Ends receiving, for the client or for who iterates, whoever is first."""
+        """Stops receiving. Both the client and the iterator call it, in either order."""
         if self._detach is None:
             self._failure = self._failure or why
             self._messages.clear()  # they will be redelivered

@@ -1,4 +1,4 @@
-"""What calls about messages and queues answer."""
+"""The results of message and queue calls."""
 
 from __future__ import annotations
 

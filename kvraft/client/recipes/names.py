@@ -9,7 +9,7 @@ _NAME_BYTES_MAX = 400
 
 
 def queue_prefix(kind: str, name: str) -> bytes:
-    """Returns what the keys of a queue begin with."""
+    """Returns the key prefix of a wait queue."""
     return named_key(kind, name) + b"\x00"
 
 

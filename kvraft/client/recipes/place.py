@@ -1,4 +1,4 @@
-"""A place in a queue of those who want the same thing, one of whom has it: the first."""
+"""A place in the wait queue of a lock or an election. The first place is the holder."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Place:
         self.lease: HeldLease = leases.hold(ttl_s)
         self.value = value
         self.revision = 0
-        """Of the key: what orders the queue, and the fencing token."""
+        """The key's revision, which orders the queue and is the fencing token."""
 
     async def take(self) -> None:
         """Goes to the end of the queue and waits for its turn, as long as it takes. Raises KvraftError:

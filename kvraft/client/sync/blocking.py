@@ -25,7 +25,7 @@ wait if it arrives just before the wait begins, if another thread receives it, o
 
 
 class Block(Protocol):
-    """What is used with `async with`."""
+    """An asynchronous context manager."""
 
     async def __aenter__(self) -> Any: ...
     async def __aexit__(
@@ -64,7 +64,7 @@ class _Call(Generic[ResultT]):
             return outcome[0]
 
     def fail(self, error: BaseException) -> None:
-        """Ends the wait of whoever still waits."""
+        """Fails the call if a thread still waits for it."""
         self._outcome.put(error)
 
     # --- in the loop's thread ---------------------------------------------------------------------
@@ -83,8 +83,7 @@ class _Call(Generic[ResultT]):
         return await begin()
 
     def _tell(self, task: asyncio.Task[ResultT]) -> None:
-        """That it was cancelled is an affair of its loop: whoever waits in another thread learns why, that
-        the client was closed."""
+        """Passes on the outcome. A cancellation is reported to the waiting thread as a closed client."""
         self._task = None
         if task.cancelled():
             self._outcome.put(ClientClosed())
@@ -103,13 +102,13 @@ class LoopThread:
         self._binding = Binding()
         self._loop = asyncio.new_event_loop()
         self._waiting: set[_Call[Any]] = set()
-        """What other threads wait for."""
+        """The calls for which other threads wait."""
         self._stopped = threading.Lock()
         """Taken by who stops it, and never waited for."""
         self.is_closing = False
-        """Whether the client is being closed: what ends meanwhile ends because of that."""
+        """Whether the client is closing, which then explains any call that ends."""
         self.iterated: WeakSet[AsyncGenerator[Any, None]] = WeakSet()
-        """What other threads iterate over. Only for the loop's thread."""
+        """The generators that other threads iterate over. Only the loop's thread may access it."""
         # A daemon, so that a client that was not closed does not keep the process alive.
         self._thread = threading.Thread(target=self._loop.run_forever, name="kvraft-client", daemon=True)
         self._thread.start()

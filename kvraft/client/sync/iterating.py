@@ -109,7 +109,7 @@ async def one_by_one(items: AsyncIterator[ItemT]) -> AsyncGenerator[tuple[ItemT,
 
 
 class _Paged(Protocol[ItemT_co]):
-    """What is read in pages: a range of any size, a list."""
+    """A range or a list that is read in pages."""
 
     def pages(self) -> AsyncGenerator[tuple[ItemT_co, ...], None]: ...
 
@@ -160,7 +160,7 @@ class Closing:
 
     def __init__(self) -> None:
         self._iterators: list[weakref.ref[SyncIterator[Any]]] = []
-        """Only those who iterate hold them: one that is left by `break` is to let go at once."""
+        """Weak references, so that an iterator is released at once after `break`."""
         self._is_closed = False
 
     def _opened(self, iterator: SyncIterator[ItemT]) -> SyncIterator[ItemT]:

@@ -12,7 +12,7 @@ from kvraft.client.sync.blocking import Block, Blocking, BlockingBlock, LoopThre
 
 
 class Losable(Block, Protocol):
-    """What rests on a lease that is kept alive while a block runs."""
+    """A resource whose lease is kept alive while a `with` block runs."""
 
     @property
     def lost(self) -> asyncio.Event: ...

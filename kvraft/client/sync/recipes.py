@@ -13,7 +13,7 @@ PlaceT = TypeVar("PlaceT", bound=Lock | Leadership)
 
 
 class _SyncPlace(SyncHeld[PlaceT]):
-    """What a lock and a leadership have in common."""
+    """The base class of locks and leaderships."""
 
     __slots__ = ()
 

@@ -1,4 +1,4 @@
-"""What an update leaves as it is."""
+"""The sentinel for a field that an update leaves unchanged."""
 
 from __future__ import annotations
 

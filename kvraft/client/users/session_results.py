@@ -1,4 +1,4 @@
-"""What calls about devices and sessions answer, as frozen values of plain Python types."""
+"""The results of device and session calls, as frozen values of plain Python types."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What happens to sessions, over a stream that outlives the node it comes from."""
+"""Watches sessions for changes, with failover."""
 
 from __future__ import annotations
 

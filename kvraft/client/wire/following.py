@@ -95,7 +95,7 @@ class Feed(ABC, Generic[ResponseT, ChangeT]):
 async def follow(
     failover: Failover, feed: Feed[ResponseT, ChangeT]
 ) -> AsyncGenerator[tuple[int, tuple[ChangeT, ...]], None]:
-    """Each revision once, in order, whichever nodes it comes from. Raises KvraftError."""
+    """Yields each revision once and in order, across failovers. Raises KvraftError."""
     attempts = failover.attempts()
     compacted: dict[str, int] = {}
     while True:

@@ -18,7 +18,7 @@ _PASSED_ON: ContextVar[Sequence[str]] = ContextVar("trace_parent", default=())
 
 
 class Span(NamedTuple):
-    """Of a call."""
+    """The span of one call."""
 
     parent: str
     """Its W3C trace parent."""

@@ -1,4 +1,4 @@
-"""Who is blocked gets the answer that everybody gets, and is not heard."""
+"""A blocked sender gets the usual response, but the message is not delivered."""
 
 from __future__ import annotations
 

@@ -44,9 +44,9 @@ _RECEIVE = method_of(
     message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["ReceiveMessages"]
 )
 FIRST_S = 10.0
-"""For a caller to say something at all."""
+"""The timeout for the first message."""
 _CODE = 4_000
-"""What the status of a failure is added to, to say why the socket is closed."""
+"""A close code is this base plus the error's status."""
 _AUTHORIZATION_CHARACTERS_MAX = 16 << 10
 _WATCH_PRESENCE = re.compile(r'\{\s*"watchPresence"\s*:(.*)\}', re.DOTALL)
 

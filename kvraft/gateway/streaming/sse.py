@@ -112,13 +112,13 @@ class Events:
             await send({"type": "http.response.body", "body": b""})
 
     async def _end(self) -> None:
-        """Lets go of what they come from."""
+        """Closes the source of the events."""
         self._coming.cancel()
         await asyncio.gather(self._coming, return_exceptions=True)
         await self._events.aclose()
 
     def _next(self) -> bytes:
-        """Returns what there is to be said. Raises StopAsyncIteration."""
+        """Returns the next data to send. Raises StopAsyncIteration."""
         if not self._coming.done():
             return _COMMENT
         try:

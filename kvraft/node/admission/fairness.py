@@ -1,4 +1,4 @@
-"""Makes one end user's expensive writes wait their turn.
+"""Paces each end user's expensive writes with a token bucket, whose tokens are the cell's time.
 
 A rate limit counts calls, but a message to 1,000 members costs as much as hundreds of direct ones, and every
 later log entry waits for it. While anyone else writes to their cell, a user's expensive writes may therefore
@@ -60,7 +60,7 @@ class _Lane(Generic[W]):
     charged: dict[W, tuple[int, float]] = field(default_factory=dict)
     """The expensive writes in flight, each with its charged work and when it was proposed."""
     earned_s: float = 0.0
-    """When the user's share will have covered all charges."""
+    """When the user's bucket is full again. It refills at the rate `SHARE`, so one time represents it."""
     remote_work: int = 0
     """The work of the last send that was expensive although its estimate was not."""
     revision: int = 0

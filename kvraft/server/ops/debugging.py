@@ -26,7 +26,7 @@ def stacks() -> str:
 
 
 def recent_lines() -> str:
-    """Returns what was logged last."""
+    """Returns the latest log lines."""
     return (
         "".join(f"{line}\n" for line in list(sys.stderr.recent)) if isinstance(sys.stderr, LogOutput) else ""
     )

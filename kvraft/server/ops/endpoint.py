@@ -1,4 +1,4 @@
-"""The thread that answers those who run a node, and what is at which path.
+"""The thread and the routes of the metrics, health and debugging endpoint.
 
     /metrics                    what Prometheus scrapes
     /livez                      whether the node's loop turns: if not, only a restart helps
@@ -30,7 +30,7 @@ T = TypeVar("T")
 HANGS_S = 15.0
 """A loop that is so late is not alive."""
 ANSWER_TIMEOUT_S = 5.0
-"""For the node's loop to say something."""
+"""The timeout for a response from the node's event loop."""
 
 
 class OpsEndpoint:
@@ -84,7 +84,7 @@ class OpsEndpoint:
             return Response("the node's event loop is not responding\n", status=503)
 
     async def _of_node(self, read: Callable[[], T]) -> T:
-        """Returns what is read in the node's loop, where nothing changes meanwhile. Raises TimeoutError."""
+        """Reads a value in the node's event loop, so that it is consistent. Raises TimeoutError."""
 
         async def reading() -> T:
             return read()

@@ -19,7 +19,7 @@ class Pulse:
         self.lag_seconds = Histogram(STEP_SECONDS)
         """By which the beats came late."""
         self.pause_seconds = Histogram(STEP_SECONDS)
-        """Of collections of garbage, in which every thread waits."""
+        """Garbage collection pauses, which stop every thread."""
         self._loop = asyncio.get_running_loop()
         self._due_s = time.monotonic()
         self._pause_began_s = 0.0

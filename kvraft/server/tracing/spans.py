@@ -36,7 +36,7 @@ _HEADER = "traceparent"
 
 
 class Tracing:
-    """The spans of one node. They are sent in a thread of their own, and lost if nobody takes them."""
+    """The spans of one node. A thread exports them, and drops them if the collector is unavailable."""
 
     def __init__(self, endpoint: str, *, cluster_name: str, node_id: int) -> None:
         """`endpoint`: the URL of a collector that takes OTLP by HTTP."""
@@ -53,11 +53,11 @@ class Tracing:
         self.trail = EntrySpans(self._add)
         """Receives the progress of entries."""
         self.ratio = 0.0
-        """Of calls that say nothing of traces, so many are traced."""
+        """The sampling ratio for calls without a trace context."""
 
     def begin(self, name: str, parents: Iterable[str]) -> TracedCall | None:
-        """Begins the spans of a call, or of a batch of several, if it is to be traced. Those who have a trace
-        decide for themselves."""
+        """Starts the spans of a call or a batch, if it is sampled. A caller's own sampling decision takes
+        precedence."""
         given = list(islice(parents, PARENTS_MAX))
         if not given:
             if random.random() >= self.ratio:
@@ -107,13 +107,13 @@ class TracedCall:
 
 
 def parent_of(span: Span) -> str:
-    """Returns what names a span to others."""
+    """Returns a span's `traceparent` value."""
     headers: dict[str, str] = {}
     _W3C.inject(headers, set_span_in_context(span))
     return headers[_HEADER]
 
 
 def _context_of(parent: str) -> SpanContext | None:
-    """Returns the span that is meant; None: it is none, or nobody records it."""
+    """Returns the context of a parent span, or None if it is invalid or not sampled."""
     context = get_current_span(_W3C.extract({_HEADER: parent})).get_span_context()
     return context if context.trace_flags.sampled else None

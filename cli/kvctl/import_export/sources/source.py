@@ -26,7 +26,7 @@ class Options:
     prefix: bytes
     from_line: int
     revision: int
-    """Of etcd; 0: the current one."""
+    """The etcd revision; 0 for the current one."""
     tls: TlsFiles
 
 

@@ -1,7 +1,7 @@
 """AdminService: users as a whole, through any node.
 
-An export and a check read a view of the state in slices, so that the node's turns go on meanwhile; what they
-answer is of one revision.
+An export and a check read one snapshot in slices, so their result is consistent and they do not block the
+node's turns.
 """
 
 # ruff: noqa: N802 - gRPC names the methods
@@ -43,9 +43,9 @@ from kvraft.v1 import admin_pb2, common_pb2
 
 SLICE_ROWS = 100
 SLICE_BYTES = 256 << 10
-"""What is read between two breaths of the loop."""
+"""The amount to read before yielding to the event loop."""
 PROGRESS_S = 0.5
-"""How often a check that finds nothing says how far it has come."""
+"""The interval of a check's progress reports."""
 _LINEARIZABLE = common_pb2.CONSISTENCY_LINEARIZABLE
 
 
