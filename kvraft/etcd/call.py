@@ -36,22 +36,25 @@ class EtcdCall:
     backend: Backend
     caller: Caller
     timeout_s: float | None = None
-    """What its client gives it; None: as long as the cluster may take."""
+    """The time that remained until the client's deadline when the call arrived; None for the default."""
     requires_leader: bool = False
-    """Whether its client would rather hear that there is none than wait."""
+    """Whether the client prefers an error to waiting for a leader (etcd's `WithRequireLeader`)."""
     advertised: Sequence[str] = ()
-    """Where clients reach the cluster by etcd's protocol."""
+    """The client URLs to report in the member list."""
 
-    async def ask(self, request: Message, response: type[ResponseT]) -> ResponseT:
-        """Asks the cluster for one thing, which answers with `response`. Raises KvraftError."""
-        told = await self.caller.call(_methods()[type(request)], request, self.timeout_s)
-        assert isinstance(told, response), told
-        return told
+    async def invoke(self, request: Message, response_type: type[ResponseT]) -> ResponseT:
+        """Calls the unary kvraft RPC that takes this type of request. Raises KvraftError."""
+        response = await self.caller.call(_methods()[type(request)], request, self.timeout_s)
+        assert isinstance(response, response_type), response
+        return response
 
-    async def read(self, request: kv_pb2.StreamRangeRequest, take: Callable[[Pages], Awaitable[T]]) -> T:
-        """Returns what `take` makes of the pages of a range. There is always a first one, and all are of one
-        revision: if a node fails amid them, another is asked from the beginning. Raises KvraftError."""
-        return await self._take(_STREAM_RANGE, lambda node: node.stream(_STREAM_RANGE, request), take)
+    async def read(self, request: kv_pb2.StreamRangeRequest, consume: Callable[[Pages], Awaitable[T]]) -> T:
+        """Passes the pages of a range to `consume`, and returns its result. Raises KvraftError.
+
+        There is at least one page, and all have the same revision. After a failover, `consume` is therefore
+        called again from the first page.
+        """
+        return await self._stream(_STREAM_RANGE, lambda node: node.stream(_STREAM_RANGE, request), consume)
 
     async def renew(self, lease_ids: Sequence[int]) -> lease_pb2.KeepAliveLeasesResponse:
         """Renews up to 1,000 leases. Raises KvraftError."""
@@ -59,18 +62,18 @@ class EtcdCall:
         async def once() -> AsyncIterator[Message]:
             yield lease_pb2.KeepAliveLeasesRequest(lease_ids=lease_ids)
 
-        async def take(
-            answers: AsyncIterator[lease_pb2.KeepAliveLeasesResponse],
+        async def consume(
+            responses: AsyncIterator[lease_pb2.KeepAliveLeasesResponse],
         ) -> lease_pb2.KeepAliveLeasesResponse:
-            return await anext(answers)
+            return await anext(responses)
 
-        return await self._take(_KEEP_ALIVE, lambda node: node.bidirectional(_KEEP_ALIVE, once()), take)
+        return await self._stream(_KEEP_ALIVE, lambda node: node.bidirectional(_KEEP_ALIVE, once()), consume)
 
-    async def _take(
+    async def _stream(
         self,
         method: Method[ResponseT],
-        begin: Callable[[Endpoint], _Stream[ResponseT]],
-        take: Callable[[AsyncIterator[ResponseT]], Awaitable[T]],
+        open_stream: Callable[[Endpoint], _Stream[ResponseT]],
+        consume: Callable[[AsyncIterator[ResponseT]], Awaitable[T]],
     ) -> T:
         failover = self.caller.failover
         if self.timeout_s is not None:
@@ -79,23 +82,23 @@ class EtcdCall:
         with self.caller.busy():
             while True:
                 endpoint = await attempts.next()
-                stream = begin(endpoint)
+                stream = open_stream(endpoint)
                 try:
-                    return await take(_parts(stream, attempts.time_s))
+                    return await consume(_responses(stream, attempts.time_s))
                 except grpc.aio.AioRpcError as status:
                     attempts.failed(error_of_attempt(status, method, endpoint.address))
                 finally:
                     stream.cancel()
 
 
-async def _parts(stream: _Stream[ResponseT], patience_s: float) -> AsyncIterator[ResponseT]:
-    while isinstance(part := await answer(stream.read(), patience_s), Message):
+async def _responses(stream: _Stream[ResponseT], timeout_s: float) -> AsyncIterator[ResponseT]:
+    while isinstance(part := await answer(stream.read(), timeout_s), Message):
         yield part  # type: ignore[misc]
 
 
 @cache
 def _methods() -> Mapping[type[Message], MethodDescriptor]:
-    """Returns the RPCs of kvraft by what they are asked with."""
+    """Returns kvraft's RPCs by request type."""
     return {
         message_factory.GetMessageClass(method.input_type): method
         for file in contract()

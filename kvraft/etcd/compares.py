@@ -12,7 +12,7 @@ from collections.abc import Callable
 import grpc
 
 from kvraft.etcd.call import EtcdCall
-from kvraft.etcd.errors import EtcdError, Refusal
+from kvraft.etcd.errors import ErrorKind, EtcdError
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import key_range, to_unsigned
 from kvraft.v1 import kv_pb2
@@ -25,7 +25,7 @@ _OPERANDS = {
     _Compare.VALUE: ("value", "value"),
     _Compare.LEASE: ("lease", "lease_id"),
 }
-"""What is compared, by its names in both contracts."""
+"""The field name of each comparison target, in etcd's API and in kvraft's."""
 _RELATIONS: dict[int, tuple[kv_pb2.Compare.Relation, Callable[[int, int], bool]]] = {
     _Compare.EQUAL: (kv_pb2.Compare.RELATION_EQUAL, operator.eq),
     _Compare.GREATER: (kv_pb2.Compare.RELATION_GREATER, operator.gt),
@@ -35,52 +35,56 @@ _RELATIONS: dict[int, tuple[kv_pb2.Compare.Relation, Callable[[int, int], bool]]
 
 
 class ReadSet:
-    """What was looked at, as comparisons that hold as long as it stays so."""
+    """The reads that a translation depends on, for optimistic concurrency control.
+
+    Invariant: if all of `compares` hold, every read made through this object would return the same result.
+    """
 
     def __init__(self, call: EtcdCall) -> None:
         self._call = call
         self.compares: list[kv_pb2.Compare] = []
 
     async def key(self, key: bytes) -> kv_pb2.KeyValue:
-        """Returns what a key holds. Raises KvraftError, EtcdError if it does not exist."""
-        answer = await self._call.ask(kv_pb2.GetRequest(key=key), kv_pb2.GetResponse)
-        if not answer.HasField("kv"):
+        """Reads a key. Raises KvraftError, EtcdError if it does not exist."""
+        result = await self._call.invoke(kv_pb2.GetRequest(key=key), kv_pb2.GetResponse)
+        if not result.HasField("kv"):
             self.compares.append(kv_pb2.Compare(key=key, exists=False))
-            raise EtcdError.of(Refusal.KEY_NOT_FOUND)
-        self.compares.append(kv_pb2.Compare(key=key, mod_revision=answer.kv.mod_revision))
-        return answer.kv
+            raise EtcdError.of(ErrorKind.KEY_NOT_FOUND)
+        self.compares.append(kv_pb2.Compare(key=key, mod_revision=result.kv.mod_revision))
+        return result.kv
 
     async def has_keys(self, keys: kv_pb2.KeyRange) -> bool:
         """Returns whether a range holds any key. Raises KvraftError."""
-        question = kv_pb2.RangeRequest(range=keys, page_size=1, keys_only=True)
-        answer = await self._call.ask(question, kv_pb2.RangeResponse)
-        if answer.kvs:
-            self.compares.append(kv_pb2.Compare(key=answer.kvs[0].key, exists=True))
+        query = kv_pb2.RangeRequest(range=keys, page_size=1, keys_only=True)
+        result = await self._call.invoke(query, kv_pb2.RangeResponse)
+        if result.kvs:
+            self.compares.append(kv_pb2.Compare(key=result.kvs[0].key, exists=True))
         else:
             self.compares.append(kv_pb2.Compare(range=keys, version=0))
-        return bool(answer.kvs)
+        return bool(result.kvs)
 
 
-async def compare(asked: rpc_pb2.Compare, seen: ReadSet) -> kv_pb2.Compare | None:
-    """Returns a comparison as kvraft makes it; None: it always holds. Raises KvraftError, EtcdError.
+async def compare(comparison: rpc_pb2.Compare, read_set: ReadSet) -> kv_pb2.Compare | None:
+    """Translates a comparison. Returns None if it always holds. Raises KvraftError, EtcdError.
 
-    To etcd a range without keys is like a key that does not exist. To kvraft every comparison of it holds.
+    etcd compares an empty range like a missing key, whereas in kvraft every comparison of an empty range
+    holds. Where the results would differ, the range is read first.
     """
-    if asked.target not in _OPERANDS or asked.result not in _RELATIONS:
+    if comparison.target not in _OPERANDS or comparison.result not in _RELATIONS:
         raise EtcdError(grpc.StatusCode.INVALID_ARGUMENT, "etcdserver: unknown comparison type")
-    theirs, ours = _OPERANDS[asked.target]
-    relation, relates = _RELATIONS[asked.result]
-    operand = getattr(asked, theirs)
-    holds_of_nothing = ours != "value" and relates(0, operand)
-    never = kv_pb2.Compare(key=asked.key, relation=kv_pb2.Compare.RELATION_LESS, version=0)
-    keys = key_range(asked.key, asked.range_end)
-    if ours == "lease_id":
+    etcd_field, field = _OPERANDS[comparison.target]
+    relation, relates = _RELATIONS[comparison.result]
+    operand = getattr(comparison, etcd_field)
+    holds_if_missing = field != "value" and relates(0, operand)
+    never = kv_pb2.Compare(key=comparison.key, relation=kv_pb2.Compare.RELATION_LESS, version=0)
+    keys = key_range(comparison.key, comparison.range_end)
+    if field == "lease_id":
         operand = to_unsigned(operand)
-    is_negative = ours != "value" and operand < 0  # as no number of a key is
+    is_negative = field != "value" and operand < 0  # then every key compares like a missing one
     if keys is None or is_negative:
-        return None if holds_of_nothing else never
-    if not asked.range_end:
-        return kv_pb2.Compare(key=asked.key, relation=relation, **{ours: operand})
-    if not holds_of_nothing and not await seen.has_keys(keys):
+        return None if holds_if_missing else never
+    if not comparison.range_end:
+        return kv_pb2.Compare(key=comparison.key, relation=relation, **{field: operand})
+    if not holds_if_missing and not await read_set.has_keys(keys):
         return never
-    return kv_pb2.Compare(range=keys, relation=relation, **{ours: operand})
+    return kv_pb2.Compare(range=keys, relation=relation, **{field: operand})

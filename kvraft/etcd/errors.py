@@ -1,4 +1,4 @@
-"""Failures in the words of etcd: its clients know an error by its text."""
+"""etcd's errors. Their text must match exactly, because etcd's clients identify an error by it."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from kvraft.proxy.problems import problem_of
 _Code = grpc.StatusCode
 
 
-class Refusal(Enum):
-    """What etcd would say, and its gRPC code."""
+class ErrorKind(Enum):
+    """The gRPC status code and message of an etcd error."""
 
     EMPTY_KEY = (_Code.INVALID_ARGUMENT, "key is not provided")
     KEY_NOT_FOUND = (_Code.INVALID_ARGUMENT, "key not found")
@@ -41,7 +41,7 @@ class Refusal(Enum):
     LEADER_CHANGED = (_Code.UNAVAILABLE, "leader changed")
     TIMEOUT = (_Code.UNAVAILABLE, "request timed out")
     CONNECTION_LOST = (_Code.UNAVAILABLE, "request timed out, possibly due to connection lost")
-    """Of a write: it may have been applied."""
+    """The outcome of a write is unknown."""
 
     @property
     def code(self) -> grpc.StatusCode:
@@ -53,7 +53,7 @@ class Refusal(Enum):
 
 
 class EtcdError(Copyable):
-    """A call is refused."""
+    """Ends a call with a gRPC status."""
 
     def __init__(self, code: grpc.StatusCode, text: str) -> None:
         super().__init__(code, text)
@@ -61,37 +61,40 @@ class EtcdError(Copyable):
         self.text = text
 
     @classmethod
-    def of(cls, refusal: Refusal) -> EtcdError:
-        return cls(refusal.code, refusal.text)
+    def of(cls, kind: ErrorKind) -> EtcdError:
+        return cls(kind.code, kind.text)
 
 
-_OF_REASONS = {
-    Reason.NO_LEADER: Refusal.NO_LEADER,
-    Reason.NOT_APPLIED: Refusal.LEADER_CHANGED,
-    Reason.COMPACTED: Refusal.COMPACTED,
-    Reason.LEASE_NOT_FOUND: Refusal.LEASE_NOT_FOUND,
-    Reason.LEASE_EXISTS: Refusal.LEASE_EXISTS,
-    Reason.NO_SPACE: Refusal.NO_SPACE,
-    Reason.OVERLOADED: Refusal.TOO_MANY_REQUESTS,
-    Reason.RATE_LIMITED: Refusal.TOO_MANY_REQUESTS,
-    Reason.RANGE_TOO_LARGE: Refusal.TOO_LARGE,
-    Reason.MESSAGE_TOO_LARGE: Refusal.TOO_LARGE,
-    Reason.CREDENTIALS_MISSING: Refusal.USER_EMPTY,
-    Reason.CREDENTIALS_INVALID: Refusal.INVALID_TOKEN,
-    Reason.FORBIDDEN: Refusal.PERMISSION_DENIED,
+_BY_REASON = {
+    Reason.NO_LEADER: ErrorKind.NO_LEADER,
+    Reason.NOT_APPLIED: ErrorKind.LEADER_CHANGED,
+    Reason.COMPACTED: ErrorKind.COMPACTED,
+    Reason.LEASE_NOT_FOUND: ErrorKind.LEASE_NOT_FOUND,
+    Reason.LEASE_EXISTS: ErrorKind.LEASE_EXISTS,
+    Reason.NO_SPACE: ErrorKind.NO_SPACE,
+    Reason.OVERLOADED: ErrorKind.TOO_MANY_REQUESTS,
+    Reason.RATE_LIMITED: ErrorKind.TOO_MANY_REQUESTS,
+    Reason.RANGE_TOO_LARGE: ErrorKind.TOO_LARGE,
+    Reason.MESSAGE_TOO_LARGE: ErrorKind.TOO_LARGE,
+    Reason.CREDENTIALS_MISSING: ErrorKind.USER_EMPTY,
+    Reason.CREDENTIALS_INVALID: ErrorKind.INVALID_TOKEN,
+    Reason.FORBIDDEN: ErrorKind.PERMISSION_DENIED,
 }
 
 
 def etcd_error_of(error: KvraftError) -> EtcdError:
     """Converts an error to etcd's equivalent, or keeps kvraft's text if there is none."""
     reason = Reason.__members__.get(error.reason)
+    # Checked first: the other errors would suggest that the write was not applied.
     if isinstance(error, OutcomeUnknown):
-        return EtcdError.of(Refusal.CONNECTION_LOST)
-    if reason in _OF_REASONS:
-        return EtcdError.of(_OF_REASONS[reason])
+        return EtcdError.of(ErrorKind.CONNECTION_LOST)
+    if reason in _BY_REASON:
+        return EtcdError.of(_BY_REASON[reason])
     if isinstance(error, DeadlineExceeded):
-        return EtcdError.of(Refusal.TIMEOUT)
-    if isinstance(error, InvalidArgument) and any(each.field.endswith("value") for each in error.violations):
-        return EtcdError.of(Refusal.TOO_LARGE)
+        return EtcdError.of(ErrorKind.TIMEOUT)
+    if isinstance(error, InvalidArgument) and any(
+        violation.field.endswith("value") for violation in error.violations
+    ):
+        return EtcdError.of(ErrorKind.TOO_LARGE)
     name = error.reason if reason is None else reason.code
     return EtcdError(_Code.__members__.get(name, _Code.UNKNOWN), str(problem_of(error)))

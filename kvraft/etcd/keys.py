@@ -4,44 +4,44 @@ from __future__ import annotations
 
 from kvraft.client.errors import ResourceExhausted
 from kvraft.etcd.call import EtcdCall
-from kvraft.etcd.errors import EtcdError, Refusal
+from kvraft.etcd.errors import ErrorKind, EtcdError
 from kvraft.etcd.operations import check_put
 from kvraft.etcd.txn import txn
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, key_range, key_value, to_unsigned
 from kvraft.v1 import kv_pb2
 
-_TOLD_KEYS_MAX = 1_000
+_PREVIOUS_KEYS_MAX = 1_000
 """The most keys that one transaction deletes when their previous values are requested."""
 
 
 async def put(call: EtcdCall, request: rpc_pb2.PutRequest) -> rpc_pb2.PutResponse:
-    """Answers Put. Raises KvraftError, EtcdError."""
+    """Serves Put. Raises KvraftError, EtcdError."""
     check_put(request)
     if request.ignore_value or request.ignore_lease:
-        asked = rpc_pb2.TxnRequest(success=[rpc_pb2.RequestOp(request_put=request)])
-        answered = await txn(call, asked)
-        response = answered.responses[0].response_put
-        response.header.CopyFrom(answered.header)
+        txn_request = rpc_pb2.TxnRequest(success=[rpc_pb2.RequestOp(request_put=request)])
+        txn_response = await txn(call, txn_request)
+        response = txn_response.responses[0].response_put
+        response.header.CopyFrom(txn_response.header)
         return response
-    question = kv_pb2.PutRequest(
+    query = kv_pb2.PutRequest(
         key=request.key,
         value=request.value,
         return_previous=request.prev_kv,
         lease_id=to_unsigned(request.lease),
     )
-    answer = await call.ask(question, kv_pb2.PutResponse)
-    previous = key_value(answer.previous) if answer.HasField("previous") else None
-    return rpc_pb2.PutResponse(header=header(answer.header), prev_kv=previous)
+    result = await call.invoke(query, kv_pb2.PutResponse)
+    previous = key_value(result.previous) if result.HasField("previous") else None
+    return rpc_pb2.PutResponse(header=header(result.header), prev_kv=previous)
 
 
 async def delete_range(call: EtcdCall, request: rpc_pb2.DeleteRangeRequest) -> rpc_pb2.DeleteRangeResponse:
-    """Answers DeleteRange. The cluster deletes at most 10,000 keys at one revision, and more in steps. Raises
-    KvraftError, EtcdError."""
+    """Serves DeleteRange. Unlike in etcd, it is atomic only up to 10,000 keys. Raises KvraftError,
+    EtcdError."""
     keys = key_range(request.key, request.range_end)
     if keys is None or not request.range_end:
-        return await _delete_one(call, request, exists=keys is not None)
-    delete = _delete_and_tell if request.prev_kv else _delete
+        return await _delete_one(call, request, can_match=keys is not None)
+    delete = _delete_with_previous if request.prev_kv else _delete
     response = rpc_pb2.DeleteRangeResponse()
     more = True
     while more:
@@ -51,51 +51,52 @@ async def delete_range(call: EtcdCall, request: rpc_pb2.DeleteRangeRequest) -> r
 
 async def compact(call: EtcdCall, request: rpc_pb2.CompactionRequest) -> rpc_pb2.CompactionResponse:
     """Serves Compact as a no-op: each node compacts automatically. Raises KvraftError, EtcdError."""
-    answer = await call.ask(kv_pb2.GetRequest(key=b"\0"), kv_pb2.GetResponse)
-    if request.revision > answer.header.revision:
-        raise EtcdError.of(Refusal.FUTURE_REVISION)
-    return rpc_pb2.CompactionResponse(header=header(answer.header))
+    result = await call.invoke(kv_pb2.GetRequest(key=b"\0"), kv_pb2.GetResponse)
+    if request.revision > result.header.revision:
+        raise EtcdError.of(ErrorKind.FUTURE_REVISION)
+    return rpc_pb2.CompactionResponse(header=header(result.header))
 
 
 async def _delete_one(
-    call: EtcdCall, request: rpc_pb2.DeleteRangeRequest, *, exists: bool
+    call: EtcdCall, request: rpc_pb2.DeleteRangeRequest, *, can_match: bool
 ) -> rpc_pb2.DeleteRangeResponse:
-    if not exists:
-        found = await call.ask(kv_pb2.GetRequest(key=request.key), kv_pb2.GetResponse)
+    if not can_match:
+        # An empty range deletes nothing. The read only supplies the header.
+        found = await call.invoke(kv_pb2.GetRequest(key=request.key), kv_pb2.GetResponse)
         return rpc_pb2.DeleteRangeResponse(header=header(found.header))
-    question = kv_pb2.DeleteRequest(key=request.key, return_previous=request.prev_kv)
-    answer = await call.ask(question, kv_pb2.DeleteResponse)
-    previous = [key_value(answer.previous)] if answer.HasField("previous") else []
+    query = kv_pb2.DeleteRequest(key=request.key, return_previous=request.prev_kv)
+    result = await call.invoke(query, kv_pb2.DeleteResponse)
+    previous = [key_value(result.previous)] if result.HasField("previous") else []
     return rpc_pb2.DeleteRangeResponse(
-        header=header(answer.header), deleted=int(answer.deleted), prev_kvs=previous
+        header=header(result.header), deleted=int(result.deleted), prev_kvs=previous
     )
 
 
 async def _delete(call: EtcdCall, keys: kv_pb2.KeyRange, response: rpc_pb2.DeleteRangeResponse) -> bool:
     """Deletes the first keys of a range. Returns whether there are more."""
-    answer = await call.ask(kv_pb2.DeleteRangeRequest(range=keys), kv_pb2.DeleteRangeResponse)
-    response.header.CopyFrom(header(answer.header))
-    response.deleted += answer.deleted
-    return answer.more
+    result = await call.invoke(kv_pb2.DeleteRangeRequest(range=keys), kv_pb2.DeleteRangeResponse)
+    response.header.CopyFrom(header(result.header))
+    response.deleted += result.deleted
+    return result.more
 
 
-async def _delete_and_tell(
+async def _delete_with_previous(
     call: EtcdCall, keys: kv_pb2.KeyRange, response: rpc_pb2.DeleteRangeResponse
 ) -> bool:
-    """The same, with what they held: as many keys as fit an answer."""
-    limit = _TOLD_KEYS_MAX
+    """Like `_delete`, but adds the previous values. Shrinks the batch until they fit in a response."""
+    limit = _PREVIOUS_KEYS_MAX
     while True:
         reading = kv_pb2.TxnOperation(range=kv_pb2.RangeRequest(range=keys, page_size=limit))
         deleting = kv_pb2.TxnOperation(delete_range=kv_pb2.DeleteRangeRequest(range=keys, limit=limit))
         try:
-            answer = await call.ask(kv_pb2.TxnRequest(success=[reading, deleting]), kv_pb2.TxnResponse)
+            result = await call.invoke(kv_pb2.TxnRequest(success=[reading, deleting]), kv_pb2.TxnResponse)
         except ResourceExhausted as error:
             if error.reason != "RANGE_TOO_LARGE" or limit == 1:
                 raise
             limit //= 10
             continue
-        read, deleted = answer.results
-        response.header.CopyFrom(header(answer.header))
+        read, deleted = result.results
+        response.header.CopyFrom(header(result.header))
         response.deleted += deleted.delete_range.deleted
         response.prev_kvs.extend(map(key_value, read.range.kvs))
         return deleted.delete_range.more

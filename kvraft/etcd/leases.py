@@ -1,4 +1,4 @@
-"""Leases: etcd counts them in seconds."""
+"""The Lease service. etcd's TTLs are in seconds, and kvraft's in milliseconds."""
 
 from __future__ import annotations
 
@@ -8,35 +8,35 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.client.errors import LeaseNotFound
 from kvraft.etcd.call import EtcdCall
-from kvraft.etcd.errors import EtcdError, Refusal
+from kvraft.etcd.errors import ErrorKind, EtcdError
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, to_signed, to_unsigned
 from kvraft.v1 import auth_pb2, lease_pb2
 
-_RENEWED_MAX = 1_000
-"""Leases that are renewed together."""
+_RENEWAL_BATCH_MAX = 1_000
+"""The maximum number of leases in one KeepAliveLeases request."""
 _PAGE_SIZE = 1_000
 
 
 async def grant(call: EtcdCall, request: rpc_pb2.LeaseGrantRequest) -> rpc_pb2.LeaseGrantResponse:
-    """Answers LeaseGrant. Raises KvraftError, EtcdError."""
+    """Serves LeaseGrant. Raises KvraftError, EtcdError."""
     ttl_ms = max(LEASE_TTL_MS_MIN, request.TTL * 1_000)
     if ttl_ms > LEASE_TTL_MS_MAX:
-        raise EtcdError.of(Refusal.LEASE_TTL_TOO_LARGE)
-    question = lease_pb2.GrantLeaseRequest(ttl_ms=ttl_ms, lease_id=to_unsigned(request.ID))
-    answer = await call.ask(question, lease_pb2.GrantLeaseResponse)
+        raise EtcdError.of(ErrorKind.LEASE_TTL_TOO_LARGE)
+    query = lease_pb2.GrantLeaseRequest(ttl_ms=ttl_ms, lease_id=to_unsigned(request.ID))
+    result = await call.invoke(query, lease_pb2.GrantLeaseResponse)
     return rpc_pb2.LeaseGrantResponse(
-        header=header(answer.header), ID=to_signed(answer.lease.lease_id), TTL=ttl_ms // 1_000
+        header=header(result.header), ID=to_signed(result.lease.lease_id), TTL=ttl_ms // 1_000
     )
 
 
 async def revoke(call: EtcdCall, request: rpc_pb2.LeaseRevokeRequest) -> rpc_pb2.LeaseRevokeResponse:
-    """Answers LeaseRevoke. Raises KvraftError, EtcdError."""
+    """Serves LeaseRevoke. Raises KvraftError, EtcdError."""
     if not request.ID:
-        raise EtcdError.of(Refusal.LEASE_NOT_FOUND)
-    question = lease_pb2.RevokeLeaseRequest(lease_id=to_unsigned(request.ID))
-    answer = await call.ask(question, lease_pb2.RevokeLeaseResponse)
-    return rpc_pb2.LeaseRevokeResponse(header=header(answer.header))
+        raise EtcdError.of(ErrorKind.LEASE_NOT_FOUND)
+    query = lease_pb2.RevokeLeaseRequest(lease_id=to_unsigned(request.ID))
+    result = await call.invoke(query, lease_pb2.RevokeLeaseResponse)
+    return rpc_pb2.LeaseRevokeResponse(header=header(result.header))
 
 
 async def keep_alive(
@@ -44,9 +44,9 @@ async def keep_alive(
     requests: AsyncIterator[rpc_pb2.LeaseKeepAliveRequest],
     send: Callable[[rpc_pb2.LeaseKeepAliveResponse], Awaitable[None]],
 ) -> None:
-    """Serves LeaseKeepAlive. What was asked for while others were renewed is renewed together. Raises
-    KvraftError, in a group."""
-    waiting = asyncio.Queue[int | None](_RENEWED_MAX)
+    """Serves LeaseKeepAlive. Requests that arrive during a renewal form the next batch. Raises KvraftError in
+    an exception group."""
+    waiting = asyncio.Queue[int | None](_RENEWAL_BATCH_MAX)
 
     async def listen() -> None:
         async for request in requests:
@@ -55,61 +55,61 @@ async def keep_alive(
 
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(listen())
-        asked: list[int | None] = [0]
-        while asked[-1] is not None:
-            asked = [await waiting.get()]
+        batch: list[int | None] = [0]
+        while batch[-1] is not None:
+            batch = [await waiting.get()]
             while not waiting.empty():
-                asked.append(waiting.get_nowait())
-            if 0 in asked:  # no lease has it, and nodes refuse to look
-                await send(rpc_pb2.LeaseKeepAliveResponse(header=await _now(call)))
-            if lease_ids := [each for each in asked if each]:
-                answer = await call.renew(lease_ids)
-                for renewal in answer.renewals:
-                    await send(_renewed(answer, renewal))
+                batch.append(waiting.get_nowait())
+            if 0 in batch:  # an invalid ID, for which a node would reject the whole batch
+                await send(rpc_pb2.LeaseKeepAliveResponse(header=await _current_header(call)))
+            if lease_ids := [lease_id for lease_id in batch if lease_id]:
+                result = await call.renew(lease_ids)
+                for renewal in result.renewals:
+                    await send(_renewed(result, renewal))
 
 
 def _renewed(
-    answer: lease_pb2.KeepAliveLeasesResponse, renewal: lease_pb2.KeepAliveLeasesResponse.Renewal
+    result: lease_pb2.KeepAliveLeasesResponse, renewal: lease_pb2.KeepAliveLeasesResponse.Renewal
 ) -> rpc_pb2.LeaseKeepAliveResponse:
     return rpc_pb2.LeaseKeepAliveResponse(
-        header=header(answer.header), ID=to_signed(renewal.lease_id), TTL=renewal.ttl_ms // 1_000
+        header=header(result.header), ID=to_signed(renewal.lease_id), TTL=renewal.ttl_ms // 1_000
     )
 
 
 async def time_to_live(
     call: EtcdCall, request: rpc_pb2.LeaseTimeToLiveRequest
 ) -> rpc_pb2.LeaseTimeToLiveResponse:
-    """Answers LeaseTimeToLive. Raises KvraftError."""
-    question = lease_pb2.GetLeaseRequest(lease_id=to_unsigned(request.ID), keys=request.keys)
+    """Serves LeaseTimeToLive. Raises KvraftError."""
+    query = lease_pb2.GetLeaseRequest(lease_id=to_unsigned(request.ID), keys=request.keys)
     try:
         if not request.ID:
             raise LeaseNotFound("0 is not a valid lease ID")
-        answer = await call.ask(question, lease_pb2.GetLeaseResponse)
+        result = await call.invoke(query, lease_pb2.GetLeaseResponse)
     except LeaseNotFound:
-        return rpc_pb2.LeaseTimeToLiveResponse(header=await _now(call), ID=request.ID, TTL=-1)
+        return rpc_pb2.LeaseTimeToLiveResponse(header=await _current_header(call), ID=request.ID, TTL=-1)
     return rpc_pb2.LeaseTimeToLiveResponse(
-        header=header(answer.header),
+        header=header(result.header),
         ID=request.ID,
-        TTL=answer.lease.remaining_ms // 1_000,
-        grantedTTL=answer.lease.ttl_ms // 1_000,
-        keys=answer.keys,
+        TTL=result.lease.remaining_ms // 1_000,
+        grantedTTL=result.lease.ttl_ms // 1_000,
+        keys=result.keys,
     )
 
 
-async def _now(call: EtcdCall) -> rpc_pb2.ResponseHeader:
-    """Returns the header of an answer that no node gives. Raises KvraftError."""
-    who = await call.ask(auth_pb2.WhoAmIRequest(), auth_pb2.WhoAmIResponse)
+async def _current_header(call: EtcdCall) -> rpc_pb2.ResponseHeader:
+    """Fetches a header for a response that the proxy creates itself. Raises KvraftError."""
+    who = await call.invoke(auth_pb2.WhoAmIRequest(), auth_pb2.WhoAmIResponse)
     return header(who.header)
 
 
 async def leases(call: EtcdCall, _: rpc_pb2.LeaseLeasesRequest) -> rpc_pb2.LeaseLeasesResponse:
-    """Answers LeaseLeases. Raises KvraftError."""
+    """Serves LeaseLeases. Raises KvraftError."""
     found: list[rpc_pb2.LeaseStatus] = []
     token = ""
     while True:
-        question = lease_pb2.ListLeasesRequest(page_size=_PAGE_SIZE, page_token=token)
-        answer = await call.ask(question, lease_pb2.ListLeasesResponse)
-        found += [rpc_pb2.LeaseStatus(ID=to_signed(lease.lease_id)) for lease in answer.leases]
-        token = answer.next_page_token
+        query = lease_pb2.ListLeasesRequest(page_size=_PAGE_SIZE, page_token=token)
+        result = await call.invoke(query, lease_pb2.ListLeasesResponse)
+        found += [rpc_pb2.LeaseStatus(ID=to_signed(lease.lease_id)) for lease in result.leases]
+        token = result.next_page_token
         if not token:
-            return rpc_pb2.LeaseLeasesResponse(header=header(answer.header), leases=found)
+            return rpc_pb2.LeaseLeasesResponse(header=header(result.header), leases=found)

@@ -1,8 +1,7 @@
-"""What keys held at a revision that is past.
+"""Reads at a past revision.
 
-kvraft keeps no old revisions, but what was changed and what was there before, as long as watches can go back
-(docs/guides/watch.md). So whoever wants to know reads the keys as they are, and undoes what has changed since
-then.
+kvraft has no MVCC store, but its watch history records each change with the previous value
+(docs/guides/watch.md). A past read takes the current keys and undoes the later changes.
 """
 
 from __future__ import annotations
@@ -12,29 +11,31 @@ from contextlib import aclosing
 
 from kvraft.client.results import KeyValue
 from kvraft.etcd.call import EtcdCall
-from kvraft.etcd.errors import EtcdError, Refusal
+from kvraft.etcd.errors import ErrorKind, EtcdError
 from kvraft.proxy.changes import Changes
 from kvraft.v1 import kv_pb2
 
-Before = Mapping[bytes, KeyValue | None]
-"""What keys held before they were changed; None: they were not there."""
+PastValues = Mapping[bytes, KeyValue | None]
+"""The past value of each changed key; None if the key did not exist."""
 
 
-async def changed_since(call: EtcdCall, keys: kv_pb2.KeyRange, revision: int, now: int) -> Before:
-    """Returns what those keys of a range held at a revision that were changed after it, up to the revision
-    `now`. Raises KvraftError, EtcdError."""
+async def changed_since(call: EtcdCall, keys: kv_pb2.KeyRange, revision: int, now: int) -> PastValues:
+    """Returns the values at `revision` of the keys that changed in (`revision`, `now`]. Raises KvraftError,
+    EtcdError."""
     if revision > now:
-        raise EtcdError.of(Refusal.FUTURE_REVISION)
+        raise EtcdError.of(ErrorKind.FUTURE_REVISION)
     before: dict[bytes, KeyValue | None] = {}
     if revision == now:
         return before
     changes = Changes(call.caller, keys, start_revision=revision + 1, previous=True)
-    async with aclosing(changes.follow()) as told:
-        async for reached, events in told:
+    async with aclosing(changes.follow()) as updates:
+        async for reached, events in updates:
             for event in events:
                 if event.revision <= now:
+                    # Only a key's first change has its value at `revision`.
                     before.setdefault(event.kv.key, event.previous)
             if reached >= now:
                 break
-            changes.ask()
+            # Without further events, only a progress notification shows that the watch has reached `now`.
+            changes.request_progress()
     return before

@@ -1,7 +1,7 @@
-"""Range, with every option of etcd's.
+"""Range, with all of etcd's options.
 
-The cluster gives keys in their order, up to a limit. What else a client may ask for is done here (`select`),
-with everything that is in the range.
+The cluster supports only key order and a limit. For other orders and for filters, the proxy reads the whole
+range and applies `select`.
 """
 
 from __future__ import annotations
@@ -10,47 +10,48 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 from kvraft.etcd.call import EtcdCall, Pages
-from kvraft.etcd.errors import EtcdError, Refusal
-from kvraft.etcd.past_revisions import Before, changed_since
+from kvraft.etcd.errors import ErrorKind, EtcdError
+from kvraft.etcd.past_revisions import PastValues, changed_since
 from kvraft.etcd.v3 import kv_pb2 as mvcc
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, key_range, key_value
 from kvraft.v1 import common_pb2, kv_pb2
 
-_Asked = rpc_pb2.RangeRequest
+_Request = rpc_pb2.RangeRequest
 _TARGETS: dict[int, Callable[[mvcc.KeyValue], Any]] = {
-    _Asked.KEY: lambda kv: kv.key,
-    _Asked.VERSION: lambda kv: kv.version,
-    _Asked.CREATE: lambda kv: kv.create_revision,
-    _Asked.MOD: lambda kv: kv.mod_revision,
-    _Asked.VALUE: lambda kv: kv.value,
+    _Request.KEY: lambda kv: kv.key,
+    _Request.VERSION: lambda kv: kv.version,
+    _Request.CREATE: lambda kv: kv.create_revision,
+    _Request.MOD: lambda kv: kv.mod_revision,
+    _Request.VALUE: lambda kv: kv.value,
 }
-_ORDERS = frozenset(_Asked.SortOrder.values())
+_ORDERS = frozenset(_Request.SortOrder.values())
 _STREAMED_KEYS_MAX = 1_000
-"""Of one response of RangeStream."""
+"""The maximum number of keys in one RangeStream response."""
 
 
 async def read(call: EtcdCall, request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeResponse:
-    """Answers Range. Raises KvraftError, EtcdError."""
+    """Serves Range. Raises KvraftError, EtcdError."""
     check(request)
     keys = key_range(request.key, request.range_end)
     if keys is None or not request.range_end:
-        return await _read_one(call, request, exists=keys is not None)
+        return await _read_one(call, request, can_match=keys is not None)
     is_past = request.revision > 0
     if request.count_only and not is_past:
         return await _count(call, request, keys)
-    limit = request.limit if limits_keys(request) and not (is_past and is_reverse(request)) else 0
+    limit = request.limit if can_push_down_limit(request) and not (is_past and is_reverse(request)) else 0
     query = kv_pb2.StreamRangeRequest(
         range=keys,
+        # One more key shows whether the result is truncated. A past read may discard any number of keys.
         limit=limit + 1 if limit and not is_past else 0,
         reverse=is_reverse(request) and not is_past,
         keys_only=not wants_values(request),
         consistency=_consistency(request),
     )
 
-    async def take(pages: Pages) -> rpc_pb2.RangeResponse:
+    async def consume(pages: Pages) -> rpc_pb2.RangeResponse:
         found: list[mvcc.KeyValue] = []
-        before: Before | None = None
+        before: PastValues | None = None
         last = None
         async for page in pages:
             if before is None:
@@ -64,9 +65,9 @@ async def read(call: EtcdCall, request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeRe
         found += [key_value(kv) for key, kv in before.items() if kv and (last is None or key <= last)]
         return select(request, found, header(page.header))
 
-    response = await call.read(query, take)
+    response = await call.read(query, consume)
     if response.more and limit:
-        # Not of the same moment: what others write in between is counted as well.
+        # The count is a second read, so it may include later writes.
         response.count = max(response.count, (await _count(call, request, keys)).count)
     return response
 
@@ -76,7 +77,7 @@ async def stream(
     request: rpc_pb2.RangeRequest,
     send: Callable[[rpc_pb2.RangeStreamResponse], Awaitable[None]],
 ) -> None:
-    """Answers RangeStream: what `read` answers, in parts. Raises KvraftError, EtcdError."""
+    """Serves RangeStream by splitting the response of `read`. Raises KvraftError, EtcdError."""
     whole = await read(call, request)
     while len(whole.kvs) > _STREAMED_KEYS_MAX:
         part = rpc_pb2.RangeResponse(kvs=whole.kvs[:_STREAMED_KEYS_MAX])
@@ -86,31 +87,31 @@ async def stream(
 
 
 def check(request: rpc_pb2.RangeRequest) -> None:
-    """Raises EtcdError if it asks for an order that there is not."""
+    """Raises EtcdError if the sort order or target is unknown."""
     if request.sort_order not in _ORDERS or request.sort_target not in _TARGETS:
-        raise EtcdError.of(Refusal.INVALID_SORT_OPTION)
+        raise EtcdError.of(ErrorKind.INVALID_SORT_OPTION)
 
 
-def limits_keys(request: rpc_pb2.RangeRequest) -> bool:
-    """Returns whether there is a limit that counts keys in their order: those behind it do not matter."""
+def can_push_down_limit(request: rpc_pb2.RangeRequest) -> bool:
+    """Returns whether the limit applies in key order and without filters, so that a read can stop early."""
     is_filtered = (
         request.min_mod_revision
         or request.max_mod_revision
         or request.min_create_revision
         or request.max_create_revision
     )
-    in_order = request.sort_order == _Asked.NONE or request.sort_target == _Asked.KEY
+    in_order = request.sort_order == _Request.NONE or request.sort_target == _Request.KEY
     return request.limit > 0 and in_order and not is_filtered
 
 
 def is_reverse(request: rpc_pb2.RangeRequest) -> bool:
-    """Returns whether the last keys come first."""
-    return request.sort_order == _Asked.DESCEND and request.sort_target == _Asked.KEY
+    """Returns whether the request is for descending key order."""
+    return request.sort_order == _Request.DESCEND and request.sort_target == _Request.KEY
 
 
 def wants_values(request: rpc_pb2.RangeRequest) -> bool:
-    """Returns whether values matter."""
-    return not (request.keys_only or request.count_only) or request.sort_target == _Asked.VALUE
+    """Returns whether values are needed, for the response or for sorting."""
+    return not (request.keys_only or request.count_only) or request.sort_target == _Request.VALUE
 
 
 def select(
@@ -118,10 +119,10 @@ def select(
     found: Iterable[mvcc.KeyValue],
     header: rpc_pb2.ResponseHeader | None = None,
 ) -> rpc_pb2.RangeResponse:
-    """Returns what is asked for, of all that was found in the range."""
-    found = sorted(found, key=_TARGETS[_Asked.KEY])  # in which order the same by another measure comes
-    chosen = [kv for kv in found if _passes(request, kv)]
-    chosen.sort(key=_TARGETS[request.sort_target], reverse=request.sort_order == _Asked.DESCEND)
+    """Applies the request's filters, order and limit to the keys of its range."""
+    found = sorted(found, key=_TARGETS[_Request.KEY])  # the next sort is stable: ties stay in key order
+    chosen = [kv for kv in found if _passes_filters(request, kv)]
+    chosen.sort(key=_TARGETS[request.sort_target], reverse=request.sort_order == _Request.DESCEND)
     more = 0 < request.limit < len(chosen) and not request.count_only
     if more:
         del chosen[request.limit :]
@@ -133,7 +134,7 @@ def select(
     )
 
 
-def _passes(request: rpc_pb2.RangeRequest, kv: mvcc.KeyValue) -> bool:
+def _passes_filters(request: rpc_pb2.RangeRequest, kv: mvcc.KeyValue) -> bool:
     return (
         request.min_mod_revision <= kv.mod_revision <= (request.max_mod_revision or kv.mod_revision)
         and request.min_create_revision <= kv.create_revision
@@ -142,7 +143,8 @@ def _passes(request: rpc_pb2.RangeRequest, kv: mvcc.KeyValue) -> bool:
 
 
 def _consistency(request: rpc_pb2.RangeRequest) -> common_pb2.Consistency:
-    """Returns how fresh the answer must be. A revision that its client has from elsewhere has to be there."""
+    """Returns the read consistency. A read at a revision is always linearizable, because a lagging node would
+    report a valid revision as a future one."""
     if request.serializable and not request.revision:
         return common_pb2.CONSISTENCY_STALE
     return common_pb2.CONSISTENCY_LINEARIZABLE
@@ -151,21 +153,23 @@ def _consistency(request: rpc_pb2.RangeRequest) -> common_pb2.Consistency:
 async def _count(
     call: EtcdCall, request: rpc_pb2.RangeRequest, keys: kv_pb2.KeyRange
 ) -> rpc_pb2.RangeResponse:
-    question = kv_pb2.RangeRequest(range=keys, count_only=True, consistency=_consistency(request))
-    answer = await call.ask(question, kv_pb2.RangeResponse)
-    return rpc_pb2.RangeResponse(header=header(answer.header), count=answer.count)
+    query = kv_pb2.RangeRequest(range=keys, count_only=True, consistency=_consistency(request))
+    result = await call.invoke(query, kv_pb2.RangeResponse)
+    return rpc_pb2.RangeResponse(header=header(result.header), count=result.count)
 
 
-async def _read_one(call: EtcdCall, request: rpc_pb2.RangeRequest, *, exists: bool) -> rpc_pb2.RangeResponse:
-    """Reads a single key. Of a range that can hold none it is read for the revision alone."""
-    question = kv_pb2.GetRequest(key=request.key, consistency=_consistency(request))
-    answer = await call.ask(question, kv_pb2.GetResponse)
-    kv = key_value(answer.kv) if answer.HasField("kv") else None
-    now = answer.header.revision
+async def _read_one(
+    call: EtcdCall, request: rpc_pb2.RangeRequest, *, can_match: bool
+) -> rpc_pb2.RangeResponse:
+    """Reads a single key. For an empty range (not `can_match`), the read only supplies the revision."""
+    query = kv_pb2.GetRequest(key=request.key, consistency=_consistency(request))
+    result = await call.invoke(query, kv_pb2.GetResponse)
+    kv = key_value(result.kv) if result.HasField("kv") else None
+    now = result.header.revision
     if request.revision > 0 and not (kv and kv.mod_revision <= request.revision <= now):
         keys = kv_pb2.KeyRange(start=request.key, end=request.key + b"\0")
         before = await changed_since(call, keys, request.revision, now)
         if request.key in before:
             past = before[request.key]
             kv = key_value(past) if past else None
-    return select(request, [kv] if kv and exists else [], header(answer.header))
+    return select(request, [kv] if kv and can_match else [], header(result.header))

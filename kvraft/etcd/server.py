@@ -22,7 +22,7 @@ from kvraft.etcd import auth, cluster, keys, leases, ranges, recipes, watches
 from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import EtcdError, etcd_error_of
 from kvraft.etcd.txn import txn
-from kvraft.etcd.unsupported import Unserved
+from kvraft.etcd.unsupported import Unsupported
 from kvraft.etcd.v3 import election_pb2, lock_pb2, rpc_pb2
 from kvraft.process import signals
 from kvraft.proxy.backend import Backend
@@ -31,7 +31,7 @@ from kvraft.tls.renewal import LOOK_INTERVAL_S, renew
 from kvraft.wire.servers import SERVER_OPTIONS, listen, method_handler
 from kvraft.wire.status import unexpected
 
-_SERVED: dict[str, Callable[..., Awaitable[Any]]] = {
+_HANDLERS: dict[str, Callable[..., Awaitable[Any]]] = {
     "KV.Range": ranges.read,
     "KV.RangeStream": ranges.stream,
     "KV.Put": keys.put,
@@ -58,9 +58,10 @@ _SERVED: dict[str, Callable[..., Awaitable[Any]]] = {
     "Election.Observe": recipes.observe,
     "Election.Resign": recipes.resign,
 }
-"""Each is given the call and its request, or all of them; what answers with a stream, also how to send."""
-_WAITING_MAX = 16
-"""Responses of a stream that its client has not taken yet."""
+"""A handler takes the call and the request, or an iterator of requests. A server-streaming handler also takes
+a function that sends a response."""
+_QUEUED_RESPONSES_MAX = 16
+"""The queue length at which a slow client applies backpressure to its stream's handler."""
 _NO_LIMIT = -1
 _STOP_GRACE_S = 2.0
 """The shutdown timeout for calls in flight. Watches never finish on their own."""
@@ -80,7 +81,7 @@ class EtcdServer:
             options=[
                 *SERVER_OPTIONS,
                 ("grpc.max_receive_message_length", CLIENT_MESSAGE_BYTES_MAX),
-                ("grpc.max_send_message_length", _NO_LIMIT),  # etcd answers a range in one message
+                ("grpc.max_send_message_length", _NO_LIMIT),  # etcd returns a range in one message
                 ("grpc.max_allowed_incoming_connections", connections_max),
             ]
         )
@@ -89,7 +90,7 @@ class EtcdServer:
             for service in file.DESCRIPTOR.services_by_name.values():
                 handlers = {method.name: self._handler(method) for method in service.methods}
                 served.append(grpc.method_handlers_generic_handler(service.full_name, handlers))
-        self._server.add_generic_rpc_handlers((*served, Unserved()))
+        self._server.add_generic_rpc_handlers((*served, Unsupported()))
         self._health = health_aio.HealthServicer()
         health_pb2_grpc.add_HealthServicer_to_server(self._health, self._server)
 
@@ -120,23 +121,23 @@ class EtcdServer:
             await self._backend.close()
 
     def _handler(self, method: MethodDescriptor) -> grpc.RpcMethodHandler[Any, Any]:
-        serve = _SERVED[f"{method.containing_service.name}.{method.name}"]
+        serve = _HANDLERS[f"{method.containing_service.name}.{method.name}"]
 
-        async def answer(asked: Any, context: _Context) -> Message | None:
-            """Answers a call. `asked` is its request, or all that will come."""
+        async def handle(request: Any, context: _Context) -> Message | None:
+            """Runs the handler. For a client stream, `request` is an iterator."""
             response: Message | None = None
             try:
                 call = await self._call(context)
                 if method.server_streaming:
-                    await _send_all(partial(serve, call, asked), context)
+                    await _send_all(partial(serve, call, request), context)
                 else:
-                    response = await serve(call, asked)
+                    response = await serve(call, request)
             except Exception as error:  # noqa: BLE001 - its text must reach neither caller nor log
-                refusal = _refusal_of(error, method.name)
-                await context.abort(refusal.code, refusal.text)
+                status = _status_of(error, method.name)
+                await context.abort(status.code, status.text)
             return response
 
-        return method_handler(method, answer)
+        return method_handler(method, handle)
 
     async def _call(self, context: _Context) -> EtcdCall:
         """Returns a call with its caller's permissions. Raises Unauthenticated."""
@@ -153,11 +154,12 @@ class EtcdServer:
 
 
 async def _send_all(serve: Callable[..., Awaitable[None]], context: _Context) -> None:
-    """Has a stream served. What is sent goes through a queue, so that who sends may be cancelled amid it."""
-    outbox = asyncio.Queue[Message](_WAITING_MAX)
+    """Runs a server-streaming handler. One task writes all responses from a queue, so that a sender, such as
+    a single watch, can be cancelled without interrupting a write."""
+    outbox = asyncio.Queue[Message](_QUEUED_RESPONSES_MAX)
 
     async def write() -> None:
-        with suppress(grpc.aio.InternalError):  # the call broke before gRPC could cancel what serves it
+        with suppress(grpc.aio.InternalError):  # the call broke before gRPC cancelled its handler
             while True:
                 await context.write(await outbox.get())
                 outbox.task_done()
@@ -169,7 +171,7 @@ async def _send_all(serve: Callable[..., Awaitable[None]], context: _Context) ->
         writing.cancel()
 
 
-def _refusal_of(error: Exception, operation: str) -> EtcdError:
+def _status_of(error: Exception, operation: str) -> EtcdError:
     """Returns the error for the caller, and logs unexpected exceptions."""
     while isinstance(error, ExceptionGroup):
         error = error.exceptions[0]

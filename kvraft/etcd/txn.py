@@ -1,4 +1,4 @@
-"""Txn: from etcd's transactions to those of kvraft, and back."""
+"""Txn: translates an etcd transaction to a kvraft transaction, and its result back."""
 
 from __future__ import annotations
 
@@ -9,122 +9,128 @@ from kvraft.client.errors import Compacted
 from kvraft.etcd import operations, ranges
 from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.compares import ReadSet, compare
-from kvraft.etcd.errors import EtcdError, Refusal
+from kvraft.etcd.errors import ErrorKind, EtcdError
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, key_range
 from kvraft.v1 import kv_pb2
 
-_Answer = Callable[[kv_pb2.TxnResponse], rpc_pb2.TxnResponse]
-_Parts = Sequence[operations.Part]
-_Translate = Callable[[EtcdCall, Iterable[rpc_pb2.RequestOp], ReadSet], Awaitable[_Parts]]
-_AS_THINGS_ARE = (Refusal.KEY_NOT_FOUND.text, Refusal.FUTURE_REVISION.text)
-"""What is wrong with an operation only where it is done."""
+_Respond = Callable[[kv_pb2.TxnResponse], rpc_pb2.TxnResponse]
+_Branch = Sequence[operations.Translation]
+_Translate = Callable[[EtcdCall, Iterable[rpc_pb2.RequestOp], ReadSet], Awaitable[_Branch]]
+_STATE_ERRORS = (ErrorKind.KEY_NOT_FOUND.text, ErrorKind.FUTURE_REVISION.text)
+"""Errors that depend on the state, which etcd reports only for the branch that runs."""
 
 
 async def txn(call: EtcdCall, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnResponse:
-    """Answers Txn. Raises KvraftError, EtcdError."""
-    _written(request.success)
-    _written(request.failure)
-    if not request.compare and [each.WhichOneof("request") for each in request.success] == ["request_range"]:
+    """Serves Txn. Raises KvraftError, EtcdError."""
+    _check_writes(request.success)
+    _check_writes(request.failure)
+    if not request.compare and [op.WhichOneof("request") for op in request.success] == ["request_range"]:
         read = await ranges.read(call, request.success[0].request_range)
-        answers = [rpc_pb2.ResponseOp(response_range=read)]
-        return rpc_pb2.TxnResponse(header=read.header, succeeded=True, responses=answers)
+        responses = [rpc_pb2.ResponseOp(response_range=read)]
+        return rpc_pb2.TxnResponse(header=read.header, succeeded=True, responses=responses)
+    # Optimistic concurrency control: retry if a key that the translation read has changed.
     while True:
-        seen = ReadSet(call)
-        question, answer = await _translated(call, request, seen, _branch)
-        if _size(question) + len(seen.compares) > TXN_OPERATIONS_MAX:
-            raise EtcdError.of(Refusal.TOO_MANY_OPERATIONS)
-        if not seen.compares:
-            told = await call.ask(question, kv_pb2.TxnResponse)
-            return _headed(answer(told), header(told.header))
-        outer = kv_pb2.TxnRequest(compares=seen.compares, success=[kv_pb2.TxnOperation(txn=question)])
-        told = await call.ask(outer, kv_pb2.TxnResponse)
-        if told.succeeded:
-            return _headed(answer(told.results[0].txn), header(told.header))
+        read_set = ReadSet(call)
+        query, respond = await _translate(call, request, read_set, _outer_branch)
+        if _size(query) + len(read_set.compares) > TXN_OPERATIONS_MAX:
+            raise EtcdError.of(ErrorKind.TOO_MANY_OPERATIONS)
+        if not read_set.compares:
+            result = await call.invoke(query, kv_pb2.TxnResponse)
+            return _with_header(respond(result), header(result.header))
+        outer = kv_pb2.TxnRequest(compares=read_set.compares, success=[kv_pb2.TxnOperation(txn=query)])
+        result = await call.invoke(outer, kv_pb2.TxnResponse)
+        if result.succeeded:
+            return _with_header(respond(result.results[0].txn), header(result.header))
 
 
-async def _parts(call: EtcdCall, done: Iterable[rpc_pb2.RequestOp], seen: ReadSet) -> _Parts:
-    """Returns the operations of a branch. Raises KvraftError, EtcdError."""
-    return [await _part(call, each, seen) for each in done]
+async def _branch(call: EtcdCall, ops: Iterable[rpc_pb2.RequestOp], read_set: ReadSet) -> _Branch:
+    """Translates the operations of a branch. Raises KvraftError, EtcdError."""
+    return [await _operation(call, op, read_set) for op in ops]
 
 
-async def _branch(call: EtcdCall, done: Iterable[rpc_pb2.RequestOp], seen: ReadSet) -> _Parts:
-    """Returns the operations of a branch of the outermost transaction. If one cannot be done as things are,
-    nothing is done instead of all of them, and the answer is why: should it be this branch. Raises
-    KvraftError, EtcdError."""
+async def _outer_branch(call: EtcdCall, ops: Iterable[rpc_pb2.RequestOp], read_set: ReadSet) -> _Branch:
+    """Translates a branch of the outermost transaction. Raises KvraftError, EtcdError.
+
+    A state-dependent error must fail the call only if this branch is selected. The branch is therefore
+    replaced by an empty one, which raises the error when its result is converted.
+    """
     try:
-        return await _parts(call, done, seen)
+        return await _branch(call, ops, read_set)
     except (Compacted, EtcdError) as error:
-        if isinstance(error, EtcdError) and error.text not in _AS_THINGS_ARE:
+        if isinstance(error, EtcdError) and error.text not in _STATE_ERRORS:
             raise
-        why = error
+        deferred = error
 
     def refuse(_: operations.Results) -> rpc_pb2.ResponseOp:
-        raise why
+        raise deferred
 
-    return [operations.Part([], refuse)]
+    return [operations.Translation([], refuse)]
 
 
-async def _translated(
-    call: EtcdCall, request: rpc_pb2.TxnRequest, seen: ReadSet, parts: _Translate = _parts
-) -> tuple[kv_pb2.TxnRequest, _Answer]:
+async def _translate(
+    call: EtcdCall, request: rpc_pb2.TxnRequest, read_set: ReadSet, branch_of: _Translate = _branch
+) -> tuple[kv_pb2.TxnRequest, _Respond]:
     """Returns the request, and a function that converts its response. Raises KvraftError, EtcdError."""
-    compares = [await compare(each, seen) for each in request.compare]
-    success = await parts(call, request.success, seen)
-    failure = await parts(call, request.failure, seen)
-    question = kv_pb2.TxnRequest(
-        compares=[each for each in compares if each is not None],
-        success=[each for part in success for each in part.operations],
-        failure=[each for part in failure for each in part.operations],
+    compares = [await compare(comparison, read_set) for comparison in request.compare]
+    success = await branch_of(call, request.success, read_set)
+    failure = await branch_of(call, request.failure, read_set)
+    query = kv_pb2.TxnRequest(
+        compares=[comparison for comparison in compares if comparison is not None],
+        success=[op for part in success for op in part.operations],
+        failure=[op for part in failure for op in part.operations],
     )
 
-    def answer(told: kv_pb2.TxnResponse) -> rpc_pb2.TxnResponse:
-        results = iter(told.results)
-        answers = [part.answer(results) for part in (success if told.succeeded else failure)]
-        return rpc_pb2.TxnResponse(succeeded=told.succeeded, responses=answers)
+    def respond(result: kv_pb2.TxnResponse) -> rpc_pb2.TxnResponse:
+        results = iter(result.results)
+        responses = [part.respond(results) for part in (success if result.succeeded else failure)]
+        return rpc_pb2.TxnResponse(succeeded=result.succeeded, responses=responses)
 
-    return question, answer
+    return query, respond
 
 
-async def _part(call: EtcdCall, operation: rpc_pb2.RequestOp, seen: ReadSet) -> operations.Part:
+async def _operation(
+    call: EtcdCall, operation: rpc_pb2.RequestOp, read_set: ReadSet
+) -> operations.Translation:
     match operation.WhichOneof("request"):
         case "request_range":
             return await operations.read(call, operation.request_range)
         case "request_put":
-            return await operations.put(operation.request_put, seen)
+            return await operations.put(operation.request_put, read_set)
         case "request_delete_range":
             return operations.delete(operation.request_delete_range)
         case "request_txn":
-            question, answer = await _translated(call, operation.request_txn, seen)
-            return operations.Part(
-                [kv_pb2.TxnOperation(txn=question)],
-                lambda results: rpc_pb2.ResponseOp(response_txn=answer(next(results).txn)),
+            query, respond = await _translate(call, operation.request_txn, read_set)
+            return operations.Translation(
+                [kv_pb2.TxnOperation(txn=query)],
+                lambda results: rpc_pb2.ResponseOp(response_txn=respond(next(results).txn)),
             )
         case other:
             raise AssertionError(other)
 
 
-def _written(done: Iterable[rpc_pb2.RequestOp]) -> tuple[set[bytes], list[rpc_pb2.DeleteRangeRequest]]:
-    """Returns the keys that operations put, and what they delete. Raises EtcdError where that is the same key
-    twice: kvraft would do both, but etcd does not take it; and where an operation is none."""
+def _check_writes(ops: Iterable[rpc_pb2.RequestOp]) -> tuple[set[bytes], list[rpc_pb2.DeleteRangeRequest]]:
+    """Returns the keys that a branch puts, and its deletions. Raises EtcdError for an empty operation, or if
+    a put overlaps another write: kvraft would apply both, but etcd rejects that."""
     puts: set[bytes] = set()
-    deletions = [each.request_delete_range for each in done if each.HasField("request_delete_range")]
+    deletions = [op.request_delete_range for op in ops if op.HasField("request_delete_range")]
 
     def add(keys: set[bytes]) -> None:
-        if keys & puts or any(_deletes(each, key) for each in deletions for key in keys):
-            raise EtcdError.of(Refusal.DUPLICATE_KEY)
+        if keys & puts or any(_deletes(deletion, key) for deletion in deletions for key in keys):
+            raise EtcdError.of(ErrorKind.DUPLICATE_KEY)
         puts.update(keys)
 
-    for each in done:
-        if each.WhichOneof("request") is None:
-            raise EtcdError.of(Refusal.KEY_NOT_FOUND)
-        if each.HasField("request_txn"):
-            branches = (_written(each.request_txn.success), _written(each.request_txn.failure))
-            add(branches[0][0] | branches[1][0])
-            deletions += [deletion for _, deleted in branches for deletion in deleted]
-    for each in done:
-        if each.HasField("request_put"):
-            add({each.request_put.key})
+    for op in ops:
+        if op.WhichOneof("request") is None:
+            raise EtcdError.of(ErrorKind.KEY_NOT_FOUND)
+        if op.HasField("request_txn"):
+            success_puts, success_deletions = _check_writes(op.request_txn.success)
+            failure_puts, failure_deletions = _check_writes(op.request_txn.failure)
+            add(success_puts | failure_puts)  # only one branch runs, so they may overlap
+            deletions += success_deletions + failure_deletions
+    for op in ops:
+        if op.HasField("request_put"):
+            add({op.request_put.key})
     return puts, deletions
 
 
@@ -133,20 +139,20 @@ def _deletes(deletion: rpc_pb2.DeleteRangeRequest, key: bytes) -> bool:
     return keys is not None and keys.start <= key and (not keys.end or key < keys.end)
 
 
-def _size(question: kv_pb2.TxnRequest) -> int:
-    """Returns how many comparisons and operations kvraft counts."""
-    done = (*question.success, *question.failure)
-    inner = sum(_size(each.txn) for each in done if each.HasField("txn"))
-    return len(question.compares) + len(done) + inner
+def _size(query: kv_pb2.TxnRequest) -> int:
+    """Counts the comparisons and operations, including nested ones, as kvraft's limit does."""
+    ops = (*query.success, *query.failure)
+    inner = sum(_size(op.txn) for op in ops if op.HasField("txn"))
+    return len(query.compares) + len(ops) + inner
 
 
-def _headed(response: rpc_pb2.TxnResponse, header: rpc_pb2.ResponseHeader) -> rpc_pb2.TxnResponse:
-    """Returns a response with its header. Clients look for the revision in its answers too."""
+def _with_header(response: rpc_pb2.TxnResponse, header: rpc_pb2.ResponseHeader) -> rpc_pb2.TxnResponse:
+    """Sets the header, and the revision in each nested response, where clients also read it."""
     response.header.CopyFrom(header)
-    for each in response.responses:
-        answer = getattr(each, each.WhichOneof("response") or "")
-        if isinstance(answer, rpc_pb2.TxnResponse):
-            _headed(answer, rpc_pb2.ResponseHeader(revision=header.revision))
-        elif not answer.HasField("header"):
-            answer.header.revision = header.revision
+    for op in response.responses:
+        inner = getattr(op, op.WhichOneof("response") or "")
+        if isinstance(inner, rpc_pb2.TxnResponse):
+            _with_header(inner, rpc_pb2.ResponseHeader(revision=header.revision))
+        elif not inner.HasField("header"):
+            inner.header.revision = header.revision
     return response

@@ -1,4 +1,4 @@
-"""What etcd serves and `kvraft etcd` does not: the refusal names what does the same in kvraft."""
+"""Errors for the etcd RPCs that the proxy does not support. Each names the kvraft equivalent."""
 
 from __future__ import annotations
 
@@ -7,30 +7,30 @@ from typing import Any
 
 import grpc
 
-_INSTEAD: Mapping[str, str] = {
+_ALTERNATIVES: Mapping[str, str] = {
     "/etcdserverpb.Cluster/": "use `kvctl member` to add and remove members",
     "/etcdserverpb.Auth/": "use `kvctl role`, `kvctl principal` and `kvctl token` to manage permissions",
     "/etcdserverpb.Maintenance/Snapshot": "use `kvctl backup create` to take a backup",
     "/etcdserverpb.Maintenance/MoveLeader": "use `kvctl member lead` to transfer leadership",
     "/etcdserverpb.Maintenance/Hash": "nodes compare their state automatically; see `kvctl log verify`",
 }
-"""By how the paths begin."""
+"""The advice for each prefix of an RPC path."""
 
 
-class Unserved(grpc.GenericRpcHandler):
-    """Refuses every call of etcd's protocol that nothing else serves."""
+class Unsupported(grpc.GenericRpcHandler):
+    """The fallback handler. It must be registered last, because its prefixes also match supported RPCs."""
 
     def service(
         self, handler_call_details: grpc.HandlerCallDetails
     ) -> grpc.RpcMethodHandler[bytes, bytes] | None:
-        """Returns what refuses it; None: gRPC does."""
+        """Returns a handler that fails with advice, or None for gRPC's plain UNIMPLEMENTED."""
         path = handler_call_details.method
-        instead = next((text for start, text in _INSTEAD.items() if path.startswith(start)), None)
+        instead = next((text for start, text in _ALTERNATIVES.items() if path.startswith(start)), None)
         if instead is None:
             return None
 
         async def refuse(_: AsyncIterator[bytes], context: grpc.aio.ServicerContext[Any, Any]) -> None:
-            what = f"kvraft does not serve {path.rpartition('/')[2]}: {instead}"
-            await context.abort(grpc.StatusCode.UNIMPLEMENTED, what)
+            message = f"kvraft does not serve {path.rpartition('/')[2]}: {instead}"
+            await context.abort(grpc.StatusCode.UNIMPLEMENTED, message)
 
         return grpc.stream_stream_rpc_method_handler(refuse)

@@ -1,21 +1,20 @@
-"""Keys, ranges and headers, from one contract to the other.
+"""Converts keys, ranges and headers between etcd's API and kvraft's.
 
-The numbers are the same: a revision that etcd's clients see is the one that kvctl shows. Only leases are
-signed there.
+Revisions are identical in both. Lease IDs have the same 64 bits, but are signed in etcd.
 """
 
 from __future__ import annotations
 
 from typing import Protocol
 
-from kvraft.etcd.errors import EtcdError, Refusal
+from kvraft.etcd.errors import ErrorKind, EtcdError
 from kvraft.etcd.v3 import kv_pb2 as mvcc
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.v1 import kv_pb2
 
 _NO_END = b"\0"
-"""The end of a range that has none."""
-_LEASES = 1 << 64
+"""etcd's `range_end` for a range without an upper bound."""
+_LEASE_ID_COUNT = 1 << 64
 
 
 class _KeyValue(Protocol):
@@ -47,7 +46,7 @@ class _Header(Protocol):
 
 
 def key_value(kv: _KeyValue) -> mvcc.KeyValue:
-    """Returns a key as etcd's clients know it."""
+    """Converts a key-value pair to etcd's message."""
     return mvcc.KeyValue(
         key=kv.key,
         value=kv.value,
@@ -59,8 +58,8 @@ def key_value(kv: _KeyValue) -> mvcc.KeyValue:
 
 
 def header(header: _Header) -> rpc_pb2.ResponseHeader:
-    """Returns the header of an answer. A store that nothing was written to is at revision 1 for etcd's
-    clients: 0 means something else to them."""
+    """Converts a response header. An empty store reports revision 1, as etcd does, because a client that
+    sends 0 back would request the latest revision."""
     return rpc_pb2.ResponseHeader(
         cluster_id=header.cluster_id,
         member_id=header.member_id,
@@ -70,9 +69,9 @@ def header(header: _Header) -> rpc_pb2.ResponseHeader:
 
 
 def key_range(key: bytes, range_end: bytes) -> kv_pb2.KeyRange | None:
-    """Returns the keys that a request means; None: it can be none. Raises EtcdError."""
+    """Converts etcd's `key` and `range_end`. Returns None if no key can be in the range. Raises EtcdError."""
     if not key:
-        raise EtcdError.of(Refusal.EMPTY_KEY)
+        raise EtcdError.of(ErrorKind.EMPTY_KEY)
     if not range_end:
         return kv_pb2.KeyRange(start=key, end=key + b"\0")
     if range_end == _NO_END:
@@ -81,10 +80,10 @@ def key_range(key: bytes, range_end: bytes) -> kv_pb2.KeyRange | None:
 
 
 def to_signed(lease_id: int) -> int:
-    """Returns the id of a lease as etcd's clients know it."""
-    return lease_id - _LEASES if lease_id >= _LEASES // 2 else lease_id
+    """Converts a kvraft lease ID to etcd's int64."""
+    return lease_id - _LEASE_ID_COUNT if lease_id >= _LEASE_ID_COUNT // 2 else lease_id
 
 
 def to_unsigned(lease_id: int) -> int:
-    """Returns the id of a lease as kvraft knows it."""
-    return lease_id % _LEASES
+    """Converts an etcd lease ID to kvraft's uint64."""
+    return lease_id % _LEASE_ID_COUNT

@@ -12,15 +12,15 @@ from contextlib import aclosing
 from kvraft.client.errors import Compacted, DeadlineExceeded, KvraftError, Unavailable
 from kvraft.client.kv.watch import Event, EventKind
 from kvraft.etcd.call import EtcdCall
-from kvraft.etcd.errors import EtcdError, Refusal, etcd_error_of
+from kvraft.etcd.errors import ErrorKind, EtcdError, etcd_error_of
 from kvraft.etcd.v3 import kv_pb2 as mvcc
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, key_range, key_value
 from kvraft.proxy.changes import Changes
 from kvraft.v1 import kv_pb2
 
-_ALL = -1
-"""The id of what is about every watch of a stream, or about one that never began."""
+_NO_ID = -1
+"""The watch ID in a progress notification for the whole stream, and in the rejection of a new watch."""
 _FRAGMENT_BYTES = 1 << 20
 _EXCLUDED = {
     rpc_pb2.WatchCreateRequest.NOPUT: EventKind.PUT,
@@ -32,7 +32,7 @@ Send = Callable[[rpc_pb2.WatchResponse], Awaitable[None]]
 
 
 async def watch(call: EtcdCall, requests: AsyncIterator[rpc_pb2.WatchRequest], send: Send) -> None:
-    """Serves Watch, until the client is gone. Raises EtcdError, in a group."""
+    """Serves Watch until the client disconnects. Raises EtcdError in an exception group."""
     async with asyncio.TaskGroup() as tasks:
         stream = _Stream(call, send, tasks)
         async for request in requests:
@@ -42,7 +42,7 @@ async def watch(call: EtcdCall, requests: AsyncIterator[rpc_pb2.WatchRequest], s
                 case "cancel_request":
                     await stream.cancel(request.cancel_request.watch_id)
                 case "progress_request":
-                    stream.ask_progress()
+                    stream.request_progress()
 
 
 class _Stream:
@@ -54,19 +54,19 @@ class _Stream:
         self._tasks = tasks
         self._next_id = 0
         self._watches: dict[int, _Watch] = {}
-        self._asked: set[int] = set()
-        """Watches that have yet to say how far they have come, since the client wants to know of all."""
-        self._reached = 0
+        self._awaited: set[int] = set()
+        """The watches that have not yet reported for the pending progress request. A subset of `_watches`."""
+        self._progress_revision = 0
 
     async def create(self, request: rpc_pb2.WatchCreateRequest) -> None:
-        """Begins a watch, and waits until it has: clients take the answers in the order of their requests."""
+        """Starts a watch, and waits for its first response: clients match those to requests by order."""
         keys = key_range(request.key or b"\0", request.range_end)
         if request.watch_id and request.watch_id in self._watches:
             await self.refuse("mvcc: duplicate watch ID provided on the WatchStream")
         elif keys is None:
             await self.refuse("mvcc: watcher range is empty")
         elif request.start_revision < 0:
-            await self.refuse(Refusal.COMPACTED.text)
+            await self.refuse(ErrorKind.COMPACTED.text)
         else:
             watch = _Watch(self, request.watch_id or self._free_id(), keys, request)
             self._watches[watch.watch_id] = watch
@@ -74,55 +74,56 @@ class _Stream:
             await watch.has_begun.wait()
 
     def _free_id(self) -> int:
-        """Returns an id that no watch of the stream has had, but where the client chose it."""
+        """Returns an ID that is not in use, and that the proxy has not assigned on this stream before."""
         while self._next_id in self._watches:
             self._next_id += 1
         self._next_id += 1
         return self._next_id - 1
 
     async def refuse(self, reason: str) -> None:
-        """Answers a watch that never began."""
-        response = rpc_pb2.WatchResponse(watch_id=_ALL, created=True, canceled=True, cancel_reason=reason)
+        """Rejects a create request."""
+        response = rpc_pb2.WatchResponse(watch_id=_NO_ID, created=True, canceled=True, cancel_reason=reason)
         await self.send(response)
 
     async def cancel(self, watch_id: int) -> None:
-        """Ends a watch. One that has ended already is not answered."""
+        """Cancels a watch. As in etcd, an unknown ID gets no response."""
         watch = self._watches.get(watch_id)
         if watch is not None and watch.task is not None:
             watch.task.cancel()
             await asyncio.wait((watch.task,))
             await self.send(rpc_pb2.WatchResponse(header=watch.header, watch_id=watch_id, canceled=True))
 
-    def ask_progress(self) -> None:
+    def request_progress(self) -> None:
         """Requests one progress notification for all watches: the revision up to which all was sent."""
-        self._asked = set(self._watches)
-        self._reached = 0
+        self._awaited = set(self._watches)
+        self._progress_revision = 0
         for watch in self._watches.values():
-            watch.changes.ask()
+            watch.changes.request_progress()
 
-    async def reached(self, watch: _Watch, revision: int) -> None:
-        """A watch has been sent everything up to a revision."""
-        if watch.watch_id not in self._asked:
+    async def on_progress(self, watch: _Watch, revision: int) -> None:
+        """Records that a watch has sent all events up to a revision. The notification carries the minimum
+        over all watches, because the client may resume any of them from it."""
+        if watch.watch_id not in self._awaited:
             return
         if revision < watch.changes.begun_revision:  # it has to catch up first
-            watch.changes.ask()
+            watch.changes.request_progress()
             return
-        self._asked.discard(watch.watch_id)
-        self._reached = min(self._reached or revision, revision)
-        if not self._asked:
-            told = rpc_pb2.ResponseHeader()
-            told.CopyFrom(watch.header)
-            told.revision = self._reached
-            await self.send(rpc_pb2.WatchResponse(header=told, watch_id=_ALL))
+        self._awaited.discard(watch.watch_id)
+        self._progress_revision = min(self._progress_revision or revision, revision)
+        if not self._awaited:
+            progress = rpc_pb2.ResponseHeader()
+            progress.CopyFrom(watch.header)
+            progress.revision = self._progress_revision
+            await self.send(rpc_pb2.WatchResponse(header=progress, watch_id=_NO_ID))
 
     def forget(self, watch: _Watch) -> None:
-        """A watch has ended."""
+        """Removes a watch that has ended."""
         del self._watches[watch.watch_id]
-        self._asked.discard(watch.watch_id)
+        self._awaited.discard(watch.watch_id)
 
 
 class _Watch:
-    """One watch."""
+    """One watch. Its `created` response precedes all its other responses."""
 
     def __init__(
         self, stream: _Stream, watch_id: int, keys: kv_pb2.KeyRange, request: rpc_pb2.WatchCreateRequest
@@ -130,13 +131,13 @@ class _Watch:
         self.watch_id = watch_id
         self.task: asyncio.Task[None] | None = None
         self.has_begun = asyncio.Event()
-        """Or never will."""
+        """Set once the create request has its response, or the watch has ended."""
         self.changes = Changes(
             stream.call.caller,
             keys,
             start_revision=request.start_revision,
             previous=request.prev_kv,
-            exclude=[_EXCLUDED[each] for each in request.filters if each in _EXCLUDED],
+            exclude=[_EXCLUDED[kind] for kind in request.filters if kind in _EXCLUDED],
         )
         self._stream = stream
         self._request = request
@@ -150,19 +151,19 @@ class _Watch:
         try:
             while True:
                 try:
-                    async with aclosing(self.changes.follow()) as told:
-                        async for revision, events in told:
-                            await self._tell(revision, events)
+                    async with aclosing(self.changes.follow()) as updates:
+                        async for revision, events in updates:
+                            await self._on_update(revision, events)
                 except (Unavailable, DeadlineExceeded):
                     if self._stream.call.requires_leader:
-                        raise EtcdError.of(Refusal.NO_LEADER) from None
+                        raise EtcdError.of(ErrorKind.NO_LEADER) from None
         except KvraftError as error:
             await self._end(error)
         finally:
             self._stream.forget(self)
             self.has_begun.set()
 
-    async def _tell(self, revision: int, events: Sequence[Event]) -> None:
+    async def _on_update(self, revision: int, events: Sequence[Event]) -> None:
         if not self.has_begun.is_set():
             response = rpc_pb2.WatchResponse(header=self.header, created=True)
             response.header.revision = self.changes.begun_revision or 1
@@ -171,8 +172,8 @@ class _Watch:
         elif not events:
             if self._request.progress_notify:
                 await self._send(rpc_pb2.WatchResponse(header=self.header))
-            await self._stream.reached(self, revision)
-        for part, is_fragment in _parts(events, is_whole=not self._request.fragment):
+            await self._stream.on_progress(self, revision)
+        for part, is_fragment in _fragments(events, is_whole=not self._request.fragment):
             await self._send(rpc_pb2.WatchResponse(header=self.header, events=part, fragment=is_fragment))
 
     async def _end(self, error: KvraftError) -> None:
@@ -193,9 +194,9 @@ class _Watch:
         await self._stream.send(response)
 
 
-def _parts(events: Sequence[Event], *, is_whole: bool) -> Iterator[tuple[list[mvcc.Event], bool]]:
-    """Yields events in responses, and whether more of them follow; all in one for a client that wants no
-    fragments."""
+def _fragments(events: Sequence[Event], *, is_whole: bool) -> Iterator[tuple[list[mvcc.Event], bool]]:
+    """Yields the events of each response, and whether more fragments follow. `is_whole` disables
+    splitting."""
     part: list[mvcc.Event] = []
     size_bytes = 0
     for event in events:

@@ -53,25 +53,25 @@ class Changes:
         """The node's revision when the watch began there."""
         return self._feed.begun_revision
 
-    def ask(self) -> None:
+    def request_progress(self) -> None:
         """Requests a progress notification from the node."""
-        self._feed.asked.set()
+        self._feed.progress_wanted.set()
 
     async def follow(self) -> AsyncGenerator[Update, None]:
         """Yields an update as soon as the watch has begun, and then one for each response. Raises
         KvraftError; another call resumes the watch."""
         with self._caller.waiting(path="/kvraft.v1.KvService/Watch") as route:
             async with aclosing(follow(route.failover, self._feed)) as updates:
-                async for each in updates:
-                    yield each
+                async for update in updates:
+                    yield update
 
 
 class _Feed(KeyFeed):
-    __slots__ = ("asked", "begun_revision", "header")
+    __slots__ = ("begun_revision", "header", "progress_wanted")
 
     def __init__(self, watch: Watch) -> None:
         super().__init__(watch)
-        self.asked = asyncio.Event()
+        self.progress_wanted = asyncio.Event()
         self.header = common_pb2.ResponseHeader()
         self.begun_revision = 0
 
@@ -91,7 +91,7 @@ class _Feed(KeyFeed):
     def open(self, endpoint: Endpoint) -> grpc.aio.StreamStreamCall[Message, kv_pb2.WatchResponse]:
         call = super().open(endpoint)
         # gRPC keeps waiting for the requests of a call that broke.
-        call.add_done_callback(lambda _: self.asked.set())
+        call.add_done_callback(lambda _: self.progress_wanted.set())
         return call
 
     async def _requests(self) -> AsyncIterator[kv_pb2.WatchRequest]:
@@ -100,5 +100,5 @@ class _Feed(KeyFeed):
             yield request
         while True:
             yield kv_pb2.WatchRequest(progress=kv_pb2.WatchProgress())
-            await self.asked.wait()
-            self.asked.clear()
+            await self.progress_wanted.wait()
+            self.progress_wanted.clear()

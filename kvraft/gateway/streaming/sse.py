@@ -224,7 +224,7 @@ async def changes(caller: Caller, keys: kv_pb2.KeyRange, last: int | None) -> As
                 # Browsers keep it, and no event comes of it.
                 yield b"id: %d\n\n" % last
             if reached < followed.begun_revision:  # it is to say when it has caught up
-                followed.ask()
+                followed.request_progress()
 
 
 def _changes(revision: int, events: Iterable[Event]) -> bytes:
