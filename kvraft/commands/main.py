@@ -226,7 +226,7 @@ def dev(*, data_dir: Path, **options: Any) -> None:
     check_python()
     from kvraft.commands import dev as cluster
 
-    log_output.take_over("stdout")
+    log_output.make_nonblocking("stdout")
     sys.exit(cluster.run(data_directory=data_dir, **options))
 
 
@@ -284,7 +284,7 @@ def demo(data_dir: Path | None, *, cells: bool) -> None:
     from kvraft import demo as demonstration
     from kvraft.local.child_nodes import TemporaryDirectory
 
-    log_output.take_over("stdout")
+    log_output.make_nonblocking("stdout")
     if data_dir is None:
         with TemporaryDirectory("kvraft-demo-") as temporary:
             sys.exit(demonstration.main(temporary, cells=cells))
@@ -305,7 +305,7 @@ for command in (certs, console, etcd, gateway, init, inspect, push, recover, res
 def run() -> int:
     """Runs the command line, and returns the exit code. An expected error is printed as one sentence, and any
     other with its traceback."""
-    log_output.take_over("stderr")
+    log_output.make_nonblocking("stderr")
     try:
         main(prog_name="kvraft")
         code = exit_codes.OK

@@ -27,7 +27,7 @@ from kvraft.etcd.v3 import election_pb2, lock_pb2, rpc_pb2
 from kvraft.process import signals
 from kvraft.proxy.backend import Backend
 from kvraft.tls.credentials import PortCredentials
-from kvraft.tls.renewal import LOOK_INTERVAL_S, renew
+from kvraft.tls.renewal import POLL_INTERVAL_S, renew
 from kvraft.wire.servers import SERVER_OPTIONS, listen, method_handler
 from kvraft.wire.status import unexpected
 
@@ -102,7 +102,7 @@ class EtcdServer:
             _log.info("serving the etcd API", address=address)
             while not stopping.is_set():
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_INTERVAL_S):
+                    async with asyncio.timeout(POLL_INTERVAL_S):
                         await stopping.wait()
                 if credentials is not None:
                     renew("callers", credentials)

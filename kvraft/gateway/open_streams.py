@@ -29,7 +29,7 @@ class OpenStreams:
         """Since the last garbage collection."""
         self._collection: asyncio.TimerHandle | None = None
         self._heap = Heap()
-        self._heap.give_back()  # records the size without streams
+        self._heap.trim()  # records the size without streams
 
     @contextmanager
     def open(self, kind: str) -> Iterator[asyncio.Future[None]]:
@@ -55,7 +55,7 @@ class OpenStreams:
         almost never collects (`kvraft.process.heap`). Pause and interval both grow with the open streams."""
         self._closed, self._collection = 0, None
         gc.collect()
-        self._heap.give_back()
+        self._heap.trim()
 
     def end_present(self) -> None:
         """Ends those that are open."""

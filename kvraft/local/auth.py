@@ -61,7 +61,7 @@ class LocalAuth:
                     if (token.principal, token.note) == (name, _TOKEN_NOTE):
                         with suppress(NotFound):  # it has expired
                             client.auth.delete_token(token.token_id)
-            if all((each.name, each.jwks) != (issuer.NAME, self.issuer.jwks) for each in state.issuers):
+            if all((known.name, known.jwks) != (issuer.NAME, self.issuer.jwks) for known in state.issuers):
                 self._register_issuer(client)
             if not state.enabled:
                 client.auth.enable()

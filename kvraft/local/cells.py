@@ -47,12 +47,12 @@ def join_cells(
     for members in cells:
         _await_nodes(members, tls, timeout_s, lambda node: node.cluster.status().feature_level >= level)
     with SyncClient(endpoints_of(cells[0]), tls=tls, timeout_s=timeout_s) as client:
-        removed = {each.cell_id for each in client.cells.shard_map().cells if each.state is CellState.REMOVED}
+        removed = {cell.cell_id for cell in client.cells.shard_map().cells if cell.state is CellState.REMOVED}
         live = {cell_id: members for cell_id, members in enumerate(cells) if cell_id not in removed}
         for cell_id, members in list(live.items())[1:]:
             client.cells.add(cell_id, [member.peer_address for member in members.values()])
         shard_map = client.cells.wait_for_moves(timeout_s)
-        open_ids = [each.cell_id for each in shard_map.cells if each.state is CellState.OPEN]
+        open_ids = [cell.cell_id for cell in shard_map.cells if cell.state is CellState.OPEN]
         if not set(open_ids) <= set(shard_map.owners):
             for first, count, destination in even_moves(shard_map.owners, open_ids):
                 client.cells.move(first, destination, count)

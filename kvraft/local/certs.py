@@ -11,7 +11,7 @@ HOSTS = ("127.0.0.1", "localhost")
 
 
 class LocalCertificates:
-    """Made once in a directory, which keeps them; for each node, and for whoever calls."""
+    """Certificates for each node and one client. The CAs are created once, and reused by later runs."""
 
     def __init__(self, directory: Path, node_ids: Iterable[int]) -> None:
         """Raises TlsError."""
@@ -24,9 +24,9 @@ class LocalCertificates:
         self.caller = self.certify("client")
         self._flags: dict[int, list[str]] = {}
         for node_id in node_ids:
-            made = authorities.certify_node(node_id, HOSTS)
-            self._flags[node_id] = [f"{flag(key)}={made / name}" for key, name in NODE_FILES.items()]
+            issued = authorities.certify_node(node_id, HOSTS)
+            self._flags[node_id] = [f"{flag(key)}={issued / name}" for key, name in NODE_FILES.items()]
 
     def flags(self, node_id: int) -> list[str]:
-        """Returns what the command line of a node needs besides."""
+        """Returns a node's TLS flags."""
         return self._flags[node_id]

@@ -1,5 +1,8 @@
-"""Nodes as child processes, and a gateway before them: what `kvraft serve` and `kvraft gateway` are. They
-know nothing of their parent's settings, and end with it, by whatever end."""
+"""Runs `kvraft serve` and `kvraft gateway` as child processes.
+
+They do not inherit the parent's configuration. Each stops when its stdin pipe closes, so it exits with the
+parent even if that is killed.
+"""
 
 from __future__ import annotations
 
@@ -25,8 +28,9 @@ _PROXIES = {"http_proxy", "https_proxy", "grpc_proxy", "all_proxy", "no_proxy", 
 _children: WeakSet[subprocess.Popen[bytes]] = WeakSet()
 
 
-def _let_go_of_pipes() -> None:
-    """Closes the pipes of children in what is forked from this process, which lives on without it."""
+def _close_inherited_pipes() -> None:
+    """Closes the children's stdin pipes in a fork, whose copies would keep them running after the parent
+    exits."""
     for child in list(_children):
         if child.stdin is not None:
             child.stdin.close()
@@ -34,7 +38,7 @@ def _let_go_of_pipes() -> None:
 
 
 if hasattr(os, "register_at_fork"):  # not on Windows, where pytest still imports this module
-    os.register_at_fork(after_in_child=_let_go_of_pipes)
+    os.register_at_fork(after_in_child=_close_inherited_pipes)
 
 
 def loopback_members(nodes: int, base_port: int | None = None) -> dict[int, MemberAddresses]:
@@ -61,13 +65,15 @@ def serve_command(
         f"--node-id={node_id}",
         f"--cluster-name={cluster_name}",
         f"--data-dir={data_directory}",
-        *(f"--initial-member={each}={m.client_address},{m.peer_address}" for each, m in members.items()),
+        *(
+            f"--initial-member={member_id}={member.client_address},{member.peer_address}"
+            for member_id, member in members.items()
+        ),
     ]
 
 
 def environment() -> dict[str, str]:
-    """Returns this process's environment, without what would configure a node or lead its connections
-    elsewhere."""
+    """Returns this process's environment without kvraft's settings and proxy variables."""
     return {
         name: value
         for name, value in os.environ.items()
@@ -88,7 +94,7 @@ def start_node(
     """Starts a node with its data in `directory`/node*i* and its log appended to `directory`/node*i*.log.
 
     All nodes share the media store `directory`/media, unless `flags` name another.
-    It stops when this process is gone, and with it the pipe that is the node's stdin.
+    The node stops when this process exits.
     """
     command = serve_command(
         node_id=node_id,
@@ -112,8 +118,8 @@ def start_gateway(
     tls: TlsFiles | None,
     origins: Iterable[str] = (),
 ) -> subprocess.Popen[bytes]:
-    """Starts a gateway that serves HTTP at `address`, with its log appended to `directory`/gateway.log, and
-    stops as nodes do. `tls`: what it shows to them."""
+    """Starts a gateway at `address`, with its log appended to `directory`/gateway.log. `tls` is for its
+    connections to the nodes."""
     files = {} if tls is None else {"ca": tls.ca_file, "cert": tls.cert_file, "key": tls.key_file}
     command = [
         *(*PROGRAM, "gateway", "--stop-at-eof", f"--listen={address}"),
@@ -126,15 +132,15 @@ def start_gateway(
 
 
 def gateway_log_path(directory: Path) -> Path:
-    """Returns where a gateway that was started here logs to."""
+    """Returns the log file of a gateway from `start_gateway`."""
     return directory / "gateway.log"
 
 
 def _start(
     command: list[str], output: IO[bytes] | int, env: dict[str, str] | None = None
 ) -> subprocess.Popen[bytes]:
-    """Returns a child whose stdin ends when this process does. It has a session of its own: Ctrl-C in the
-    terminal is for this process, which then stops its children."""
+    """Starts a child whose stdin closes when this process exits. The child has its own session, so Ctrl-C
+    reaches only this process, which then stops its children."""
     child = subprocess.Popen(  # noqa: S603 - our own command line
         command, stdin=subprocess.PIPE, stdout=output, stderr=output, env=env, start_new_session=True
     )
@@ -143,24 +149,24 @@ def _start(
 
 
 def log_path(directory: Path, node_id: int) -> Path:
-    """Returns where a node that was started here logs to."""
+    """Returns the log file of a node from `start_node`."""
     return directory / f"node{node_id}.log"
 
 
 class TemporaryDirectory:
-    """A directory for nodes that is gone when it is left, and also when this process is killed meanwhile."""
+    """A temporary directory for nodes, which is deleted even if this process is killed."""
 
     def __init__(self, prefix: str) -> None:
         from kvraft.local import reaper
 
-        self._farewell = reaper.FAREWELL
+        self._clean_exit = reaper.CLEAN_EXIT
         self.path = Path(tempfile.mkdtemp(prefix=prefix))
         command = [sys.executable, "-I", "-S", reaper.__file__, str(self.path)]
         self._reaper = _start(command, subprocess.DEVNULL)
 
     def close(self) -> None:
-        """Deletes it. Its nodes have ended."""
-        self._reaper.communicate(self._farewell)
+        """Deletes the directory. Its nodes must have exited."""
+        self._reaper.communicate(self._clean_exit)
 
     def __enter__(self) -> Path:
         return self.path

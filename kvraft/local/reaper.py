@@ -1,7 +1,7 @@
-"""A process of its own that deletes a directory when its stdin ends, whatever end its owner has had.
+"""A process that deletes a directory when its stdin closes, however its parent has exited.
 
-Nodes that still hold data directories in it are killed: one that is stopped (SIGSTOP) would stay for ever.
-Run by path, with the standard library alone, as it is to be up before its owner can be gone.
+It kills the nodes that still lock data directories there, because a suspended one (SIGSTOP) would never exit.
+It runs by path and imports only the standard library, so that it starts quickly.
 """
 
 import fcntl
@@ -12,21 +12,21 @@ import sys
 import time
 from pathlib import Path
 
-FAREWELL = b"."
-"""Sent by an owner that exits cleanly: its nodes are gone."""
-_PATIENCE_S = 5.0
+CLEAN_EXIT = b"."
+"""Sent by a parent that exits cleanly, after its nodes have exited."""
+_RETRY_PERIOD_S = 5.0
 """How long to wait for nodes that have just started, since they recreate their directory."""
 _POLL_S = 0.1
 
 
 def main(directory: Path) -> None:
-    """Waits, and deletes."""
+    """Waits for stdin to close, and deletes the directory."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
-    told = b""
+    received = b""
     while data := os.read(0, 64):
-        told += data
-    deadline_s = time.monotonic() + (0 if told == FAREWELL else _PATIENCE_S)
+        received += data
+    deadline_s = time.monotonic() + (0 if received == CLEAN_EXIT else _RETRY_PERIOD_S)
     while True:
         for lock in directory.glob("*/LOCK"):
             _kill_holder(lock)
@@ -37,7 +37,7 @@ def main(directory: Path) -> None:
 
 
 def _kill_holder(lock: Path) -> None:
-    """Kills the node that holds a data directory. While it does, its process id is no other's."""
+    """Kills the node that locks a data directory. While the lock is held, its PID cannot have been reused."""
     try:
         with lock.open("rb") as file:
             try:

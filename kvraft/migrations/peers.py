@@ -30,7 +30,7 @@ from kvraft.storage.interfaces import Identity, InstalledSnapshot, SnapshotRecei
 from kvraft.storage.state import receive_state
 from kvraft.storage.state.meta_records import decode_record, encode_record
 from kvraft.tls.credentials import CallerCredentials
-from kvraft.tls.peer_names import is_of
+from kvraft.tls.peer_names import matches_host
 from kvraft.wire.transports import TransportSetting
 
 Context = grpc.aio.ServicerContext[Any, Any]
@@ -105,7 +105,7 @@ class MigrationServicer(migration_pb2_grpc.MigrationServiceServicer):
             problem = (
                 f"node {sender} has already joined with another data directory; see `kvctl member reseed`"
             )
-        elif self._is_encrypted and not is_of(address, context.auth_context()):
+        elif self._is_encrypted and not matches_host(address, context.auth_context()):
             problem = f"the certificate of node {sender} does not match its address {address}"
         else:
             return

@@ -30,7 +30,7 @@ from kvraft.peers.cell_relay import Relay
 from kvraft.peers.streams import FrameQueue
 from kvraft.raft.configuration import NodeId
 from kvraft.raft.types import Term
-from kvraft.tls.peer_names import is_of
+from kvraft.tls.peer_names import matches_host
 from kvraft.v1 import message_pb2
 
 
@@ -176,7 +176,7 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
         member = node.members.member(NodeId(opening.follower_id))
         address = "" if member is None else node.cells.endpoint.address_book.addresses_of(member).peer_address
         is_member = member is not None and opening.cluster_id == self._cluster_id
-        if not is_member or (self._has_tls and not is_of(address, context.auth_context())):
+        if not is_member or (self._has_tls and not matches_host(address, context.auth_context())):
             answers.fill_error(response.reply, _refused("the caller is not a member of this cell"))
         elif node.is_stopping or not node.knows_all_committed:
             answers.fill_error(response.reply, RequestError.of(Reason.NOT_LEADER))

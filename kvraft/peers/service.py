@@ -29,7 +29,7 @@ from kvraft.raft.events import Unreachable
 from kvraft.raft.types import Index, NodeId, SnapshotMetadata, Term
 from kvraft.storage.errors import ExhaustedError, StorageError
 from kvraft.storage.interfaces import SnapshotReceiver
-from kvraft.tls.peer_names import is_of
+from kvraft.tls.peer_names import matches_host
 
 logger = structlog.get_logger(__name__)
 
@@ -282,7 +282,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
             await _refuse(context, _lost(sender))
         address = self._network.address_of(sender)
         is_encrypted = self._network.credentials is not None
-        if is_encrypted and address is not None and not is_of(address, context.auth_context()):
+        if is_encrypted and address is not None and not matches_host(address, context.auth_context()):
             await _refuse(context, f"node {sender} is at {address}, which its certificate does not name")
         await self._check_build(sender, envelope, context)
 

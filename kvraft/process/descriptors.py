@@ -1,7 +1,7 @@
-"""Limits of this process: open files, and for whom they are; and core dumps.
+"""Resource limits of this process: open files and core dumps.
 
-Log, state and peers need theirs whatever clients do. So the limit is raised as far as the system lets it, and
-clients' connections get what is left when those are set aside.
+Clients must not exhaust the descriptors that storage and peers need. The open file limit is raised as far as
+possible, and client connections get what remains after a reserve.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ import resource
 from contextlib import suppress
 
 RESERVED = 256
-"""For the log, the state, snapshots on their way in and out, peers, and what the libraries open."""
+"""Descriptors reserved for the log, the state, snapshot transfers, peers and libraries."""
 CONNECTIONS_MIN = 32
-"""With less left for clients a node does not start."""
+"""A node refuses to start if fewer descriptors remain for clients."""
 _MACOS_OPEN_MAX = 10_240
 """macOS reports an unlimited hard limit, but may refuse a soft limit above this."""
 
@@ -40,16 +40,16 @@ def open_descriptors() -> list[int]:
         return [int(name) for name in os.listdir("/dev/fd")]
 
 
-def leave_no_core() -> None:
-    """Lets a crash write no file with keys and messages in it. Whoever needs one raises the soft limit of the
-    running process (`prlimit --core`)."""
+def disable_core_dumps() -> None:
+    """Disables core dumps, which would contain keys and messages. Only the soft limit is lowered, so an
+    operator can enable them for a running process with `prlimit --core`."""
     _, hard = resource.getrlimit(resource.RLIMIT_CORE)
     resource.setrlimit(resource.RLIMIT_CORE, (0, hard))
 
 
 def client_connections(wanted: int, limit: int) -> int:
-    """Returns how many connections clients may have: `wanted`, or what `limit` open files leave. Raises
-    TooFewDescriptorsError."""
+    """Returns the limit on client connections: `wanted`, or fewer if the open file `limit` requires it.
+    Raises TooFewDescriptorsError."""
     if limit == resource.RLIM_INFINITY:
         return wanted
     inherited = len(open_descriptors())

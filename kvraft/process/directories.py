@@ -10,15 +10,15 @@ from pathlib import Path
 
 
 def fsync_directory(path: Path) -> None:
-    """Makes the names in a directory durable: files made, renamed and removed. Raises OSError."""
+    """Makes the creation, renaming and removal of a directory's entries durable. Raises OSError."""
     with opened_directory(path) as descriptor:
         os.fsync(descriptor)
 
 
 @contextlib.contextmanager
 def opened_directory(path: Path) -> Iterator[int]:
-    """Yields the descriptor of a directory, for fsync; for those who must not find that there is none left
-    when it is too late. Raises OSError."""
+    """Yields a directory's descriptor for fsync. Open it before an irreversible change, so that running out
+    of descriptors cannot prevent the fsync afterwards. Raises OSError."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         yield descriptor
@@ -27,8 +27,7 @@ def opened_directory(path: Path) -> Iterator[int]:
 
 
 def create_directory(path: Path) -> None:
-    """Makes a directory, and those above it, durable and private (0700), unless it exists. Raises
-    OSError."""
+    """Creates a directory and its missing parents, durably and with mode 0700. Raises OSError."""
     if path.is_dir():
         return
     create_directory(path.parent)
@@ -48,5 +47,5 @@ def remove_tree(path: Path) -> None:
 
 def share_disk(path: Path, other: Path) -> bool:
     """Returns whether two paths, which need not exist yet, are on one file system. Raises OSError."""
-    existing = (next(filter(Path.exists, (each, *each.absolute().parents))) for each in (path, other))
-    return len({each.stat().st_dev for each in existing}) == 1
+    existing = (next(filter(Path.exists, (start, *start.absolute().parents))) for start in (path, other))
+    return len({ancestor.stat().st_dev for ancestor in existing}) == 1

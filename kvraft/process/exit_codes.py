@@ -1,27 +1,27 @@
-"""How `kvraft serve` ends, for supervisors and scripts; docs/operating/operations.md says what to do then."""
+"""The exit codes of `kvraft serve`. docs/operating/operations.md has the remedy for each."""
 
 from __future__ import annotations
 
 OK = 0
 """A clean shutdown on request."""
 UNEXPECTED = 1
-"""A bug; the log says more."""
+"""A bug; the log has the details."""
 USAGE = 2
-"""Arguments, environment or configuration file are wrong; nothing was started."""
+"""The arguments, environment or configuration file are invalid; nothing was started."""
 ADDRESS_IN_USE = 3
 """Another process listens at the client or the peer address."""
 DATA_DIRECTORY_REFUSED = 4
-"""The data directory is taken by another process, or belongs to another node or cluster."""
+"""The data directory is locked by another process, or belongs to another node or cluster."""
 STORAGE_FAILURE = 5
 """A read, write or fsync failed."""
 CORRUPTION = 6
-"""Stored bytes are not those that were written."""
+"""Stored data failed an integrity check."""
 UNKNOWN_COMMAND = 7
 """The log holds a command this version does not know."""
 REMOVED = 8
 """The node was removed from its cluster, and exited."""
 FEATURE_LEVEL = 9
-"""The cluster is at a feature level that this version cannot do."""
+"""The cluster is at a feature level that this version does not support."""
 
 MEANINGS = {
     OK: "graceful shutdown",
@@ -35,4 +35,4 @@ MEANINGS = {
     REMOVED: "removed from the cluster",
     FEATURE_LEVEL: "unsupported feature level",
 }
-"""A few words for each, for people."""
+"""A short human-readable description of each code."""

@@ -1,8 +1,7 @@
-"""The memory of a process that serves: how often it is searched for cycles, and when it is given back.
+"""Tunes garbage collection, and returns free heap memory to the operating system.
 
-The C library keeps what is freed below something that is in use, and gRPC frees its buffers there: after a
-burst of large answers a node would stay as large as it was at its most. It is given back when the process has
-grown since the last time, and much of that is free. Without glibc nothing is done.
+glibc keeps freed memory that lies below a live allocation, as gRPC's buffers do. Without `malloc_trim`, a
+node would stay at its peak size after a burst of large responses. Trimming does nothing without glibc.
 """
 
 from __future__ import annotations
@@ -11,15 +10,15 @@ import ctypes
 import gc
 import os
 
-FREED_BYTES = 16 << 20
-"""So much is worth giving back."""
+TRIM_BYTES_MIN = 16 << 20
+"""A trim needs both this much growth and this much free heap memory."""
 _STATM = "/proc/self/statm"
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 def collect_rarely() -> None:
-    """Makes collections rare, and has them pass over what is there now, which is the program itself. Little
-    that comes later is cyclic, and a large table makes every full collection long."""
+    """Makes garbage collections rare, and exempts the objects created during startup. Few later objects form
+    cycles, and a large table makes every full collection slow."""
     gc.freeze()
     gc.set_threshold(50_000, 50, 100)
 
@@ -37,7 +36,7 @@ class _Info(ctypes.Structure):
 
 
 class Heap:
-    """That of this process."""
+    """The C heap of this process."""
 
     def __init__(self) -> None:
         library = ctypes.CDLL(None)
@@ -45,24 +44,24 @@ class Heap:
         self._trim = getattr(library, "malloc_trim", None)
         if self._info is not None:
             self._info.restype = _Info
-        self._settled_bytes = 0
-        """The least that was resident since the last time."""
+        self._baseline_bytes = 0
+        """The lowest resident size observed since the last trim."""
 
-    def give_back(self) -> bool:
-        """Returns whether anything was given back. It may take some milliseconds, in which other threads wait
-        that allocate."""
+    def trim(self) -> bool:
+        """Trims the heap if that is worthwhile, and returns whether it did. A trim can block other threads'
+        allocations for several milliseconds."""
         if self._info is None or self._trim is None or not os.path.exists(_STATM):
             return False
         resident_bytes = _resident_bytes()
-        self._settled_bytes = min(self._settled_bytes or resident_bytes, resident_bytes)
-        if resident_bytes - self._settled_bytes < FREED_BYTES or self._info().fordblks < FREED_BYTES:
+        self._baseline_bytes = min(self._baseline_bytes or resident_bytes, resident_bytes)
+        if resident_bytes - self._baseline_bytes < TRIM_BYTES_MIN or self._info().fordblks < TRIM_BYTES_MIN:
             return False
         self._trim(0)
-        self._settled_bytes = _resident_bytes()
+        self._baseline_bytes = _resident_bytes()
         return True
 
 
 def _resident_bytes() -> int:
-    """Returns how much memory this process has."""
+    """Returns the resident set size."""
     with open(_STATM, "rb") as file:
         return int(file.read().split()[1]) * _PAGE_BYTES

@@ -17,9 +17,9 @@ from typing import NoReturn
 
 RECENT_LINES = 2_000
 WAITING_BYTES_MAX = 1 << 20
-"""Of lines that wait to be written."""
+"""The maximum size of the queue. Further lines are dropped."""
 FINISH_TIMEOUT_S = 1.0
-"""How long the end of the process waits for lines to be taken."""
+"""How long an exiting process waits for the queue to drain."""
 
 
 def _lost_line(count: int) -> str:
@@ -30,21 +30,21 @@ class LogOutput(io.TextIOBase):
     """A text stream over a file descriptor whose `write` never blocks and never fails. Thread-safe."""
 
     def __init__(self, descriptor: int, *, waiting_bytes_max: int = WAITING_BYTES_MAX) -> None:
-        """Starts the thread. The descriptor stays the caller's."""
+        """Starts the writer thread. The caller still owns the descriptor."""
         self._descriptor = descriptor
         self._waiting_bytes_max = waiting_bytes_max
         self._waiting: deque[bytes] = deque()
         self._waiting_bytes = 0
         self._partial = ""
-        """What was written since the last end of a line."""
+        """The text after the last newline, which is not queued yet."""
         self.recent: deque[str] = deque(maxlen=RECENT_LINES)
-        """The last lines, whoever took them."""
+        """The most recent lines, including dropped ones."""
         self._changed = threading.Condition()
         self._is_finished = False
         self._is_torn = False
-        """Whether a line was written in part."""
+        """Whether a failed write left a partial line, so that the next must start with a newline."""
         self.lines_lost = 0
-        """Since lines last got through."""
+        """The number of dropped lines that have not been reported yet."""
         self.lost_line: Callable[[int], str] = _lost_line
         """Formats the line that reports how many were dropped."""
         self._thread = threading.Thread(target=self._run, name="kvraft-output", daemon=True)
@@ -68,30 +68,30 @@ class LogOutput(io.TextIOBase):
         return self._descriptor
 
     def write(self, text: str) -> int:
-        """Puts text behind the others; it leaves when its line is complete, or at `flush`."""
+        """Queues the complete lines, and buffers the rest until a newline or `flush`."""
         if not isinstance(text, str):
             raise TypeError(f"write() argument must be str, not {type(text).__name__}")
         with self._changed:
             self._partial += text
             end = self._partial.rfind("\n") + 1
             self.recent.extend(self._partial[:end].splitlines())
-            self._put(end)
+            self._enqueue(end)
         return len(text)
 
     def flush(self) -> None:
-        """Lets go of a line that is not complete. Waits for nothing."""
+        """Queues an incomplete line, without waiting for the write."""
         with self._changed:
-            self._put(len(self._partial))
+            self._enqueue(len(self._partial))
 
     def finish(self, timeout_s: float = FINISH_TIMEOUT_S) -> None:
-        """Waits until all is written, but no longer than so. What is written afterwards is lost."""
+        """Waits up to `timeout_s` for the queue to drain. Later writes are dropped."""
         self.flush()
         with self._changed:
             self._is_finished = True
             self._changed.notify()
         self._thread.join(timeout_s)
 
-    def _put(self, length: int) -> None:
+    def _enqueue(self, length: int) -> None:
         text, self._partial = self._partial[:length], self._partial[length:]
         data = text.encode(self.encoding, self.errors)
         if not data:
@@ -111,6 +111,7 @@ class LogOutput(io.TextIOBase):
                         return
                     self._changed.wait()
                 data, lost = self._waiting[0], self.lines_lost
+            # The write may block, so it runs without the lock.
             written = self._write(data, lost)
             with self._changed:
                 self._waiting.popleft()
@@ -127,7 +128,7 @@ class LogOutput(io.TextIOBase):
         while left:
             try:
                 left = left[os.write(self._descriptor, left) :]
-            except BlockingIOError:  # whoever shares the pipe has made it so
+            except BlockingIOError:  # another process has made the shared pipe non-blocking
                 select.select((), (self._descriptor,), ())
             except OSError:
                 self._is_torn |= len(left) < len(data)
@@ -136,29 +137,29 @@ class LogOutput(io.TextIOBase):
         return True
 
 
-def take_over(*names: str) -> None:
-    """Lets whatever is written to `sys.stderr` or `sys.stdout` never block or fail the process."""
+def make_nonblocking(*names: str) -> None:
+    """Replaces the named streams of `sys` ("stdout", "stderr") with a `LogOutput`."""
     for descriptor, name in ((1, "stdout"), (2, "stderr")):
         if name in names and not isinstance(getattr(sys, name), LogOutput):
             setattr(sys, name, LogOutput(descriptor))
 
 
 def finish() -> None:
-    """Writes what is left of the streams that were taken over, as far as it is taken."""
+    """Drains the replaced streams, with a timeout."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, LogOutput):
             stream.finish()
 
 
-def end_at_once(code: int) -> NoReturn:
-    """Ends the process, with nothing done but that it has said why."""
+def exit_immediately(code: int) -> NoReturn:
+    """Drains the output, and exits without any other cleanup."""
     finish()
     os._exit(code)
 
 
 def open_standard_streams() -> None:
-    """Opens the standard streams that whoever started the process had closed: the next file that was opened,
-    the log of a node for one, would be stderr."""
+    """Opens /dev/null for each closed standard stream. Otherwise the next file opened, such as the Raft log,
+    could become descriptor 2 and be corrupted by error output."""
     for descriptor in (0, 1, 2):
         try:
             os.fstat(descriptor)

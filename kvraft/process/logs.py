@@ -1,7 +1,7 @@
-"""Logs: one line per event on stderr, for people or for machines, each with the node and its cluster.
+"""Structured logs on stderr: one line per event, as text or JSON, with the node and cluster.
 
-Keys and values of clients are never logged, and tracebacks show no local variables. What happens again and
-again is logged a few times a minute, and how often it was not.
+Clients' keys and values are never logged, and tracebacks omit local variables. Repeated events are
+rate-limited, and the next line that passes reports how many were suppressed.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ LogLevel = Literal["debug", "info", "warning", "error"]
 LogFormat = Literal["text", "json"]
 
 LINES_PER_MINUTE = 10
-"""Of the same event: of the same stream, the same peer, the same method."""
+"""The limit for each combination of event, stream, method and peer."""
 _KINDS_MAX = 1_000
 
 
@@ -32,12 +32,12 @@ class _Threshold:
 
 
 def set_log_level(level: LogLevel) -> None:
-    """Logs only what is at least as grave from now on."""
+    """Sets the minimum severity, for existing loggers too."""
     _Threshold.level = NAME_TO_LEVEL[level]
 
 
-class Repetitions:
-    """Counts lines by kind and minute. Thread-safe."""
+class LogRateLimiter:
+    """A fixed-window rate limiter for each kind of line. Thread-safe."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -47,8 +47,8 @@ class Repetitions:
         self._not_logged: dict[Hashable, int] = {}
 
     def admit(self, kind: Hashable, *, lines_max: int = LINES_PER_MINUTE) -> int | None:
-        """Returns how many lines of this kind were left out since the last one that was logged; None if there
-        were enough in this minute."""
+        """Returns None if this line must be suppressed, or else the number suppressed since the last of its
+        kind."""
         with self._lock:
             minute = int(self._clock() // 60)
             if minute != self._minute or len(self._counts) > _KINDS_MAX:
@@ -70,16 +70,16 @@ def _is_broken_call(record: logging.LogRecord) -> bool:
     return type(error).__name__ == "ExecuteBatchError" and record.name in {"grpc._cython.cygrpc", "asyncio"}
 
 
-class _Limit(logging.Filter):
-    """Of what libraries log."""
+class _LibraryFilter(logging.Filter):
+    """Rate-limits the records that libraries send to `logging`."""
 
-    def __init__(self, repetitions: Repetitions) -> None:
+    def __init__(self, limiter: LogRateLimiter) -> None:
         super().__init__()
-        self._repetitions = repetitions
+        self._repetitions = limiter
 
     def filter(self, record: logging.LogRecord) -> bool:
         if _is_broken_call(record):
-            # The traceback shows gRPC's own frames, for each of as many calls as a client cares to break.
+            # A client can cause any number of these, and the traceback has only gRPC's own frames.
             record.msg, record.args, record.exc_info = _BROKEN_CALL, (), None
             record.levelno, record.levelname = logging.WARNING, "WARNING"
             not_logged = self._repetitions.admit(_BROKEN_CALL, lines_max=1)
@@ -93,9 +93,9 @@ class _Limit(logging.Filter):
 def configure_logs(
     *, level: LogLevel, log_format: LogFormat, node: int | None = None, cluster: str | None = None
 ) -> None:
-    """Sets up structlog for this process, and what libraries log through `logging`."""
+    """Configures structlog, and gives the records of `logging` the same format."""
     set_log_level(level)
-    repetitions = Repetitions()
+    limiter = LogRateLimiter()
     origin = {"node": node, "cluster": cluster} if node is not None else {}
 
     def limit(_: WrappedLogger, method: str, event: EventDict) -> EventDict:
@@ -108,7 +108,7 @@ def configure_logs(
             event.get("method"),
             peer if isinstance(peer, int) else None,
         )
-        not_logged = repetitions.admit(kind)
+        not_logged = limiter.admit(kind)
         if not_logged is None:
             raise structlog.DropEvent
         return {**event, "not_logged": not_logged} if not_logged else event
@@ -129,7 +129,7 @@ def configure_logs(
         cache_logger_on_first_use=True,
     )
     libraries = logging.StreamHandler(sys.stderr)
-    libraries.addFilter(_Limit(repetitions))
+    libraries.addFilter(_LibraryFilter(limiter))
     libraries.setFormatter(
         structlog.stdlib.ProcessorFormatter(
             foreign_pre_chain=describe,

@@ -32,7 +32,7 @@ _REFUSED = ("--take-shards",)
 
 def check(root: click.Context, args: Sequence[str]) -> Iterator[str]:
     """Yields the warnings for a command line. Raises UsageError if a repetition is refused."""
-    names = [each.partition("=")[0] for each in args if each.startswith("-")]
+    names = [arg.partition("=")[0] for arg in args if arg.startswith("-")]
     if root.resilient_parsing or len(set(names)) == len(names):
         return
     for option in _repeated(root, list(args)):
@@ -47,12 +47,12 @@ def _repeated(context: click.Context, args: list[str]) -> Iterator[click.Option]
     """Yields the options with different values in one command of the line. Other errors are left to click."""
     command = context.command
     single = [
-        each
-        for each in command.params
-        if isinstance(each, click.Option) and not (each.multiple or each.is_flag or each.count)
+        param
+        for param in command.params
+        if isinstance(param, click.Option) and not (param.multiple or param.is_flag or param.count)
     ]
     reader = click.Command(
-        command.name, params=[_as_list(each) if each in single else each for each in command.params]
+        command.name, params=[_as_list(param) if param in single else param for param in command.params]
     )
     name, inner = None, None
     try:

@@ -1,15 +1,13 @@
-"""What SIGTERM, SIGINT and SIGHUP do, from the first moment of the process to its last.
+"""Handles SIGTERM, SIGINT and SIGHUP for the whole life of the process.
 
-    nothing was begun yet   the process ends, in good order
-    the first               the stop that was asked for with `on_stop` begins
-    the second              the process ends at once, with 128 and the signal's number as its exit code
+Before `on_stop` is called, a signal exits with code 0. Afterwards, the first signal starts a graceful
+shutdown, and the second exits immediately with 128 plus the signal number.
 
-but of a node or gateway SIGHUP is what was asked for with `on_reload`, where no terminal can have ended. One
-that comes before is remembered.
+In a node or gateway without a terminal, SIGHUP reloads instead. One that arrives before `on_reload` is called
+is deferred. Under `nohup`, SIGHUP never stops a process, but still reloads.
 
-The first process of a container has no defaults: a signal for which it has no handler yet is lost. So this
-stands before whatever takes long to import. Under `nohup`, SIGHUP stops no process, but still reloads. Python
-ignores SIGPIPE, so the writer gets an exception.
+PID 1 of a container has no default actions, so it loses a signal that has no handler yet. The handlers must
+therefore be installed before any slow import. Python ignores SIGPIPE, so a writer gets an exception.
 """
 
 from __future__ import annotations
@@ -24,17 +22,17 @@ from collections.abc import Callable
 from types import FrameType
 
 EOF_TIMEOUT_S = 15.0
-"""How long an orderly stop may take when stdin has ended."""
+"""The timeout of a graceful shutdown after stdin has closed."""
 STOP = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 
 class _State:
     on_stop: Callable[[], object] | None = None
-    """Begins an orderly stop; none: nothing was begun that could be stopped."""
+    """Starts a graceful shutdown; None while there is nothing to shut down."""
     is_stopping = False
     ignores_repeats = False
     reloads = False
-    """Whether SIGHUP is no stop."""
+    """Whether SIGHUP reloads instead of stopping."""
     is_reload_due = False
     on_reload: Callable[[], object] | None = None
 
@@ -43,8 +41,8 @@ _state = _State()
 
 
 def handle(*, reloads: bool = False) -> None:
-    """Installs the handlers. With `reloads` SIGHUP stops the process only if it runs in a terminal, whose end
-    that is."""
+    """Installs the handlers. With `reloads`, SIGHUP stops the process only in a terminal, where it means that
+    the terminal has closed."""
     is_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
     _state.reloads = reloads and (is_nohup or not os.isatty(0))
     for number in STOP:
@@ -57,24 +55,24 @@ def ignore_repeats() -> None:
     _state.ignores_repeats = True
 
 
-def on_stop(begin: Callable[[], object]) -> None:
-    """Calls `begin` at the first signal from now on, between two instructions of the main thread."""
-    _state.on_stop = begin
+def on_stop(callback: Callable[[], object]) -> None:
+    """Registers the shutdown callback. It runs in a signal handler, at any point of the main thread."""
+    _state.on_stop = callback
 
 
-def on_reload(begin: Callable[[], object]) -> None:
-    """Calls `begin` at every SIGHUP that is no stop, and now if there was one."""
-    _state.on_reload = begin
+def on_reload(callback: Callable[[], object]) -> None:
+    """Registers the reload callback, and calls it now if a SIGHUP was deferred."""
+    _state.on_reload = callback
     if _state.is_reload_due:
-        begin()
+        callback()
 
 
 def stop_at_eof() -> None:
-    """Makes the end of stdin a SIGTERM from now on, and another one if the process has not ended in time."""
+    """Sends this process SIGTERM when stdin closes, and again if it has not exited in time."""
     stdin = os.dup(0)  # it may be given to a child later
 
     def watch() -> None:
-        with contextlib.suppress(OSError):  # what cannot be read has ended
+        with contextlib.suppress(OSError):  # an unreadable stdin counts as closed
             while os.read(stdin, 4_096):
                 pass
         os.kill(os.getpid(), signal.SIGTERM)
@@ -99,11 +97,11 @@ def _handle(number: int, _: FrameType | None) -> None:
         return
     if _state.ignores_repeats:
         return
-    from kvraft.process.log_output import end_at_once
+    from kvraft.process.log_output import exit_immediately
 
     name = signal.Signals(number).name
     print(  # noqa: T201 - there is no time for a logger
         f"kvraft: {name} during shutdown: exiting immediately; acknowledged writes are durable",
         file=sys.stderr,
     )
-    end_at_once(128 + number)
+    exit_immediately(128 + number)

@@ -1,7 +1,5 @@
-"""Notifies systemd (sd_notify(3)) that a node is ready, alive or stopping. Does nothing without its socket.
-
-Without systemd there is no socket to tell it, and nothing is said.
-"""
+"""Notifies systemd (sd_notify(3)) that a node is ready, alive or stopping. Does nothing without its
+socket."""
 
 from __future__ import annotations
 
@@ -11,15 +9,15 @@ import socket
 
 
 class Supervisor:
-    """Whoever has started this process, if that wants to know."""
+    """The service manager that started this process, if it set NOTIFY_SOCKET."""
 
     def __init__(self) -> None:
-        """Takes the address out of the environment, so that no child speaks for this process."""
+        """Removes NOTIFY_SOCKET from the environment, so that child processes cannot notify."""
         address = os.environ.pop("NOTIFY_SOCKET", "")
         self._address = f"\0{address[1:]}" if address.startswith("@") else address
 
     def notify(self, state: str) -> None:
-        """Says "READY=1", "STOPPING=1", "WATCHDOG=1" or "STATUS=...". What cannot be said is left."""
+        """Sends "READY=1", "STOPPING=1", "WATCHDOG=1" or "STATUS=...". Never blocks, and ignores errors."""
         if self._address:
             with (
                 contextlib.suppress(OSError),

@@ -1,4 +1,4 @@
-"""Checks of a command line, and what ends a command before it has begun."""
+"""Startup checks and usage errors of the command line."""
 
 from __future__ import annotations
 
@@ -40,6 +40,6 @@ def check_python() -> None:
 
 
 def refuse(problem: str, code: int = exit_codes.USAGE) -> NoReturn:
-    """Ends the process with what is wrong with its command line."""
+    """Prints an error to stderr, and exits."""
     click.echo(f"kvraft: {problem}", err=True)
     sys.exit(code)

@@ -20,7 +20,7 @@ import structlog
 
 from kvraft.backup.archive.store import open_store
 from kvraft.backup.errors import BackupError
-from kvraft.process.descriptors import leave_no_core
+from kvraft.process.descriptors import disable_core_dumps
 from kvraft.restore.replay import replay
 from kvraft.restore.restoring import check_invariants, rehearse
 from kvraft.restore.source import Source
@@ -52,7 +52,7 @@ def _exit_with_node() -> None:
 
 def _main(*arguments: str) -> int:
     os.nice(10)
-    leave_no_core()
+    disable_core_dumps()
     if stat.S_ISFIFO(os.fstat(0).st_mode):  # releases before 0.7.0 pass no pipe
         threading.Thread(target=_exit_with_node, daemon=True).start()
     structlog.configure(logger_factory=structlog.ReturnLoggerFactory())

@@ -37,7 +37,7 @@ from kvraft.peers.network import PeerNetwork
 from kvraft.peers.port import PeerPort
 from kvraft.peers.service import RaftServicer
 from kvraft.process import exit_codes, signals
-from kvraft.process.descriptors import leave_no_core
+from kvraft.process.descriptors import disable_core_dumps
 from kvraft.process.heap import Heap, collect_rarely
 from kvraft.process.logs import set_log_level
 from kvraft.process.supervisor import Supervisor
@@ -90,7 +90,7 @@ async def run(config: ServerConfig, load: Callable[[], ServerConfig]) -> int:
     stop_requested = asyncio.Event()
     loop = asyncio.get_running_loop()
     signals.on_stop(lambda: loop.call_soon_threadsafe(stop_requested.set))
-    leave_no_core()
+    disable_core_dumps()
     config = within_limits(config)
     initial_auth.check(config)  # before the data directory is created
     log_build(config)
@@ -523,7 +523,7 @@ class _Server:
                 with contextlib.suppress(OSError):  # on a full disk the others have to say it again
                     self._directory.mark_removed()
                 self._stop_requested.set()
-            await asyncio.to_thread(heap.give_back)
+            await asyncio.to_thread(heap.trim)
             await until_set(self._role_changed, WATCH_INTERVAL_S)
 
     def _measure_space(self) -> None:

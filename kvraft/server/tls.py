@@ -17,7 +17,7 @@ from kvraft.api.addresses import MemberAddresses
 from kvraft.config.settings import ServerConfig
 from kvraft.tls.credentials import CallerCredentials, PortCredentials
 from kvraft.tls.files import Pem, TlsError, TlsFiles, check_private
-from kvraft.tls.renewal import LOOK_INTERVAL_S, renew
+from kvraft.tls.renewal import POLL_INTERVAL_S, renew
 from kvraft.v1 import cluster_pb2
 
 if TYPE_CHECKING:
@@ -78,7 +78,7 @@ class NodeTls:
         while True:
             if self.refresh(addresses()):
                 redial()
-            await asyncio.sleep(LOOK_INTERVAL_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
     def refresh(self, addresses: MemberAddresses | None = None) -> bool:
         """Reloads changed files and updates the alarms. Returns whether the peer credentials changed."""

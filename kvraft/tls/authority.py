@@ -1,7 +1,7 @@
-"""Certificates for development and small installations, where there is no authority yet.
+"""A certificate authority (CA) for development and small installations.
 
-A directory holds two authorities, one for callers and one for peers, so that no caller's certificate opens a
-peer port. What a node or a caller needs is a directory of its own in it, to be copied there.
+A directory holds separate CAs for clients and for peers, so that a client certificate cannot authenticate at
+a peer port. Each node or client has a subdirectory with all the files that it needs.
 """
 
 from __future__ import annotations
@@ -35,15 +35,15 @@ NODE_FILES = {
     "peer_tls_key_file": "peer-key.pem",
     "peer_tls_ca_file": "peer-ca.pem",
 }
-"""What `Authorities.certify_node` makes, by the key of the configuration that it is for."""
+"""The files that `Authorities.certify_node` writes, by configuration key."""
 SHARED_NAME = "kvraft.internal"
 """Every node's client port also has this name, because a gRPC channel verifies all its addresses against one
-name. Peer certificates lack it: a member must not be able to pass for another."""
+name. Peer certificates lack it: a member must not be able to impersonate another."""
 _HOST = re.compile(r"(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 _CLUSTER_CHARACTERS = 48
-"""Of its name, in that of an authority: a certificate's may have 64."""
-_AGO = timedelta(minutes=5)
-"""Certificates begin a little before they are made: clocks differ."""
+"""The cluster name is cut to this length in a CA's common name, which X.509 limits to 64 characters."""
+_BACKDATE = timedelta(minutes=5)
+"""Certificates are backdated to tolerate clock skew."""
 _REPLACED = "replaced"
 _CALLERS, _PEERS = "client-ca", "peer-ca"
 _LEAF_FILES = ("server.pem", "peer.pem", "client.pem")
@@ -51,14 +51,14 @@ _SERVER, _CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_A
 
 
 @dataclass(frozen=True, slots=True)
-class _Certified:
+class _KeyPair:
     """A certificate and its key."""
 
     certificate: x509.Certificate
     key: ec.EllipticCurvePrivateKey
 
     @classmethod
-    def read(cls, directory: Path, name: str) -> _Certified:
+    def read(cls, directory: Path, name: str) -> _KeyPair:
         """Reads a CA that `write` has written. Raises TlsError."""
         path = directory / f"{name}.pem"
         try:
@@ -79,40 +79,40 @@ class _Certified:
         self.write_certificate(directory / f"{name}.pem")
 
     def write_certificate(self, path: Path) -> None:
-        """Writes what others may know. Raises TlsError."""
+        """Writes the certificate without its key. Raises TlsError."""
         _replace(path, self.certificate.public_bytes(serialization.Encoding.PEM))
 
 
 class Authorities:
-    """The two authorities of one cluster, in a directory."""
+    """The client CA and the peer CA of one cluster, stored in a directory."""
 
     def __init__(self, directory: Path) -> None:
-        """Reads them. Raises TlsError."""
+        """Loads both CAs. Raises TlsError."""
         self._directory = directory
-        self._callers = _Certified.read(directory, _CALLERS)
-        self._peers = _Certified.read(directory, _PEERS)
+        self._callers = _KeyPair.read(directory, _CALLERS)
+        self._peers = _KeyPair.read(directory, _PEERS)
 
     @classmethod
     def create(cls, directory: Path, cluster_name: str) -> Authorities:
-        """Makes the authorities of a cluster, in a directory that has none. Raises TlsError."""
+        """Creates both CAs in a directory that has none. Raises TlsError."""
         if not cluster_name.strip():
             raise TlsError("the cluster name must not be empty")
         _make_directory(directory)
-        for name, whose in ((_CALLERS, "callers"), (_PEERS, "peers")):
+        for name, purpose in ((_CALLERS, "callers"), (_PEERS, "peers")):
             if (directory / f"{name}.pem").exists():
                 raise TlsError(
                     f"{directory} already contains CAs; replacing them would invalidate all their "
                     "certificates"
                 )
-            common_name = f"kvraft {cluster_name[:_CLUSTER_CHARACTERS]} {whose}"
+            common_name = f"kvraft {cluster_name[:_CLUSTER_CHARACTERS]} {purpose}"
             _sign(common_name, None, AUTHORITY_LIFE).write(directory, name)
         return cls(directory)
 
     def certify_node(
         self, node_id: int, hosts: Sequence[str], life: timedelta = LEAF_LIFE, *, cell: int = 0
     ) -> Path:
-        """Makes what a node needs for both of its ports, and returns the directory with it. `hosts` are the
-        names and addresses at which others reach it. Raises TlsError."""
+        """Issues a node's server and peer certificates, and returns their directory. `hosts` are the node's
+        DNS names and IP addresses. Raises TlsError."""
         directory = node_directory(self._directory, node_id, cell)
         name = f"node {node_id}"
         server = _sign(name, self._callers, life, list(dict.fromkeys([*hosts, SHARED_NAME])), (_SERVER,))
@@ -125,8 +125,8 @@ class Authorities:
         return directory
 
     def certify_caller(self, name: str, life: timedelta = LEAF_LIFE, hosts: Sequence[str] = ()) -> TlsFiles:
-        """Makes what a caller needs, in a directory of its own. With `hosts`, as for a gateway, it also gets
-        a server certificate. Raises TlsError."""
+        """Issues a client certificate in its own directory. With `hosts`, as for a gateway, also issues a
+        server certificate. Raises TlsError."""
         directory = self.caller_directory(name, is_server=bool(hosts))
         client = _sign(name, self._callers, life, (), (_CLIENT,))
         server = _sign(name, self._callers, life, hosts, (_SERVER,)) if hosts else None
@@ -148,24 +148,24 @@ class Authorities:
         files = {path: _read_bundle(path) for path in self._certificate_files()}
         now = datetime.now(UTC)
         authorities = [
-            _Certified(_extended(each.certificate, each.key, now + AUTHORITY_LIFE), each.key)
-            if each.certificate.not_valid_after_utc < now + life and _is_signed(each.certificate, each)
-            else each
-            for each in (self._callers, self._peers)
+            _KeyPair(_extended(ca.certificate, ca.key, now + AUTHORITY_LIFE), ca.key)
+            if ca.certificate.not_valid_after_utc < now + life and _is_signed(ca.certificate, ca)
+            else ca
+            for ca in (self._callers, self._peers)
         ]
 
         def renewed(old: x509.Certificate) -> x509.Certificate:
-            for each in authorities:
-                if old.public_key() == each.certificate.public_key():
-                    return each.certificate
-                if _is_signed(old, each):
-                    return _extended(old, each.key, max(now + life, old.not_valid_after_utc))
+            for ca in authorities:
+                if old.public_key() == ca.certificate.public_key():
+                    return ca.certificate
+                if _is_signed(old, ca):
+                    return _extended(old, ca.key, max(now + life, old.not_valid_after_utc))
             return old
 
         results = {}
         for path, old in files.items():
             if (new := list(map(renewed, old))) != old:
-                _replace(path, b"".join(each.public_bytes(serialization.Encoding.PEM) for each in new))
+                _replace(path, b"".join(cert.public_bytes(serialization.Encoding.PEM) for cert in new))
             if new != old or path.name in _LEAF_FILES:
                 results[path] = new != old
         self._callers, self._peers = authorities
@@ -177,7 +177,7 @@ class Authorities:
                 yield from self._directory.glob(f"{folder}/{name}")
 
     def caller_directory(self, name: str, *, is_server: bool) -> Path:
-        """Returns the place of a caller's files. Raises TlsError."""
+        """Returns the directory of a client's files. Raises TlsError."""
         if name.startswith(".") or "/" in name:
             raise TlsError(
                 f"{name!r} is used as a directory name, so it must not contain a slash or start with a dot"
@@ -199,8 +199,8 @@ class Authorities:
         )
         try:
             copy = Path(tempfile.mkdtemp(prefix=prefix, dir=self._directory / _REPLACED))
-            for each in directory.glob("*.pem"):
-                shutil.copy(each, copy)
+            for pem_file in directory.glob("*.pem"):
+                shutil.copy(pem_file, copy)
         except OSError as error:
             raise TlsError(f"the present files of {directory} cannot be saved: {error}") from None
         return copy
@@ -217,7 +217,7 @@ def is_from_own_authority(certificate: x509.Certificate) -> bool:
     return re.fullmatch("CN=kvraft .* callers", certificate.issuer.rfc4514_string()) is not None
 
 
-def _is_signed(certificate: x509.Certificate, authority: _Certified) -> bool:
+def _is_signed(certificate: x509.Certificate, authority: _KeyPair) -> bool:
     try:
         certificate.verify_directly_issued_by(authority.certificate)
     except (ValueError, TypeError, InvalidSignature):
@@ -233,10 +233,10 @@ def _read_bundle(file: Path) -> list[x509.Certificate]:
 
 
 def _extended(old: x509.Certificate, signer: ec.EllipticCurvePrivateKey, end: datetime) -> x509.Certificate:
-    return _like(old, datetime.now(UTC) - _AGO, end).sign(signer, hashes.SHA256())
+    return _builder_from(old, datetime.now(UTC) - _BACKDATE, end).sign(signer, hashes.SHA256())
 
 
-def _like(old: x509.Certificate, start: datetime, end: datetime) -> x509.CertificateBuilder:
+def _builder_from(old: x509.Certificate, start: datetime, end: datetime) -> x509.CertificateBuilder:
     return x509.CertificateBuilder(
         issuer_name=old.issuer,
         subject_name=old.subject,
@@ -249,7 +249,7 @@ def _like(old: x509.Certificate, start: datetime, end: datetime) -> x509.Certifi
 
 
 def node_directory(directory: Path, node_id: int, cell: int = 0) -> Path:
-    """Returns the place of a node's files in the directory of the CAs. Each cell has its own member IDs."""
+    """Returns a node's subdirectory of the directory of the CAs. Each cell has its own member IDs."""
     return (directory / f"cell{cell}" if cell else directory) / f"node{node_id}"
 
 
@@ -270,12 +270,12 @@ def canonical_host(host: str) -> str:
 
 def _sign(
     name: str,
-    authority: _Certified | None,
+    authority: _KeyPair | None,
     life: timedelta,
     hosts: Sequence[str] = (),
     usages: Sequence[x509.ObjectIdentifier] = (),
-) -> _Certified:
-    """Returns a new certificate: of an authority, if none signs it. Raises TlsError."""
+) -> _KeyPair:
+    """Issues a certificate with a new key, or a self-signed CA if `authority` is None. Raises TlsError."""
     key = ec.generate_private_key(ec.SECP256R1())
     signer = key if authority is None else authority.key
     try:
@@ -289,7 +289,7 @@ def _sign(
         .issuer_name(subject if authority is None else authority.certificate.subject)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - _AGO)
+        .not_valid_before(now - _BACKDATE)
         .not_valid_after(now + life)
         .add_extension(x509.BasicConstraints(ca=authority is None, path_length=None), critical=True)
         .add_extension(_key_usage(is_authority=authority is None), critical=True)
@@ -304,15 +304,15 @@ def _sign(
         builder = builder.add_extension(names, critical=False)
     if usages:
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
-    return _Certified(builder.sign(signer, hashes.SHA256()), key)
+    return _KeyPair(builder.sign(signer, hashes.SHA256()), key)
 
 
 def _with_key_usage(authority: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
     """Signs a CA from before 0.5.0 again, with a key usage. Both forms verify the same certificates."""
     is_root = authority.issuer == authority.subject
-    if not is_root or any(isinstance(each.value, x509.KeyUsage) for each in authority.extensions):
+    if not is_root or any(isinstance(extension.value, x509.KeyUsage) for extension in authority.extensions):
         return authority
-    builder = _like(authority, authority.not_valid_before_utc, authority.not_valid_after_utc)
+    builder = _builder_from(authority, authority.not_valid_before_utc, authority.not_valid_after_utc)
     return builder.add_extension(_key_usage(is_authority=True), critical=True).sign(key, hashes.SHA256())
 
 
@@ -348,7 +348,7 @@ def _make_directory(path: Path) -> None:
 
 
 def _replace(path: Path, data: bytes) -> None:
-    """Writes a file that only this user can read, at once: a node may be about to read it."""
+    """Writes a file with mode 0600. The replacement is atomic, because a node may reload it at any time."""
     new = path.with_suffix(".new")
     try:
         with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:

@@ -1,4 +1,4 @@
-"""What gRPC makes of certificates: for a port, and for who connects to one."""
+"""gRPC server and channel credentials that follow certificate renewals."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class PortCredentials:
         """Raises TlsError."""
         self.watched = WatchedFiles(files, inspect)
         self._renewed: grpc.ServerCertificateConfiguration | None = None
-        # The type of gRPC's stubs for what is called has no None, which its documentation allows.
+        # gRPC's documentation lets the callback return None, but its type stubs do not.
         self.credentials = grpc.dynamic_ssl_server_credentials(
             _configuration(self.watched.pem),
             self._take_renewed,  # type: ignore[arg-type]
@@ -24,21 +24,21 @@ class PortCredentials:
 
     @property
     def certificate(self) -> bytes:
-        """Returns what the port shows, in PEM."""
+        """The certificate that the port presents, in PEM."""
         assert self.watched.pem.certificate is not None, "a port has one"
         return self.watched.pem.certificate
 
     def renew(self) -> bool:
-        """Looks at the files, and returns whether they hold something new. Raises TlsError, and then goes on
-        with what there was."""
+        """Reloads the files, and returns whether they have changed. Raises TlsError, in which case the
+        previous certificate stays in use."""
         if not self.watched.renew():
             return False
         self._renewed = _configuration(self.watched.pem)
         return True
 
     def _take_renewed(self) -> grpc.ServerCertificateConfiguration | None:
-        """Called by gRPC before each handshake, in a thread of its own, so nothing is read here. None: as
-        before."""
+        """Returns the new configuration once, or None to keep the current one. gRPC calls this on its own
+        thread before each handshake, so it must not do I/O."""
         renewed, self._renewed = self._renewed, None
         return renewed
 
@@ -50,8 +50,7 @@ def _configuration(pem: Pem) -> grpc.ServerCertificateConfiguration:
 
 
 class CallerCredentials:
-    """What who connects shows and trusts. A channel keeps the credentials that it was made with: once `renew`
-    has found others, new channels have them."""
+    """A client's certificate and trusted CAs. A renewal affects only new channels."""
 
     def __init__(self, files: TlsFiles, inspect: Inspector = AS_CLIENT) -> None:
         """Raises TlsError."""

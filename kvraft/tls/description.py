@@ -1,4 +1,4 @@
-"""What a certificate says, for `kvraft certs show`."""
+"""The output of `kvraft certs show`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kvraft.tls.files import TlsError
 
 
 def describe(file: Path) -> Iterator[str]:
-    """Yields a line for each thing that matters of each certificate in a file. Raises TlsError."""
+    """Yields the subject, issuer, hosts, usages and expiry of each certificate in a file. Raises TlsError."""
     try:
         certificates = x509.load_pem_x509_certificates(text_files.read_pem(file))
     except (OSError, ValueError) as error:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from kvraft.tls.validation import Chain
 
 Links = Mapping[str, TlsFiles | None]
-"""By their names in metrics."""
+"""The TLS files of each kind of connection, by the value of the metric label `link`."""
 _REMINDER_INTERVAL_S = 3_600
 
 
@@ -25,21 +25,21 @@ def warnings_for(files: TlsFiles | None) -> Iterator[str]:
     if files is not None and (chain := _chain(files)):
         from kvraft.tls.validation import expiry_warnings
 
-        yield from (f"{files.cert_file}: {each}" for each in expiry_warnings(chain))
+        yield from (f"{files.cert_file}: {warning}" for warning in expiry_warnings(chain))
 
 
 def log_warnings(links: Links) -> None:
-    """Logs them now, and every hour until the process exits."""
+    """Logs the expiry warnings now, and every hour until the process exits."""
     import structlog
 
     def run() -> None:
         while True:
             # One line, because the log drops repetitions of an event.
-            if detail := "; ".join(each for files in links.values() for each in warnings_for(files)):
+            if detail := "; ".join(warning for files in links.values() for warning in warnings_for(files)):
                 structlog.get_logger(__name__).warning("certificate needs renewal", detail=detail)
             time.sleep(_REMINDER_INTERVAL_S)
 
-    if any(each and _chain(each) for each in links.values()):
+    if any(files and _chain(files) for files in links.values()):
         threading.Thread(target=run, name="certificates", daemon=True).start()
 
 
@@ -49,7 +49,9 @@ def metrics(prefix: str, links_of: Callable[[SeenT], Links]) -> list[Metric[Seen
     def gauge(name: str, meaning: str, value: Callable[[TlsFiles, Chain], float]) -> Metric[SeenT]:
         def read(seen: SeenT) -> Labelled:
             links = links_of(seen).items()
-            return {(link,): value(each, chain) for link, each in links if each and (chain := _chain(each))}
+            return {
+                (link,): value(files, chain) for link, files in links if files and (chain := _chain(files))
+            }
 
         return Metric(Kind.GAUGE, f"{prefix}_certificate_{name}", meaning, read, ("link",))
 
@@ -57,7 +59,7 @@ def metrics(prefix: str, links_of: Callable[[SeenT], Links]) -> list[Metric[Seen
         gauge(
             "end_timestamp_seconds",
             "Earliest expiry in the link's certificate chain, in Unix time.",
-            lambda _, chain: min(each.not_valid_after_utc for each in chain).timestamp(),
+            lambda _, chain: min(certificate.not_valid_after_utc for certificate in chain).timestamp(),
         ),
         gauge(
             "expiring",

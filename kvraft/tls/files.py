@@ -1,4 +1,4 @@
-"""The PEM files of one side of a link: checked, read, and read again when they change."""
+"""Loads, validates and reloads the PEM files for one side of a TLS connection."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _MFD_CLOEXEC = 1
 
 
 class TlsError(ValueError):
-    """A certificate, a key or a list of authorities cannot be used; the message says which, and why."""
+    """A certificate, a key or a CA bundle cannot be used; the message says which, and why."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,18 +56,18 @@ class TlsFiles:
 
 
 def check_private(key_file: Path | None) -> None:
-    """Raises TlsError if everybody on the machine can read a key."""
+    """Raises TlsError if a key file is world-readable."""
     try:
-        is_open = key_file is not None and key_file.stat().st_mode & stat.S_IROTH
+        is_world_readable = key_file is not None and key_file.stat().st_mode & stat.S_IROTH
     except OSError:
-        return  # who reads it says why it cannot be read
-    if is_open:
+        return  # loading the file reports the error
+    if is_world_readable:
         raise TlsError(f"{key_file} is readable by all users: run chmod 600 {key_file}")
 
 
 @dataclass(frozen=True, slots=True)
 class Pem:
-    """What the files hold."""
+    """The contents of the files of a `TlsFiles`."""
 
     certificate: bytes | None
     key: bytes | None
@@ -130,14 +130,17 @@ AS_SERVER, AS_CLIENT = valid_for("serverAuth"), valid_for("clientAuth")
 
 
 class WatchedFiles:
-    """Files that are renewed while in use. A renewal is rejected if it is malformed, or fails a check that
-    the files in use pass."""
+    """PEM files that are reloaded while in use.
+
+    Invariant: `pem` is well-formed, and its certificate matches its key. A renewal is rejected if it would
+    break that, as when only one file has been replaced so far, or if it fails a check that `pem` passes.
+    """
 
     def __init__(self, files: TlsFiles, inspect: Inspector = AS_SERVER) -> None:
-        """Reads them. Raises TlsError."""
+        """Loads the files. Raises TlsError."""
         self.files = files
         self._inspect = inspect
-        self._seen = self._signature()
+        self._loaded_signature = self._signature()
         self.pem = self._read()
         self.rejection = ""
         """Why the files on disk are not in use; empty if they are."""
@@ -151,9 +154,10 @@ class WatchedFiles:
         Rejected files are retried on every call: a certificate may become valid later."""
         before = self.pem
         try:
+            # Taken before the read, so that the next call notices a change during the read.
             signature = self._signature()
-            if signature != self._seen or self.rejection:
-                self.pem, self._seen = self._read_renewed(), signature
+            if signature != self._loaded_signature or self.rejection:
+                self.pem, self._loaded_signature = self._read_renewed(), signature
         except TlsError as error:
             if str(error) == self.rejection:
                 return False
@@ -169,7 +173,8 @@ class WatchedFiles:
         return pem
 
     def _signature(self) -> tuple[tuple[int, int, int], ...]:
-        """Returns what changes with the files; also where a directory of links to them is exchanged."""
+        """Returns each file's inode, size and modification time. The inode reveals a swapped symbolic link,
+        which is how Kubernetes updates a secret."""
         found = []
         for path in (self.files.cert_file, self.files.key_file, self.files.ca_file):
             if path is not None:
@@ -184,19 +189,19 @@ class WatchedFiles:
         import ssl  # a client without certificates starts without it
 
         cert_file, key_file, ca_file = self.files.cert_file, self.files.key_file, self.files.ca_file
-        what = "a PEM file cannot be read"
+        problem = "a PEM file cannot be read"
         try:
             pem = Pem(_read_pem(cert_file), _read_pem(key_file), _read_pem(ca_file))
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             with pem.as_files() as normalized:
                 if normalized.cert_file is not None:
-                    what = f"{cert_file} and {key_file} are not a matching certificate and key"
+                    problem = f"{cert_file} and {key_file} are not a matching certificate and key"
                     context.load_cert_chain(normalized.cert_file, normalized.key_file, password="")
                 if normalized.ca_file is not None:
-                    what = f"{ca_file} contains no CA certificates"
+                    problem = f"{ca_file} contains no CA certificates"
                     context.load_verify_locations(normalized.ca_file)
         except OSError as error:
-            raise TlsError(f"{what}: {getattr(error, 'reason', None) or error.strerror}") from None
+            raise TlsError(f"{problem}: {getattr(error, 'reason', None) or error.strerror}") from None
         return pem
 
 

@@ -1,4 +1,4 @@
-"""Whose certificate a peer shows: any member's would do otherwise to speak for all of them."""
+"""Matches a peer's certificate to its address. Otherwise any member could impersonate every other."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ ALTERNATIVE_NAMES = "x509_subject_alternative_name"
 PEM_CERTIFICATE = "x509_pem_cert"
 
 
-def is_of(address: str, authentication: Mapping[str, Iterable[bytes]]) -> bool:
+def matches_host(address: str, authentication: Mapping[str, Iterable[bytes]]) -> bool:
     """Returns whether a connection's certificate, as gRPC reports it, is for the host of `address`
     (host:port)."""
     host, _ = parse_address(address)

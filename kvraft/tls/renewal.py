@@ -1,4 +1,4 @@
-"""Certificates are renewed while they are in use: whoever serves looks at their files now and then."""
+"""Polls certificate files, so that a server loads a renewal without a restart."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from kvraft.tls.files import TlsError
 
 logger = structlog.get_logger(__name__)
 
-LOOK_INTERVAL_S = 2.0
-"""How often the files are looked at."""
+POLL_INTERVAL_S = 2.0
+"""The interval between checks of the files."""
 
 
 class Renewable(Protocol):
-    """What is made of files (`WatchedFiles`)."""
+    """Credentials that are backed by `WatchedFiles`."""
 
     def renew(self) -> bool: ...
 
 
 def renew(link: str, credentials: Renewable) -> bool:
-    """Takes what is new, and returns whether there was something. What cannot be used is logged."""
+    """Reloads the files, and returns whether new ones are in use. Logs a rejected renewal."""
     try:
         is_new = credentials.renew()
     except TlsError as error:
@@ -34,8 +34,8 @@ def renew(link: str, credentials: Renewable) -> bool:
 
 
 async def until_renewed(link: str, credentials: Renewable) -> None:
-    """Waits until something new was taken."""
+    """Polls until a renewal has been loaded."""
     while True:
-        await asyncio.sleep(LOOK_INTERVAL_S)
+        await asyncio.sleep(POLL_INTERVAL_S)
         if renew(link, credentials):
             return

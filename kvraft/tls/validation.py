@@ -19,7 +19,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from kvraft.tls.peer_names import ALTERNATIVE_NAMES, is_of
+from kvraft.tls.peer_names import ALTERNATIVE_NAMES, matches_host
 
 ExtensionT = TypeVar("ExtensionT", bound=x509.ExtensionType)
 Chain = Sequence[x509.Certificate]
@@ -27,7 +27,8 @@ Defects = Iterator[tuple[str, str]]
 """The name of each failed check, and a message."""
 
 WARNING_SHARE = 0.2
-"""Of the lifetime. cert-manager and step-ca renew earlier, when a third is left."""
+"""Warnings start when this share of the lifetime remains. cert-manager and step-ca renew earlier, at a
+third."""
 WARNING_MAX = timedelta(days=14)
 
 _USAGES = {"serverAuth": ExtendedKeyUsageOID.SERVER_AUTH, "clientAuth": ExtendedKeyUsageOID.CLIENT_AUTH}
@@ -49,33 +50,33 @@ def chain_of(certificate: bytes | None, authorities: bytes | None = None) -> Cha
     presented, trusted = certificates_in(certificate), certificates_in(authorities)
     chain = list(presented[:1])
     while chain and chain[-1] not in trusted:
-        issuers = [each for each in (*trusted, *presented) if each not in chain and _signed(each, chain[-1])]
+        issuers = [cert for cert in (*trusted, *presented) if cert not in chain and _signed(cert, chain[-1])]
         if not issuers:
             break
-        chain.append(max(issuers, key=lambda each: (each in trusted, each.not_valid_after_utc)))
+        chain.append(max(issuers, key=lambda cert: (cert in trusted, cert.not_valid_after_utc)))
     return chain
 
 
 def usage_defects(chain: Chain, usages: Iterable[str]) -> Defects:
     """Checks validity periods, key usage and extended key usage (`serverAuth`, `clientAuth`)."""
     now = datetime.now(UTC)
-    for depth, each in enumerate(chain):
-        if now > each.not_valid_after_utc:
-            yield "expired", f"{_name(each)} expired at {each.not_valid_after_utc:%F %T} UTC"
-        if now < each.not_valid_before_utc:
-            yield "premature", f"{_name(each)} is not valid before {each.not_valid_before_utc:%F %T} UTC"
-        key_usage = _extension(each, x509.KeyUsage)
+    for depth, cert in enumerate(chain):
+        if now > cert.not_valid_after_utc:
+            yield "expired", f"{_name(cert)} expired at {cert.not_valid_after_utc:%F %T} UTC"
+        if now < cert.not_valid_before_utc:
+            yield "premature", f"{_name(cert)} is not valid before {cert.not_valid_before_utc:%F %T} UTC"
+        key_usage = _extension(cert, x509.KeyUsage)
         if key_usage and not (key_usage.key_cert_sign if depth else key_usage.digital_signature):
             needed = "keyCertSign" if depth else "digitalSignature"
-            yield "key-usage", f"{_name(each)} lacks the key usage {needed}"
-        constraints = _extension(each, x509.BasicConstraints)
+            yield "key-usage", f"{_name(cert)} lacks the key usage {needed}"
+        constraints = _extension(cert, x509.BasicConstraints)
         if depth and constraints and not constraints.ca:
-            yield "issuer", f"{_name(each)} is used as an issuer but is not a CA"
-        allowed = _extension(each, x509.ExtendedKeyUsage)
-        is_root = depth > 0 and each.subject == each.issuer
+            yield "issuer", f"{_name(cert)} is used as an issuer but is not a CA"
+        allowed = _extension(cert, x509.ExtendedKeyUsage)
+        is_root = depth > 0 and cert.subject == cert.issuer
         for usage in usages:
             if allowed is not None and not is_root and _USAGES[usage] not in allowed:
-                yield usage, f"{_name(each)} lacks the extended key usage {usage}"
+                yield usage, f"{_name(cert)} lacks the extended key usage {usage}"
 
 
 def trust_defects(chain: Chain, authorities: bytes | None, setting: str) -> Defects:
@@ -97,8 +98,8 @@ def key_defects(chain: Chain) -> Defects:
 def host_defects(chain: Chain, address: str) -> Defects:
     """Checks that the leaf is valid for the host of `address`."""
     for leaf in chain[:1]:
-        names = [str(each.value).encode() for each in _extension(leaf, x509.SubjectAlternativeName) or ()]
-        if not is_of(address, {ALTERNATIVE_NAMES: names}):
+        names = [str(name.value).encode() for name in _extension(leaf, x509.SubjectAlternativeName) or ()]
+        if not matches_host(address, {ALTERNATIVE_NAMES: names}):
             yield "host", f"{_name(leaf)} has no subject alternative name for the host of {address}"
 
 
@@ -116,11 +117,11 @@ def separation_defects(client_authorities: bytes | None, peer_authorities: bytes
 
 def expiry_warnings(chain: Chain) -> Iterator[str]:
     """Describes each certificate that is near the end of its lifetime, or past it."""
-    for each in chain:
-        end = each.not_valid_after_utc
+    for certificate in chain:
+        end = certificate.not_valid_after_utc
         left = end - datetime.now(UTC)
-        if left < min(WARNING_MAX, WARNING_SHARE * (end - each.not_valid_before_utc)):
-            yield f"{_name(each)} {'expired' if left.days < 0 else 'expires'} at {end:%F %T} UTC"
+        if left < min(WARNING_MAX, WARNING_SHARE * (end - certificate.not_valid_before_utc)):
+            yield f"{_name(certificate)} {'expired' if left.days < 0 else 'expires'} at {end:%F %T} UTC"
 
 
 def _signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:

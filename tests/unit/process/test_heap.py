@@ -25,7 +25,7 @@ def test_what_was_freed_below_what_is_in_use_is_given_back_once() -> None:
     library.free.argtypes = [ctypes.c_void_p]
     library.malloc_trim(0)  # the blocks could reuse resident memory that earlier tests have freed
     heap = Heap()
-    heap.give_back()
+    heap.trim()
     blocks = []
     for _ in range(BLOCKS):
         block = library.malloc(BLOCK_BYTES)
@@ -35,7 +35,7 @@ def test_what_was_freed_below_what_is_in_use_is_given_back_once() -> None:
     for block in blocks:
         library.free(block)
     large = resident_bytes()
-    assert heap.give_back()
+    assert heap.trim()
     assert resident_bytes() < large - BLOCKS * BLOCK_BYTES // 2
-    assert not heap.give_back()
+    assert not heap.trim()
     library.free(last)

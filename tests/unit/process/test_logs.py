@@ -10,7 +10,7 @@ import pytest
 import structlog
 
 from kvraft.config.values import LogFormat, LogLevel
-from kvraft.process.logs import LINES_PER_MINUTE, Repetitions, configure_logs, set_log_level
+from kvraft.process.logs import LINES_PER_MINUTE, LogRateLimiter, configure_logs, set_log_level
 
 SECRET = "what-a-client-stored"
 
@@ -97,12 +97,12 @@ def test_what_repeats_is_logged_a_few_times_a_minute(capsys: pytest.CaptureFixtu
 
 def test_how_much_was_not_logged_is_told_in_the_next_minute() -> None:
     now_s = 0.0
-    repetitions = Repetitions(lambda: now_s)
-    admitted = [repetitions.admit("a") for _ in range(LINES_PER_MINUTE + 7)]
+    limiter = LogRateLimiter(lambda: now_s)
+    admitted = [limiter.admit("a") for _ in range(LINES_PER_MINUTE + 7)]
     assert admitted == [0] * LINES_PER_MINUTE + [None] * 7
-    assert repetitions.admit("b") == 0
+    assert limiter.admit("b") == 0
     now_s = 61.0
-    assert [repetitions.admit("a") for _ in range(2)] == [7, 0]
+    assert [limiter.admit("a") for _ in range(2)] == [7, 0]
 
 
 class ExecuteBatchError(Exception):

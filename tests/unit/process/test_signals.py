@@ -14,7 +14,7 @@ STOPPING = """
 import os, signal, sys
 from kvraft.process import log_output, signals
 signals.handle()
-log_output.take_over("stderr")
+log_output.make_nonblocking("stderr")
 stopping = []
 signals.on_stop(lambda: stopping.append(True))
 os.kill(os.getpid(), signal.{first})

@@ -17,7 +17,7 @@ from kvraft.storage.data_directory import DataDirectory
 from kvraft.tls.authority import Authorities
 from kvraft.tls.description import describe
 from kvraft.tls.files import TlsError
-from kvraft.tls.peer_names import ALTERNATIVE_NAMES, is_of
+from kvraft.tls.peer_names import ALTERNATIVE_NAMES, matches_host
 
 
 def test_a_second_cluster_does_not_take_over_the_authorities_of_the_first(tmp_path: Path) -> None:
@@ -166,4 +166,4 @@ def test_what_cannot_be_named_is_refused_and_nothing_is_written(
     ],
 )
 def test_a_certificate_is_for_the_hosts_that_it_names(address: str, names: list[bytes], fits: bool) -> None:
-    assert is_of(address, {ALTERNATIVE_NAMES: names}) is fits
+    assert matches_host(address, {ALTERNATIVE_NAMES: names}) is fits
