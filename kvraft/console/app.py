@@ -1,4 +1,4 @@
-"""The ASGI application: identifies the visitor, runs a page or action for them, and renders a template."""
+"""The ASGI application: finds the session, runs a page or an action, and renders a template."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ from kvraft.client import KvraftError, Unauthenticated
 from kvraft.console import pages  # noqa: F401 - fills the table
 from kvraft.console.filters import FILTERS
 from kvraft.console.guard import UPLOAD, Guard
-from kvraft.console.page_request import Asked, link, read_pairs
-from kvraft.console.sessions import Visitors
+from kvraft.console.page_request import PageRequest, link, read_pairs
+from kvraft.console.sessions import Sessions
 from kvraft.console.table import ACTIONS, PAGES, Page
 from kvraft.proxy.budget import Upload
 from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, off_loop
@@ -46,7 +46,7 @@ class Console:
 
     def __init__(self, settings: WebSettings) -> None:
         """Raises ValueError, TlsError."""
-        self._visitors = Visitors(settings.endpoints, settings.tls, settings.timeout_s)
+        self._sessions = Sessions(settings.endpoints, settings.tls, settings.timeout_s)
         self._templates = Environment(
             loader=FileSystemLoader(HERE / "templates"),
             autoescape=True,
@@ -60,11 +60,11 @@ class Console:
 
     @property
     def app(self) -> Starlette:
-        """Its routes."""
+        """The Starlette application with all routes."""
         return Starlette(
             routes=[
                 *(Route(page.path, partial(self._show, page)) for page in PAGES),
-                Route("/do/{name}", self._do, methods=["GET", "POST"]),
+                Route("/do/{name}", self._run_action, methods=["GET", "POST"]),
                 Route("/livez", lambda _: PlainTextResponse("ok\n")),
                 Route("/backup", self._back_up, methods=["POST"]),
                 Route("/login", self._log_in, methods=["GET", "POST"]),
@@ -72,47 +72,50 @@ class Console:
                 Mount("/static", StaticFiles(directory=HERE / "static")),
             ],
             exception_handlers=dict.fromkeys(
-                (KvraftError, RequestError, HTTPException, ValueError, Exception), self._tell
+                (KvraftError, RequestError, HTTPException, ValueError, Exception), self._show_error
             ),
-            lifespan=self._live,
+            lifespan=self._lifespan,
         )
 
     @asynccontextmanager
-    async def _live(self, _: Starlette) -> AsyncIterator[None]:
+    async def _lifespan(self, _: Starlette) -> AsyncIterator[None]:
         yield
-        await self._visitors.close()
+        await self._sessions.close()
 
     # --- pages and actions --------------------------------------------------------------------
 
     async def _show(self, page: Page, request: Request) -> Response:
-        asked = await self._asked(request)
-        found = {"title": page.title, **await page.read(asked)}
-        return await self._render(request, f"{page.read.__name__}.html", found)
+        page_request = await self._page_request(request)
+        context = {"title": page.title, **await page.read(page_request)}
+        return await self._render(request, f"{page.read.__name__}.html", context)
 
-    async def _do(self, request: Request) -> Response:
+    async def _run_action(self, request: Request) -> Response:
         action, problem = ACTIONS.get(request.path_params["name"]), ""
         if action is None:
             raise HTTPException(404, "unknown action")
-        asked = await self._asked(request)
-        plan = await action.plan(asked)
-        if request.method == "POST" and (given := asked.text("confirmation")):
-            expected = plan.confirmation(asked.cookie, asked.url)
-            if plan.do is None or not hmac.compare_digest(given.encode(), expected.encode()):
+        page_request = await self._page_request(request)
+        # No plan is stored between requests. It is rebuilt, and applied only if it matches the preview.
+        plan = await action.plan(page_request)
+        if request.method == "POST" and (given := page_request.text("confirmation")):
+            expected = plan.confirmation(page_request.cookie, page_request.url)
+            if plan.apply is None or not hmac.compare_digest(given.encode(), expected.encode()):
                 problem = "The action no longer matches the preview and was not applied. Review it again."
-            elif plan.typed != asked.text("typed").strip():
+            elif plan.phrase != page_request.text("typed").strip():
                 problem = "The confirmation text does not match. The action was not applied."
-            elif (done := await plan.do()) is not None:
+            elif (done := await plan.apply()) is not None:
                 return await self._render(request, "done.html", {"title": "Done", "plan": plan, "done": done})
             else:
                 problem = "The action was not applied because of a concurrent change. Review it again."
-                plan = await action.plan(asked)
-        found = {"title": plan.title, "plan": plan, "problem": problem}
-        return await self._render(request, "plan.html", found, 409 if problem else 200)
+                plan = await action.plan(page_request)
+        context = {"title": plan.title, "plan": plan, "problem": problem}
+        return await self._render(request, "plan.html", context, 409 if problem else 200)
 
     async def _back_up(self, request: Request) -> Response:
-        """Sends a backup. If the node fails on the way the answer breaks off, and the browser says so."""
-        asked = await self._asked(request)
-        chunks = aiter(asked.client.cluster.backup())
+        """Streams a backup. If the node fails, the response is aborted, so the browser reports the
+        failure."""
+        page_request = await self._page_request(request)
+        chunks = aiter(page_request.client.cluster.backup())
+        # Read before the headers are sent, so that a rejected request still gets an error page.
         first = await anext(chunks)
 
         async def data() -> AsyncIterator[bytes]:
@@ -124,32 +127,37 @@ class Console:
         headers = {"Content-Disposition": f"attachment; filename={name}", "Cache-Control": "no-store"}
         return StreamingResponse(data(), headers=headers, media_type="application/octet-stream")
 
-    async def _asked(self, request: Request) -> Asked:
-        """Raises Unauthenticated if one has to log in, KvraftError if no node answers, HTTPException."""
+    async def _page_request(self, request: Request) -> PageRequest:
+        """Authenticates a request and reads its form. Raises Unauthenticated if a login is required,
+        KvraftError if no node responds, HTTPException."""
         cookie = request.cookies.get(_cookie_name(request)) or secrets.token_urlsafe()
         is_live = "x-live" in request.headers
-        visitor = self._visitors.find(cookie, is_active=not is_live)
-        me = await visitor.client.auth.who_am_i()
-        if me.enabled and not visitor.is_logged_in:
-            # The console may have a client certificate. No visitor may use its permissions.
+        session = self._sessions.find(cookie, is_active=not is_live)
+        me = await session.client.auth.who_am_i()
+        if me.enabled and not session.is_logged_in:
+            # The console may have a client certificate. No anonymous user may use its permissions.
             raise Unauthenticated("log in", reason="CREDENTIALS_MISSING")
         form = await _form(request, REQUEST_BYTES_MAX)
-        request.state.asked = asked = Asked(visitor, me, cookie, _address(request), form, is_live=is_live)
-        return asked
+        request.state.page_request = page_request = PageRequest(
+            session, me, cookie, _address(request), form, is_live=is_live
+        )
+        return page_request
 
     async def _render(
-        self, request: Request, template: str, found: Mapping[str, object], status: int = 200
+        self, request: Request, template: str, context: Mapping[str, object], status: int = 200
     ) -> Response:
-        asked: Asked | None = getattr(request.state, "asked", None)
-        shown = self._templates.get_template(template)
-        text = await shown.render_async(asked=asked, button=partial(_button, asked), **found)
+        page_request: PageRequest | None = getattr(request.state, "page_request", None)
+        compiled = self._templates.get_template(template)
+        text = await compiled.render_async(
+            request=page_request, button=partial(_button, page_request), **context
+        )
         response = HTMLResponse(text.encode(errors="replace"), status, {"Cache-Control": "no-store"})
-        if asked is not None and _cookie_name(request) not in request.cookies:
-            _set_cookie(request, response, asked.cookie)
+        if page_request is not None and _cookie_name(request) not in request.cookies:
+            _set_cookie(request, response, page_request.cookie)
         return response
 
-    async def _tell(self, request: Request, error: Exception) -> Response:
-        """Answers with what went wrong."""
+    async def _show_error(self, request: Request, error: Exception) -> Response:
+        """Renders the error page, or redirects to the login."""
         if isinstance(error, Unauthenticated):
             return RedirectResponse(link("/login", next=_address(request)), 303)
         status, text = 500, "Internal error. See the console's log for details."
@@ -159,30 +167,30 @@ class Console:
             status, text = problem_of(error).status, str(error)
         elif isinstance(error, ValueError):
             status, text = 400, str(error)
-        found = {"title": HTTPStatus(status).phrase, "text": text, "passes": status >= 500}
-        return await self._render(request, "error.html", found, status)
+        context = {"title": HTTPStatus(status).phrase, "text": text, "is_transient": status >= 500}
+        return await self._render(request, "error.html", context, status)
 
-    # --- who asks -----------------------------------------------------------------------------
+    # --- login --------------------------------------------------------------------------------
 
     async def _log_in(self, request: Request) -> Response:
-        problem, following = "", request.query_params.get("next", "/")
+        problem, next_url = "", request.query_params.get("next", "/")
         if request.method == "POST":
             form = await _form(request, _LOGIN_BYTES_MAX)
             try:
-                cookie = await self._visitors.log_in(form.get("token", "").strip())
+                cookie = await self._sessions.log_in(form.get("token", "").strip())
             except (KvraftError, ValueError) as error:
                 problem = str(error)
             else:
-                await self._visitors.log_out(request.cookies.get(_cookie_name(request), ""))
-                # Only to a page of this console.
-                response = RedirectResponse(following if re.match(r"/(?![/\\])", following) else "/", 303)
+                await self._sessions.log_out(request.cookies.get(_cookie_name(request), ""))
+                # Only local paths are allowed, to prevent an open redirect.
+                response = RedirectResponse(next_url if re.match(r"/(?![/\\])", next_url) else "/", 303)
                 _set_cookie(request, response, cookie)
                 return response
-        found = {"title": "Log in", "problem": problem}
-        return await self._render(request, "login.html", found, 401 if problem else 200)
+        context = {"title": "Log in", "problem": problem}
+        return await self._render(request, "login.html", context, 401 if problem else 200)
 
     async def _log_out(self, request: Request) -> Response:
-        await self._visitors.log_out(request.cookies.get(_cookie_name(request), ""))
+        await self._sessions.log_out(request.cookies.get(_cookie_name(request), ""))
         response = RedirectResponse("/login", 303)
         response.delete_cookie(_cookie_name(request), secure=request.url.scheme == "https")
         return response
@@ -204,7 +212,7 @@ def _address(request: Request) -> str:
 
 
 def _cookie_name(request: Request) -> str:
-    """Browsers take a name that begins so only over HTTPS, and then from nobody else."""
+    """Browsers accept a `__Host-` cookie only over HTTPS, and no other host can set it."""
     return "__Host-kvraft" if request.url.scheme == "https" else "kvraft"
 
 
@@ -213,15 +221,15 @@ def _set_cookie(request: Request, response: Response, cookie: str) -> None:
     response.set_cookie(_cookie_name(request), cookie, secure=is_secure, httponly=True, samesite="strict")
 
 
-async def _button(asked: Asked | None, name: str, **target: object) -> str:
-    """Returns what leads to an action, for those who may do it."""
+async def _button(page_request: PageRequest | None, name: str, **target: object) -> str:
+    """Returns the HTML of an action's button, or nothing if the user lacks the permission."""
     action = ACTIONS[name]
-    if asked is None or not await asked.may(action.needs(**target)):
+    if page_request is None or not await page_request.is_allowed(action.needs(**target)):
         return ""
     return Markup('<a class="button" href="{}">{}…</a>').format(link(f"/do/{name}", **target), action.label)
 
 
 def application(settings: WebSettings) -> ASGIApp:
-    """Returns what serves the console. Raises ValueError, TlsError."""
+    """Returns the console's ASGI application. Raises ValueError, TlsError."""
     is_open = settings.insecure or settings.tls_cert_file is not None
     return Guard(Console(settings).app, is_local=not is_open)

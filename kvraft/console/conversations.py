@@ -61,11 +61,11 @@ async def rows_of(client: Client, user_id: str, contacts: Sequence[Contact]) -> 
     def row_of(peer_id: str, group_id: str) -> Row:
         return rows.setdefault((peer_id, group_id), Row(peer_id, group_id))
 
-    for each in recent.conversations if recent else ():
-        row = row_of(each.peer_id, each.group_id)
-        row.unread_count, row.is_incomplete = each.unread_count, each.unavailable
-        row.active_time = each.last_entry.accept_time if each.last_entry else None
-        row.apply(each.settings)
+    for conversation in recent.conversations if recent else ():
+        row = row_of(conversation.peer_id, conversation.group_id)
+        row.unread_count, row.is_incomplete = conversation.unread_count, conversation.unavailable
+        row.active_time = conversation.last_entry.accept_time if conversation.last_entry else None
+        row.apply(conversation.settings)
     with_history = list(rows.values())
     for item in configured.conversations if configured else ():
         row_of(item.peer_id, item.group_id).apply(item.settings)

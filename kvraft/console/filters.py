@@ -1,4 +1,4 @@
-"""How numbers, times and bytes are written in pages."""
+"""Template filters that format numbers, times and sizes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 from markupsafe import Markup, escape
 
-from kvraft.console.values import shown
+from kvraft.console.values import printable
 
 _UNITS = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
 
@@ -17,7 +17,7 @@ def number(value: float) -> str:
 
 
 def size(size_bytes: float) -> str:
-    """1.2 MiB. Limits and quotas are set in binary units."""
+    """Formats a size, such as "1.2 MiB". The units are binary, like those of limits and quotas."""
     for unit in ("B", "KiB", "MiB", "GiB"):
         if size_bytes < 1_024:
             return f"{round(size_bytes, 1):g} {unit}"
@@ -26,7 +26,7 @@ def size(size_bytes: float) -> str:
 
 
 def duration(seconds: float) -> str:
-    """3 d 4 h: its two largest units."""
+    """Formats a duration in its two largest units, such as "3 d 4 h"."""
     parts: list[str] = []
     for unit, length_s in _UNITS:
         count, seconds = divmod(seconds, length_s)
@@ -35,14 +35,14 @@ def duration(seconds: float) -> str:
     return " ".join(parts[:2])
 
 
-def moment(time: datetime) -> Markup:
-    """By the clock of the cluster, in UTC."""
+def timestamp(time: datetime) -> Markup:
+    """Formats a time in UTC."""
     text = time.astimezone(UTC).isoformat(sep=" ", timespec="seconds").removesuffix("+00:00")
     return Markup('<time datetime="{}Z">{}</time>').format(text.replace(" ", "T"), text)
 
 
-def told(text: str) -> Markup:
-    """Sentences of the cluster, in which commands stand between backticks."""
+def code_spans(text: str) -> Markup:
+    """Escapes a message, and renders its backtick spans as code."""
     return Markup(re.sub("`(.*?)`", r"<code>\1</code>", str(escape(text))))  # noqa: S704 - it is escaped
 
 
@@ -50,7 +50,7 @@ FILTERS = {
     "number": number,
     "size": size,
     "duration": duration,
-    "moment": moment,
-    "shown": shown,
-    "told": told,
+    "timestamp": timestamp,
+    "printable": printable,
+    "code_spans": code_spans,
 }

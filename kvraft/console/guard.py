@@ -1,4 +1,4 @@
-"""What holds for every answer of the console, and who is not answered at all: pages of others."""
+"""Adds security headers to every response, and rejects requests from other sites."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ _LOCAL_NAMES = ("localhost", "127.0.0.1", "::1")
 
 
 class Guard:
-    """Stands before the application."""
+    """ASGI middleware around the whole console."""
 
     def __init__(self, app: ASGIApp, *, is_local: bool) -> None:
-        """`is_local`: it is for this machine alone, and known by no other name."""
+        """With `is_local`, only loopback names are accepted in the Host header."""
         self._app = app
         self._is_local = is_local
         self._budget = Budget(_BUFFERED_BYTES_MAX)
@@ -62,8 +62,8 @@ class Guard:
             unexpected(error, request.method)
 
     def _problem(self, request: Request) -> str:
-        """Returns why it is not answered, if it is not."""
+        """Returns the reason to reject a request, or an empty string."""
         if self._is_local and request.url.hostname not in _LOCAL_NAMES:
-            # The page of an attacker whose name leads here (DNS rebinding).
+            # DNS rebinding: an attacker's domain may resolve to the loopback address.
             return f"this console accepts requests only for localhost, not for {request.url.hostname}"
         return "cross-origin request refused" if is_foreign(request) else ""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from kvraft.client import PushOutcome, PushState, PushToken, PushTokenKind, PushTokenList
-from kvraft.console.values import shown
+from kvraft.console.values import printable
 
 
 def explain(device_id: str, push: PushTokenList | None, *, is_connected: bool, is_suspended: bool) -> str:
@@ -14,7 +14,7 @@ def explain(device_id: str, push: PushTokenList | None, *, is_connected: bool, i
         return "It cannot be notified, because push notifications need feature level 2."
     if is_suspended:
         return "It gets no alerts, because the user is suspended."
-    token = next((each for each in push.tokens if each.device_id == device_id), None)
+    token = next((token for token in push.tokens if token.device_id == device_id), None)
     if token is None or not token.token:
         cause = _without_token(device_id, push, has_voip_token=token is not None)
         return f"It gets no alerts, because {cause}."
@@ -62,7 +62,7 @@ def _idle(token: PushToken) -> str:
     if token.last_outcome is PushOutcome.DROPPED:
         return f"The push worker dropped the last alert{when}, and no new message is waiting for it."
     if token.last_outcome is PushOutcome.SENT:
-        provider = shown(token.provider) or "the provider"
+        provider = printable(token.provider) or "the provider"
         return f"The last alert was handed to {provider}{when}, and no new message is waiting for it."
     return f"The last alert, attempted{when}, was not confirmed, and no new message is waiting for it."
 

@@ -1,4 +1,4 @@
-"""A request, as pages and actions see it."""
+"""The request object that pages and actions receive."""
 
 from __future__ import annotations
 
@@ -8,16 +8,17 @@ from starlette.exceptions import HTTPException
 
 from kvraft.api.limits import KEY_BYTES_MAX
 from kvraft.client import Client, Grant, WhoAmIResult
-from kvraft.console.sessions import Visitor
-from kvraft.console.values import shown
+from kvraft.console.sessions import Session
+from kvraft.console.values import printable
 
 
-class Asked:
-    """Who asks, and for what. Keys are bytes, and arrive as they were written into a link."""
+class PageRequest:
+    """A request's session and parameters. Arbitrary bytes survive the round trip through `link` and
+    `data`."""
 
     def __init__(
         self,
-        visitor: Visitor,
+        session: Session,
         me: WhoAmIResult,
         cookie: str,
         url: str,
@@ -27,7 +28,7 @@ class Asked:
     ) -> None:
         """`url`: path and query, which override the form. `is_live`: render only the parts that
         auto-refresh."""
-        self.visitor = visitor
+        self.session = session
         self.me = me
         self.cookie = cookie
         self.url = url
@@ -37,11 +38,11 @@ class Asked:
 
     @property
     def client(self) -> Client:
-        """A client with the visitor's permissions."""
-        return self.visitor.client
+        """A client with the session's permissions."""
+        return self.session.client
 
-    async def may(self, grant: Grant) -> bool:
-        """Whether the visitor has a right, as the cluster judges it."""
+    async def is_allowed(self, grant: Grant) -> bool:
+        """Checks a permission with the cluster. The result is cached for this request."""
         if self.me.enabled and grant not in self._allowed:
             self._allowed[grant] = await self.client.auth.can(grant)
         return self._allowed.get(grant, True)
@@ -56,12 +57,12 @@ class Asked:
         if value is None:
             return default
         original = bytes.fromhex(self._values.get(f"{name}_hex", ""))
-        if len(original) > KEY_BYTES_MAX or not value.startswith(shown(original)):
+        if len(original) > KEY_BYTES_MAX or not value.startswith(printable(original)):
             original = b""
-        return original + value.removeprefix(shown(original)).encode("utf-8", "surrogateescape")
+        return original + value.removeprefix(printable(original)).encode("utf-8", "surrogateescape")
 
     def number(self, name: str) -> int:
-        """0 if it is not given. Raises HTTPException."""
+        """Returns an integer parameter, or 0 if it is absent. Raises HTTPException."""
         text = self.text(name).strip() or "0"
         if not (text.isascii() and text.isdecimal()):
             raise HTTPException(400, f"{name} must be a number, not {text!r}")
@@ -69,7 +70,7 @@ class Asked:
 
 
 def link(path: str, **values: object) -> str:
-    """Returns a path with a query, without what is None."""
+    """Returns a path with a query string. Values of None are omitted."""
     given = {name: value for name, value in values.items() if value is not None}
     query = "&".join(
         f"{name}={quote(value if isinstance(value, bytes) else str(value))}" for name, value in given.items()
@@ -78,5 +79,5 @@ def link(path: str, **values: object) -> str:
 
 
 def read_pairs(pairs: str) -> dict[str, str]:
-    """Returns what a query or a form says. Raises ValueError."""
+    """Parses a query string or a URL-encoded form. Raises ValueError."""
     return dict(parse_qsl(pairs, keep_blank_values=True, errors="surrogateescape", max_num_fields=100))

@@ -1,4 +1,4 @@
-"""What an action will do: shown first, and done when it was confirmed."""
+"""The preview of an action, which is applied only after confirmation."""
 
 from __future__ import annotations
 
@@ -13,36 +13,37 @@ _KEY = secrets.token_bytes(32)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """Says it, and does it."""
+    """An action's description, and the function that applies it. Building a plan must change nothing."""
 
     title: str
     effects: Sequence[str]
-    """What will happen, and to how much: a sentence each."""
-    do: Callable[[], Awaitable[str | None]] | None
-    """Does it and returns what was done; None: what was seen does not hold any more. Raises KvraftError.
-    Without it the form has to be mended first."""
+    """One sentence for each effect."""
+    apply: Callable[[], Awaitable[str | None]] | None
+    """Applies the action and returns a summary, or None after a concurrent change. Raises KvraftError. The
+    field is None if the form is invalid."""
     back: str
-    """The page to go on with."""
-    seen: int = 0
-    """The revision, or whatever else numbers it, of what was seen."""
+    """The URL to return to."""
+    version: int = 0
+    """The revision, term or other version of the previewed state. A change invalidates the confirmation."""
     warning: str = ""
-    typed: str = ""
-    """What has to be typed first."""
-    asks: Mapping[str, str] = field(default_factory=dict)
-    """What may be said besides: names of fields, and their labels."""
+    phrase: str = ""
+    """The text that the user must type to confirm, if any."""
+    inputs: Mapping[str, str] = field(default_factory=dict)
+    """The labels of optional inputs, by name. The confirmation does not cover their values."""
     fields: Mapping[str, str] = field(default_factory=dict)
-    """What the form that began it has said. A `value` can be edited further."""
+    """The submitted form fields, which the confirmation covers. The one named `value` stays editable."""
     difference: Sequence[str] = ()
-    """Lines that begin with "+", "-", " " or "@"."""
+    """The lines of a unified diff."""
 
     def confirmation(self, cookie: str, url: str) -> str:
-        """Returns what proves that the visitor with this cookie has seen this plan, at this address. If what
-        it is about has changed since, it is another one."""
+        """Returns an HMAC that binds the preview to the session, URL, version and fields. It serves as a CSRF
+        token, and detects a stale preview."""
         parts = (
             cookie,
             url,
-            str(self.seen),
+            str(self.version),
             *(text for pair in sorted(self.fields.items()) for text in pair),
         )
+        # Length prefixes keep the boundaries between the parts unambiguous.
         message = b"".join(b"%d:%s" % (len(part), part) for part in map(str.encode, parts))
         return hmac.new(_KEY, message, hashlib.sha256).hexdigest()

@@ -1,4 +1,4 @@
-"""Who looks at the console: each with a client of their own, which shows their token and nothing else."""
+"""Login sessions. Each has its own client, which authenticates with that user's token."""
 
 from __future__ import annotations
 
@@ -15,38 +15,38 @@ from kvraft.client import Client, KvraftError, Rates, Status, TlsFiles
 
 IDLE_S = 30 * 60.0
 LOGIN_S = 8 * 3_600.0
-"""After which one has to log in again, whatever one does."""
-VISITORS_MAX = 1_000
-LOOK_S = 1.0
-"""Rates are measured over at least so long, but for the first ones."""
-FIRST_LOOK_S = 0.25
+"""The maximum lifetime of a session, regardless of activity."""
+SESSIONS_MAX = 1_000
+RATE_INTERVAL_S = 1.0
+"""The minimum age at which the baseline sample for rates is replaced."""
+FIRST_RATE_INTERVAL_S = 0.25
 STATUS_TIMEOUT_S = 1.0
 """A node that hangs must not hold up the page that shows it."""
 
 
-class Visitor:
+class Session:
     """A logged-in user, or all anonymous ones."""
 
     def __init__(self, connect: Callable[[str], Client], endpoints: str, *, is_logged_in: bool) -> None:
-        """`connect` returns a client with the visitor's credentials. Raises ValueError, TlsError."""
+        """`connect` returns a client with the session's credentials. Raises ValueError, TlsError."""
         self.client = connect(endpoints)
         self._connect = connect
         self._others: dict[str, Client] = {}
-        """By the address of a node of another cell."""
+        """Clients for the nodes of other cells, by address."""
         self.is_logged_in = is_logged_in
-        self.since_s = self.seen_s = monotonic()
-        self._look: tuple[float, Mapping[str, Status | KvraftError]] | None = None
+        self.login_s = self.active_s = monotonic()
+        self._sample: tuple[float, Mapping[str, Status | KvraftError]] | None = None
 
     async def statuses(self) -> tuple[Mapping[str, Status | KvraftError], Mapping[str, Rates]]:
-        """Returns what each endpoint says of itself, or why it says nothing, and how much it does."""
+        """Returns each endpoint's status or error, and its rates since the baseline sample."""
         now_s, now = monotonic(), await self._statuses()
-        if self._look is None or now_s - self._look[0] > IDLE_S:
-            self._look = now_s, now
-            await asyncio.sleep(FIRST_LOOK_S)
+        if self._sample is None or now_s - self._sample[0] > IDLE_S:
+            self._sample = now_s, now
+            await asyncio.sleep(FIRST_RATE_INTERVAL_S)
             now_s, now = monotonic(), await self._statuses()
-        then_s, before = self._look
-        if now_s - then_s >= LOOK_S:
-            self._look = now_s, now
+        then_s, before = self._sample
+        if now_s - then_s >= RATE_INTERVAL_S:
+            self._sample = now_s, now
         rates = {}
         for endpoint, status in now.items():
             old = before.get(endpoint)
@@ -59,11 +59,11 @@ class Visitor:
         for address in set(addresses) - self._others.keys():
             with suppress(ValueError):  # a token is not sent to another host in plaintext
                 self._others[address] = self._connect(address)
-        clients = [self._others[each] for each in addresses if each in self._others]
-        answers = await asyncio.gather(
-            *(each.with_timeout(STATUS_TIMEOUT_S).cluster.status_of_all() for each in clients)
+        clients = [self._others[address] for address in addresses if address in self._others]
+        responses = await asyncio.gather(
+            *(client.with_timeout(STATUS_TIMEOUT_S).cluster.status_of_all() for client in clients)
         )
-        return dict(ChainMap(*answers))
+        return dict(ChainMap(*responses))
 
     async def close(self) -> None:
         for client in (self.client, *self._others.values()):
@@ -73,51 +73,52 @@ class Visitor:
         return await self.client.with_timeout(STATUS_TIMEOUT_S).cluster.status_of_all(with_load=True)
 
 
-class Visitors:
-    """Everybody who is logged in, by their cookie. Nothing of it outlives the process."""
+class Sessions:
+    """The sessions by cookie, in memory only. There are at most `SESSIONS_MAX`; a login evicts the oldest."""
 
     def __init__(self, endpoints: str, tls: TlsFiles | None, timeout_s: float) -> None:
         """Raises ValueError, TlsError."""
         self._endpoints, self._tls, self._timeout_s = endpoints, tls, timeout_s
-        self._anybody = Visitor(partial(self._connect, ANONYMOUS), endpoints, is_logged_in=False)
-        self._visitors: dict[str, Visitor] = {}
+        self._anonymous = Session(partial(self._connect, ANONYMOUS), endpoints, is_logged_in=False)
+        self._sessions: dict[str, Session] = {}
 
     def _connect(self, token: str, endpoints: str) -> Client:
         return Client(endpoints, tls=self._tls, token=token, timeout_s=self._timeout_s)
 
-    def find(self, cookie: str, *, is_active: bool) -> Visitor:
-        """Returns who has this cookie. `is_active`: it is they who ask, and not a page that is left open."""
-        visitor = self._visitors.get(cookie)
+    def find(self, cookie: str, *, is_active: bool) -> Session:
+        """Returns the cookie's session, or the anonymous one if it is unknown or has expired. `is_active` is
+        false for an automatic refresh, so that an unattended page does not keep its session alive."""
+        session = self._sessions.get(cookie)
         now_s = monotonic()
-        if visitor is None or now_s - visitor.seen_s > IDLE_S or now_s - visitor.since_s > LOGIN_S:
-            return self._anybody
+        if session is None or now_s - session.active_s > IDLE_S or now_s - session.login_s > LOGIN_S:
+            return self._anonymous
         if is_active:
-            visitor.seen_s = now_s
-        return visitor
+            session.active_s = now_s
+        return session
 
     async def log_in(self, token: str) -> str:
-        """Returns a new cookie for whoever shows a token. Raises ValueError, KvraftError."""
-        visitor = Visitor(partial(self._connect, token), self._endpoints, is_logged_in=True)
+        """Verifies a token, and returns the cookie of a new session. Raises ValueError, KvraftError."""
+        session = Session(partial(self._connect, token), self._endpoints, is_logged_in=True)
         try:
-            await visitor.client.auth.who_am_i()
+            await session.client.auth.who_am_i()
         except KvraftError:
-            await visitor.close()
+            await session.close()
             raise
-        for cookie in list(self._visitors):
-            if self.find(cookie, is_active=False) is self._anybody or len(self._visitors) >= VISITORS_MAX:
+        for cookie in list(self._sessions):
+            if self.find(cookie, is_active=False) is self._anonymous or len(self._sessions) >= SESSIONS_MAX:
                 await self.log_out(cookie)
         cookie = secrets.token_urlsafe()
-        self._visitors[cookie] = visitor
+        self._sessions[cookie] = session
         return cookie
 
     async def log_out(self, cookie: str) -> None:
-        """Forgets a visitor and their token."""
-        visitor = self._visitors.pop(cookie, None)
-        if visitor is not None:
-            await asyncio.shield(visitor.close())  # whoever asks may go meanwhile, which cancels this
+        """Ends a session, and discards its token."""
+        session = self._sessions.pop(cookie, None)
+        if session is not None:
+            await asyncio.shield(session.close())  # a disconnecting browser cancels this call
 
     async def close(self) -> None:
-        """Ends all connections."""
-        for cookie in list(self._visitors):
+        """Closes all sessions and their connections."""
+        for cookie in list(self._sessions):
             await self.log_out(cookie)
-        await self._anybody.close()
+        await self._anonymous.close()

@@ -1,5 +1,5 @@
-"""The tables of pages and of actions. Each is a function in `kvraft.console.pages`, whose name is that of its
-template, or of its address under `/do/`."""
+"""The registries of pages and actions. Each is a function in `kvraft.console.pages`. A page's function has
+the name of its template, and an action's has the name of its URL under `/do/`."""
 
 from __future__ import annotations
 
@@ -7,33 +7,33 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
 from kvraft.client import Grant
-from kvraft.console.page_request import Asked
+from kvraft.console.page_request import PageRequest
 from kvraft.console.plans import Plan
 
-Read = Callable[[Asked], Awaitable[Mapping[str, object]]]
-Make = Callable[[Asked], Awaitable[Plan]]
+PageReader = Callable[[PageRequest], Awaitable[Mapping[str, object]]]
+Planner = Callable[[PageRequest], Awaitable[Plan]]
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """Something to look at."""
+    """A read-only page."""
 
     path: str
     title: str
     in_menu: bool
-    read: Read
-    """Asks the cluster for what the template shows. Raises KvraftError, HTTPException."""
+    read: PageReader
+    """Reads the template's variables from the cluster. Raises KvraftError, HTTPException."""
 
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """Something to do."""
+    """A change that the user previews and confirms."""
 
     label: str
-    """Of its button."""
+    """The text of its button."""
     needs: Callable[..., Grant]
-    """From its target to the right that it takes. Who lacks it sees no button; the cluster refuses them."""
-    plan: Make
+    """Returns the permission for a target. It only hides the button; the cluster enforces access."""
+    plan: Planner
 
 
 PAGES: list[Page] = []
@@ -41,20 +41,20 @@ PAGES: list[Page] = []
 ACTIONS: dict[str, Action] = {}
 
 
-def page(path: str, title: str, *, in_menu: bool = True) -> Callable[[Read], Read]:
-    """Adds a page."""
+def page(path: str, title: str, *, in_menu: bool = True) -> Callable[[PageReader], PageReader]:
+    """Returns a decorator that registers a page."""
 
-    def add(read: Read) -> Read:
+    def add(read: PageReader) -> PageReader:
         PAGES.append(Page(path, title, in_menu, read))
         return read
 
     return add
 
 
-def action(label: str, needs: Callable[..., Grant]) -> Callable[[Make], Make]:
-    """Adds an action."""
+def action(label: str, needs: Callable[..., Grant]) -> Callable[[Planner], Planner]:
+    """Returns a decorator that registers an action."""
 
-    def add(plan: Make) -> Make:
+    def add(plan: Planner) -> Planner:
         ACTIONS[plan.__name__] = Action(label, needs, plan)
         return plan
 

@@ -1,7 +1,6 @@
-"""Values are bytes; a page shows them as text, as JSON or in hexadecimal, and takes them back so.
+"""Converts values between bytes and editable text, JSON or hexadecimal.
 
-A form is offered for a value only if nothing is lost on the way there and back, but for spaces between the
-parts of JSON.
+A form is offered only if the round trip through a browser is lossless, apart from whitespace in JSON.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from kvraft.proxy.parsing import check_json
 
 _BYTES_PER_LINE = 16
 _LINES_COMPARED_MAX = 2_000
-"""To compare takes time by the square of them."""
+"""The time to compute a diff is quadratic in the number of lines."""
 _JSON_TOKEN = re.compile(r'("(?:[^"\\]++|\\.)*+")|\s+')
 _LINE_END = re.compile("\r\n?|\n")
 _INVISIBLE_SPACE = re.compile(r"^ | $|(?<= ) ")
@@ -27,12 +26,12 @@ _CONTROL = re.compile(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 
 
 class Form(NamedTuple):
-    """A way to write bytes."""
+    """A textual representation of bytes."""
 
     show: Callable[[bytes], str]
     """Raises ValueError."""
     read: Callable[[str], bytes]
-    """Takes it as browsers send it, with CR LF at the ends of lines. Raises ValueError."""
+    """Parses the text as browsers submit it, with CR LF line endings. Raises ValueError."""
 
 
 def _show_text(value: bytes) -> str:
@@ -56,14 +55,14 @@ def _parse_json(text: str) -> object:
 
 def _show_json(value: bytes) -> str:
     text = _show_text(value)
-    found, shown = _parse_json(text), ""
+    found, indented = _parse_json(text), ""
     for part in json.JSONEncoder(indent=2, ensure_ascii=False).iterencode(found):
-        shown += part
-        if len(shown) > REQUEST_BYTES_MAX:
+        indented += part
+        if len(indented) > REQUEST_BYTES_MAX:
             raise ValueError("it is nested too deeply to be indented")
-    if not isinstance(found, dict | list) or _without_spaces(shown) != _without_spaces(text):
+    if not isinstance(found, dict | list) or _without_spaces(indented) != _without_spaces(text):
         raise ValueError("reformatting would change more than whitespace")
-    return shown
+    return indented
 
 
 def _read_json(text: str) -> bytes:
@@ -88,7 +87,7 @@ FORMS = {
 }
 
 
-def shown(name: bytes | str) -> str:
+def printable(name: bytes | str) -> str:
     """Returns a key or id on one line. Invisible characters, including spaces that HTML drops, are
     escaped."""
     data = name.encode() if isinstance(name, str) else name
@@ -97,7 +96,7 @@ def shown(name: bytes | str) -> str:
     return _INVISIBLE_SPACE.sub(r"\\x20", text)
 
 
-def shown_as(value: bytes) -> dict[str, str]:
+def editable_forms(value: bytes) -> dict[str, str]:
     """Returns a value in every form in which it can be edited, the best one first."""
     found: dict[str, str] = {}
     for name, form in FORMS.items():
@@ -112,7 +111,7 @@ def shown_as(value: bytes) -> dict[str, str]:
 
 
 def difference(old: str, new: str) -> list[str]:
-    """Returns what distinguishes two texts, as lines that begin with "+", "-", " " or "@"."""
+    """Returns the lines of a unified diff, without its file header."""
     before, after = old.splitlines(), new.splitlines()
     if max(len(before), len(after)) > _LINES_COMPARED_MAX:
         return [f"@ too large to compare: {len(before):,} lines before, {len(after):,} after"]

@@ -7,22 +7,23 @@ from collections.abc import Callable, Mapping
 
 from kvraft.client import AuditAction, AuditEntry, Client
 from kvraft.client.users.admin import first_broken
-from kvraft.console.page_request import Asked, link
+from kvraft.console.page_request import PageRequest, link
 from kvraft.console.table import page
 
 ROWS = 50
-READ_AT_ONCE = 500
+SCAN_PAGE_SIZE = 500
 READS_MAX = 20
-"""For one page."""
+"""The maximum number of reads for one page of results."""
 
 
 async def search(
     client: Client, is_wanted: Callable[[AuditEntry], bool], token: str = ""
 ) -> tuple[list[AuditEntry], str]:
-    """Returns the newest entries that are wanted, `ROWS` or some more, and where older ones begin."""
+    """Returns the newest matching entries, and the page token for older ones. Stops after the read that
+    reaches `ROWS` matches, or after `READS_MAX` reads."""
     found: list[AuditEntry] = []
     for number in range(READS_MAX):
-        read = await client.admin.audit(page_size=READ_AT_ONCE if number else ROWS, page_token=token)
+        read = await client.admin.audit(page_size=SCAN_PAGE_SIZE if number else ROWS, page_token=token)
         found += filter(is_wanted, read.entries)
         token = read.next_page_token
         if not token or len(found) >= ROWS:
@@ -31,22 +32,22 @@ async def search(
 
 
 @page("/audit", "Audit")
-async def audit(asked: Asked) -> Mapping[str, object]:
-    """The newest entries first."""
-    user, who, what = asked.text("user"), asked.text("who"), asked.text("what")
+async def audit(request: PageRequest) -> Mapping[str, object]:
+    """Lists the matching entries, newest first, and verifies the hash chain on request."""
+    user, who, what = request.text("user"), request.text("who"), request.text("what")
     digest = hashlib.sha256(user.encode()).digest()
     checked, broken = None, None
-    if asked.text("verify"):
-        everything = [entry async for entry in asked.client.admin.all_audit_entries()][::-1]
+    if request.text("verify"):
+        everything = [entry async for entry in request.client.admin.all_audit_entries()][::-1]
         checked, broken = len(everything), first_broken(everything)
     entries, older = await search(
-        asked.client,
+        request.client,
         lambda entry: (
             (not user or entry.user_id_sha256 == digest)
             and (not who or entry.principal == who)
             and (not what or entry.action == what)
         ),
-        asked.text("after"),
+        request.text("after"),
     )
     return {
         "entries": entries,
@@ -54,7 +55,7 @@ async def audit(asked: Asked) -> Mapping[str, object]:
         "user": user,
         "who": who,
         "what": what,
-        "actions": [each for each in AuditAction if each is not AuditAction.UNKNOWN],
+        "actions": [action for action in AuditAction if action is not AuditAction.UNKNOWN],
         "checked": checked,
         "broken": broken,
     }

@@ -1,4 +1,4 @@
-"""Backups: one to take home, and what is known of those that the cluster makes."""
+"""The backup download, and the status of scheduled and manual backups."""
 
 from __future__ import annotations
 
@@ -6,22 +6,22 @@ from collections.abc import Mapping
 
 from kvraft.backup.schedule import AT_WORK, DONE
 from kvraft.client import Access, Client, Grant, Lease, LeaseNotFound, PermissionDenied, Resource
-from kvraft.console.page_request import Asked
+from kvraft.console.page_request import PageRequest
 from kvraft.console.pages.audit import search
 from kvraft.console.table import page
 
 
 @page("/backups", "Backups")
-async def backups(asked: Asked) -> Mapping[str, object]:
+async def backups(request: PageRequest) -> Mapping[str, object]:
     """Lists the backups in the audit log."""
     try:
-        made, _ = await search(asked.client, lambda entry: entry.subject.startswith("Backup"))
+        made, _ = await search(request.client, lambda entry: entry.subject.startswith("Backup"))
     except PermissionDenied:
         made = []
     return {
-        "may": await asked.may(Grant(Access.READ, Resource.ALL_DATA)),
-        "done": await _lease(asked.client, DONE),
-        "at_work": await _lease(asked.client, AT_WORK),
+        "may": await request.is_allowed(Grant(Access.READ, Resource.ALL_DATA)),
+        "done": await _lease(request.client, DONE),
+        "at_work": await _lease(request.client, AT_WORK),
         "made": made,
     }
 

@@ -11,18 +11,18 @@ from starlette.exceptions import HTTPException
 from kvraft.api.shards import MOVE_SHARDS_MAX, SHARDS, shard_of
 from kvraft.client import ShardMap
 from kvraft.client.cell_health import LIST_S
-from kvraft.console.page_request import Asked
-from kvraft.console.pages.nodes import operates
+from kvraft.console.page_request import PageRequest
+from kvraft.console.pages.nodes import cluster_admin
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
 
 
 @page("/cells", "Cells")
-async def cells(asked: Asked) -> Mapping[str, object]:
+async def cells(request: PageRequest) -> Mapping[str, object]:
     """Uses the node's own copy of the map, so that the page also works without a quorum in cell 0."""
-    shard_map = await asked.client.cells.shard_map(linearizable=False)
-    statuses = await asked.client.with_timeout(LIST_S).cells.list() if shard_map.is_sharded else ()
-    owner_id = asked.text("id")
+    shard_map = await request.client.cells.shard_map(linearizable=False)
+    statuses = await request.client.with_timeout(LIST_S).cells.list() if shard_map.is_sharded else ()
+    owner_id = request.text("id")
     return {
         "map": shard_map,
         "statuses": statuses,
@@ -48,19 +48,19 @@ def _span(first: int, count: int) -> str:
     return str(first) if count == 1 else f"{first}-{first + count - 1}"
 
 
-@action("Move", operates)
-async def move_shards(asked: Asked) -> Plan:
+@action("Move", cluster_admin)
+async def move_shards(request: PageRequest) -> Plan:
     """Queues one move. The cluster refuses it if it is unsafe."""
-    first, count, destination = asked.number("first"), asked.number("count"), asked.number("to")
+    first, count, destination = request.number("first"), request.number("count"), request.number("to")
     if not 1 <= count <= MOVE_SHARDS_MAX or first + count > SHARDS:
         raise HTTPException(400, f"a move covers 1 to {MOVE_SHARDS_MAX} of the shards 0 to {SHARDS - 1:,}")
-    shard_map = await asked.client.cells.shard_map()
+    shard_map = await request.client.cells.shard_map()
     if all(cell.cell_id != destination for cell in shard_map.live_cells):
         raise HTTPException(404, f"the cluster has no cell {destination}")
     source = shard_map.owners[first]
 
-    async def do() -> str:
-        await asked.client.cells.move(first, destination, count)
+    async def apply() -> str:
+        await request.client.cells.move(first, destination, count)
         return "The move was queued."
 
     return Plan(
@@ -69,23 +69,24 @@ async def move_shards(asked: Asked) -> Plan:
             f"Cell {source} will copy their users and groups to cell {destination} while it serves them.",
             "Their requests will pause briefly at the end of the copy.",
         ),
-        do=do,
+        apply=apply,
         back="/cells",
-        seen=source,
-        fields={name: asked.text(name) for name in ("first", "count", "to")},
+        version=source,
+        fields={name: request.text(name) for name in ("first", "count", "to")},
     )
 
 
-@action("Abort", operates)
-async def abort_move(asked: Asked) -> Plan:
+@action("Abort", cluster_admin)
+async def abort_move(request: PageRequest) -> Plan:
     """Cancels a move that is not committed."""
-    shard = asked.number("shard")
-    move = next((each for each in (await asked.client.cells.shard_map()).moves if shard in each.shards), None)
+    shard = request.number("shard")
+    shard_map = await request.client.cells.shard_map()
+    move = next((move for move in shard_map.moves if shard in move.shards), None)
     if move is None:
         raise HTTPException(404, f"shard {shard} is not moving")
 
-    async def do() -> str:
-        owner = (await asked.client.cells.abort(shard)).owners[shard]
+    async def apply() -> str:
+        owner = (await request.client.cells.abort(shard)).owners[shard]
         if owner != move.source:
             return f"The move had already completed: cell {owner} owns the shards."
         return "The move was aborted."
@@ -95,7 +96,7 @@ async def abort_move(asked: Asked) -> Plan:
         effects=(
             f"Cell {move.source} will keep the shards, and cell {move.destination} will delete its copy.",
         ),
-        do=do,
+        apply=apply,
         back="/cells",
-        seen=move.destination,
+        version=move.destination,
     )

@@ -10,24 +10,24 @@ from starlette.exceptions import HTTPException
 
 from kvraft.api.limits import VALUE_BYTES_MAX
 from kvraft.client import Access, Client, Compare, DeleteRange, Grant, KeyRange, KeyValue
-from kvraft.console.page_request import Asked, link
+from kvraft.console.page_request import PageRequest, link
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
-from kvraft.console.values import FORMS, difference, shown, shown_as
+from kvraft.console.values import FORMS, difference, editable_forms, printable
 from kvraft.proxy.parsing import off_loop
 
 ROWS = 50
-DELETED_AT_ONCE = 500
+DELETE_BATCH_SIZE = 500
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A line of a listing."""
+    """A row of the key listing."""
 
     name: bytes
-    """A key, or what all keys of a folder begin with."""
+    """A key, or the common prefix of a folder."""
     kv: KeyValue | None
-    """None: it is a folder."""
+    """None for a folder."""
 
 
 async def entries_of(
@@ -55,10 +55,10 @@ async def entries_of(
 
 
 @page("/keys", "Keys")
-async def keys(asked: Asked) -> Mapping[str, object]:
-    """Those with a prefix."""
-    prefix, delimiter = asked.data("prefix"), asked.data("delimiter", b"/")
-    entries, following = await entries_of(asked.client, prefix, delimiter, asked.data("start"))
+async def keys(request: PageRequest) -> Mapping[str, object]:
+    """Lists the keys and folders under a prefix."""
+    prefix, delimiter = request.data("prefix"), request.data("delimiter", b"/")
+    entries, following = await entries_of(request.client, prefix, delimiter, request.data("start"))
     ends = [
         at + len(delimiter) for at in range(len(prefix)) if delimiter and prefix.startswith(delimiter, at)
     ]
@@ -73,61 +73,61 @@ async def keys(asked: Asked) -> Mapping[str, object]:
 
 
 @page("/key", "Key", in_menu=False)
-async def key(asked: Asked) -> Mapping[str, object]:
-    """A value, to be looked at and edited."""
-    name = asked.data("key")
-    kv = (await asked.client.kv.get(name)).kv
-    forms = await off_loop(shown_as, b"" if kv is None else kv.value)
-    form = asked.text("as", next(iter(forms)))
+async def key(request: PageRequest) -> Mapping[str, object]:
+    """Shows a key's value for editing."""
+    name = request.data("key")
+    kv = (await request.client.kv.get(name)).kv
+    forms = await off_loop(editable_forms, b"" if kv is None else kv.value)
+    form = request.text("as", next(iter(forms)))
     if form not in forms:
         raise HTTPException(400, f"this value cannot be shown as {form}")
     return {"key": name, "kv": kv, "forms": forms, "form": form}
 
 
-def changes_key(*, key: bytes) -> Grant:
-    """To write a key."""
+def key_write(*, key: bytes) -> Grant:
+    """Returns the permission to write a key."""
     return Grant(Access.WRITE, KeyRange.single(key))
 
 
-def changes_keys(*, prefix: bytes) -> Grant:
-    """To write all keys with a prefix."""
+def prefix_write(*, prefix: bytes) -> Grant:
+    """Returns the permission to write all keys with a prefix."""
     return Grant(Access.WRITE, KeyRange.prefix(prefix))
 
 
-@action("Save", changes_key)
-async def put_key(asked: Asked) -> Plan:
-    """If nobody else has changed it."""
-    name, form = asked.data("key"), asked.text("as")
+@action("Save", key_write)
+async def put_key(request: PageRequest) -> Plan:
+    """Saves a value, unless the key has changed since the preview."""
+    name, form = request.data("key"), request.text("as")
     if form not in FORMS:
         raise HTTPException(400, f"unknown value format {form!r}")
-    title, back = f"Save {shown(name)}", link("/key", key=name)
-    fields = {"as": form, "value": asked.text("value"), "revision": asked.text("revision")}
+    title, back = f"Save {printable(name)}", link("/key", key=name)
+    fields = {"as": form, "value": request.text("value"), "revision": request.text("revision")}
     try:
         value = await off_loop(FORMS[form].read, fields["value"])
     except (ValueError, RecursionError) as error:
         warning = f"The value is not valid {form}: {error}"
-        return Plan(title=title, effects=(), warning=warning, do=None, back=back, fields=fields)
+        return Plan(title=title, effects=(), warning=warning, apply=None, back=back, fields=fields)
     if len(value) > VALUE_BYTES_MAX:
         warning = f"The value has {len(value):,} bytes; the limit is {VALUE_BYTES_MAX:,}."
-        return Plan(title=title, effects=(), warning=warning, do=None, back=back, fields=fields)
-    kv = (await asked.client.kv.get(name)).kv
-    seen, before = (0, b"") if kv is None else (kv.mod_revision, kv.value)
+        return Plan(title=title, effects=(), warning=warning, apply=None, back=back, fields=fields)
+    kv = (await request.client.kv.get(name)).kv
+    version, before = (0, b"") if kv is None else (kv.mod_revision, kv.value)
     effects = [
         f"Value size: {len(before):,} bytes before, {len(value):,} after."
         if kv
         else f"The key will be created with a value of {len(value):,} bytes."
     ]
     warning = ""
-    if asked.number("revision") != seen:
+    if request.number("revision") != version:
         warning = (
             "The key was modified while you were editing. The diff compares your value with the current one."
         )
-    old, new = await off_loop(shown_as, before), await off_loop(shown_as, value)
-    common = next(each for each in (form, *FORMS) if each in old and each in new)
+    old, new = await off_loop(editable_forms, before), await off_loop(editable_forms, value)
+    common = next(candidate for candidate in (form, *FORMS) if candidate in old and candidate in new)
 
-    async def do() -> str | None:
-        written = await asked.client.kv.compare_and_set(
-            name, value, expected_revision=seen, lease_id=kv.lease_id if kv else 0
+    async def apply() -> str | None:
+        written = await request.client.kv.compare_and_set(
+            name, value, expected_revision=version, lease_id=kv.lease_id if kv else 0
         )
         return f"Saved at revision {written.header.revision:,}." if written.succeeded else None
 
@@ -135,64 +135,65 @@ async def put_key(asked: Asked) -> Plan:
         title=title,
         effects=effects,
         warning=warning,
-        do=do,
+        apply=apply,
         back=back,
-        seen=seen,
-        fields=fields | {"revision": str(seen)},
+        version=version,
+        fields=fields | {"revision": str(version)},
         difference=await off_loop(difference, old[common], new[common]),
     )
 
 
-@action("Delete", changes_key)
-async def delete_key(asked: Asked) -> Plan:
-    """If nobody else has changed it."""
-    name = asked.data("key")
-    kv = (await asked.client.kv.get(name)).kv
+@action("Delete", key_write)
+async def delete_key(request: PageRequest) -> Plan:
+    """Deletes a key, unless it has changed since the preview."""
+    name = request.data("key")
+    kv = (await request.client.kv.get(name)).kv
     if kv is None:
         raise HTTPException(404, "key not found")
 
-    async def do() -> str | None:
-        done = await asked.client.kv.compare_and_delete(name, expected_revision=kv.mod_revision)
+    async def apply() -> str | None:
+        done = await request.client.kv.compare_and_delete(name, expected_revision=kv.mod_revision)
         return "The key was deleted." if done.succeeded else None
 
     return Plan(
-        title=f"Delete {shown(name)}",
+        title=f"Delete {printable(name)}",
         effects=(f"The key and its value ({len(kv.value):,} bytes) will be deleted.",),
-        do=do,
+        apply=apply,
         back=link("/keys", prefix=name[: name.rfind(b"/") + 1]),
-        seen=kv.mod_revision,
+        version=kv.mod_revision,
     )
 
 
-@action("Delete all matching keys", changes_keys)
-async def delete_keys(asked: Asked) -> Plan:
-    """But for those that are written meanwhile."""
-    prefix = asked.data("prefix")
-    found = await asked.client.kv.count(KeyRange.prefix(prefix))
-    seen = asked.number("seen") or found.header.revision
+@action("Delete all matching keys", prefix_write)
+async def delete_keys(request: PageRequest) -> Plan:
+    """Deletes the keys with a prefix. No key that was written after the preview is deleted."""
+    prefix = request.data("prefix")
+    found = await request.client.kv.count(KeyRange.prefix(prefix))
+    version = request.number("seen") or found.header.revision
 
-    async def do() -> str:
-        deleted = await _delete_unchanged(asked.client, KeyRange.prefix(prefix), seen)
-        left = (await asked.client.kv.count(KeyRange.prefix(prefix))).count
+    async def apply() -> str:
+        deleted = await _delete_unchanged(request.client, KeyRange.prefix(prefix), version)
+        left = (await request.client.kv.count(KeyRange.prefix(prefix))).count
         kept = f" {left:,} remain because of writes made after the preview." if left else ""
         return f"{deleted:,} keys were deleted.{kept}"
 
     return Plan(
-        title=f"Delete all keys with prefix {shown(prefix)}" if prefix else "Delete all keys",
+        title=f"Delete all keys with prefix {printable(prefix)}" if prefix else "Delete all keys",
         effects=(f"{found.count:,} keys and their values will be deleted.",),
-        do=do,
+        apply=apply,
         back=link("/keys", prefix=prefix[: prefix.rstrip(b"/").rfind(b"/") + 1]),
-        seen=seen,
-        typed=shown(prefix) or "all keys",
-        fields={"seen": str(seen)},
+        version=version,
+        phrase=printable(prefix) or "all keys",
+        fields={"seen": str(version)},
     )
 
 
 async def _delete_unchanged(client: Client, keys: KeyRange, revision: int) -> int:
-    """Deletes keys in steps, up to the first step in which one is newer than a revision. Returns how many."""
+    """Deletes keys in batches, and returns their number. Stops at a batch with a key newer than
+    `revision`."""
     deleted = 0
     while True:
-        read = await client.kv.range(keys, page_size=DELETED_AT_ONCE, keys_only=True)
+        read = await client.kv.range(keys, page_size=DELETE_BATCH_SIZE, keys_only=True)
         if not read.kvs:
             return deleted
         step = KeyRange(keys.start, read.kvs[-1].key + b"\0")

@@ -1,45 +1,45 @@
-"""Leases, and what ends with them."""
+"""Leases, with their keys and sessions."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
 from kvraft.backup.schedule import AT_WORK, DONE, LOADED
-from kvraft.console.page_request import Asked, link
-from kvraft.console.pages.nodes import operates
+from kvraft.console.page_request import PageRequest, link
+from kvraft.console.pages.nodes import cluster_admin
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
 
 ROWS = 50
-OF_NODES = {
+INTERNAL_LEASES = {
     AT_WORK: "marks a backup in progress",
     DONE: "records the time of the last scheduled backup",
     LOADED: "records this week's test restore of a backup",
 }
-"""Those that the nodes hold themselves."""
+"""The purpose of each lease that the nodes hold themselves."""
 
 
 @page("/leases", "Leases")
-async def leases(asked: Asked) -> Mapping[str, object]:
-    """All of them."""
-    read = await asked.client.lease.list(page_size=ROWS, page_token=asked.text("after"))
+async def leases(request: PageRequest) -> Mapping[str, object]:
+    """Lists the leases."""
+    read = await request.client.lease.list(page_size=ROWS, page_token=request.text("after"))
     return {
         "leases": read.leases,
-        "of_nodes": OF_NODES,
+        "internal_leases": INTERNAL_LEASES,
         "next": link("/leases", after=read.next_page_token) if read.next_page_token else "",
     }
 
 
 @page("/lease", "Lease", in_menu=False)
-async def lease(asked: Asked) -> Mapping[str, object]:
-    """One, with its keys and sessions."""
-    found = await asked.client.lease.get(asked.number("id"), keys=True)
-    sessions = await asked.client.sessions.list(
-        lease_id=asked.number("id"), page_size=ROWS, allow_partial=True
+async def lease(request: PageRequest) -> Mapping[str, object]:
+    """Shows a lease with its keys and sessions."""
+    found = await request.client.lease.get(request.number("id"), keys=True)
+    sessions = await request.client.sessions.list(
+        lease_id=request.number("id"), page_size=ROWS, allow_partial=True
     )
     return {
         "lease": found.lease,
-        "of_nodes": OF_NODES,
+        "internal_leases": INTERNAL_LEASES,
         "keys": found.keys,
         "more_keys": found.more_keys,
         "sessions": sessions.sessions,
@@ -48,15 +48,15 @@ async def lease(asked: Asked) -> Mapping[str, object]:
     }
 
 
-@action("Revoke", operates)
-async def revoke_lease(asked: Asked) -> Plan:
-    """With its keys and sessions."""
-    lease_id = asked.number("id")
-    found = await asked.client.lease.get(lease_id, keys=True)
+@action("Revoke", cluster_admin)
+async def revoke_lease(request: PageRequest) -> Plan:
+    """Revokes a lease, which deletes its keys and closes its sessions."""
+    lease_id = request.number("id")
+    found = await request.client.lease.get(lease_id, keys=True)
     count = len(found.keys or ())
 
-    async def do() -> str:
-        revoked = await asked.client.lease.revoke(lease_id)
+    async def apply() -> str:
+        revoked = await request.client.lease.revoke(lease_id)
         return f"The lease was revoked and {revoked.deleted:,} keys were deleted."
 
     return Plan(
@@ -65,8 +65,8 @@ async def revoke_lease(asked: Asked) -> Plan:
             f"{'More than ' if found.more_keys else ''}{count:,} attached keys will be deleted.",
             "Locks, election leaderships and sessions that use this lease will be lost.",
         ),
-        do=do,
+        apply=apply,
         back="/leases",
-        seen=found.lease.create_revision,
-        typed=str(lease_id) if count else "",
+        version=found.lease.create_revision,
+        phrase=str(lease_id) if count else "",
     )

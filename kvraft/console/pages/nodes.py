@@ -1,4 +1,4 @@
-"""The cluster and its nodes, and who belongs to it."""
+"""The cluster overview, node status and membership changes."""
 
 from __future__ import annotations
 
@@ -24,22 +24,22 @@ from kvraft.client import (
 )
 from kvraft.client.cell_health import LIST_S, cell_alarms, unlisted_alarm
 from kvraft.client.cluster import alarms_of
-from kvraft.console.page_request import Asked, link
+from kvraft.console.page_request import PageRequest, link
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
 
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A member as the others know it, and what it says of itself."""
+    """A member's entry in the configuration, and the status that it reports."""
 
     member: Member
     role: str
     status: Status | None
-    """None: it was not asked, or did not answer."""
+    """None if the node is not among the endpoints, or did not respond."""
     rates: Rates | None
     problem: str
-    """Why it did not answer."""
+    """The reason why `status` is None; otherwise empty."""
 
     @property
     def behind(self) -> int | None:
@@ -48,11 +48,11 @@ class Node:
 
 
 @dataclass(frozen=True, slots=True)
-class View:
-    """The cluster."""
+class ClusterView:
+    """The combined status of all endpoints."""
 
     newest: Status
-    """Of whoever knows most: the leader, if it answers."""
+    """The status with the highest term, preferably the leader's."""
     nodes: list[Node]
     alarms: list[Alarm]
 
@@ -62,88 +62,90 @@ class View:
 
     @property
     def level_max(self) -> int:
-        """The feature level that all members can do."""
+        """The highest feature level that all members support."""
         return min(node.member.feature_level_max for node in self.nodes)
 
 
-async def look(asked: Asked) -> View:
-    """Asks all nodes. Raises KvraftError if none answers."""
-    answers, rates = await asked.visitor.statuses()
-    statuses = [each for each in answers.values() if isinstance(each, Status)]
+async def read_cluster(request: PageRequest) -> ClusterView:
+    """Queries all endpoints. Raises KvraftError if none responds."""
+    responses, rates = await request.session.statuses()
+    statuses = [status for status in responses.values() if isinstance(status, Status)]
     if not statuses:
-        raise next(each for each in answers.values() if isinstance(each, KvraftError))
-    newest = max(statuses, key=lambda each: (each.header.term, each.role is Role.LEADER))
-    nodes = [_node(member, answers, rates) for member in newest.members]
-    return View(newest, nodes, alarms_of(statuses))
+        raise next(error for error in responses.values() if isinstance(error, KvraftError))
+    newest = max(statuses, key=lambda status: (status.header.term, status.role is Role.LEADER))
+    nodes = [_node(member, responses, rates) for member in newest.members]
+    return ClusterView(newest, nodes, alarms_of(statuses))
 
 
-def _node(member: Member, answers: Mapping[str, Status | KvraftError], rates: Mapping[str, Rates]) -> Node:
-    for endpoint, answer in answers.items():
-        if isinstance(answer, Status) and answer.header.member_id == member.id:
-            role = "learner" if member.learner else str(answer.role)
-            return Node(member, role, answer, rates.get(endpoint), "")
-    problem = answers.get(member.client_address)
+def _node(member: Member, responses: Mapping[str, Status | KvraftError], rates: Mapping[str, Rates]) -> Node:
+    for endpoint, response in responses.items():
+        if isinstance(response, Status) and response.header.member_id == member.id:
+            role = "learner" if member.learner else str(response.role)
+            return Node(member, role, response, rates.get(endpoint), "")
+    problem = responses.get(member.client_address)
     if isinstance(problem, KvraftError):
         return Node(member, "down", None, None, str(problem))
     return Node(member, "unknown", None, None, "the node is not listed in the console's --endpoints")
 
 
 @page("/", "Overview")
-async def overview(asked: Asked) -> Mapping[str, object]:
-    """The cluster at a glance."""
-    view = await look(asked)
+async def overview(request: PageRequest) -> Mapping[str, object]:
+    """Shows the nodes of one cell, and the alarms of all cells."""
+    view = await read_cluster(request)
     try:
-        shard_map = await asked.client.cells.shard_map(linearizable=False)
+        shard_map = await request.client.cells.shard_map(linearizable=False)
     except KvraftError:  # the nodes' own alarms and problems show why
         shard_map = ShardMap()
     if shard_map.is_sharded:
-        view.alarms.extend(await _alarms_of_cells(asked, view.newest))
+        view.alarms.extend(await _alarms_of_cells(request, view.newest))
     return {"view": view, "cell_count": len(shard_map.live_cells)}
 
 
-async def _alarms_of_cells(asked: Asked, own: Status) -> list[Alarm]:
+async def _alarms_of_cells(request: PageRequest, own: Status) -> list[Alarm]:
     """Returns the alarms that concern whole cells, and those of the other cells' nodes."""
     try:
-        started_s, statuses = time.monotonic(), await asked.client.with_timeout(LIST_S).cells.list()
+        started_s, statuses = time.monotonic(), await request.client.with_timeout(LIST_S).cells.list()
     except KvraftError as error:
         return [] if isinstance(error, PermissionDenied) else [unlisted_alarm(error)]
-    alarms = [each for _, each in cell_alarms(statuses, time.monotonic() - started_s)]
-    shown = {member.client_address for member in own.members}
-    cells = [each.cell for each in statuses if not each.error and shown.isdisjoint(each.cell.endpoints)]
-    answers = await asked.visitor.statuses_at([each for cell in cells for each in cell.endpoints])
+    alarms = [alarm for _, alarm in cell_alarms(statuses, time.monotonic() - started_s)]
+    local = {member.client_address for member in own.members}
+    cells = [
+        status.cell for status in statuses if not status.error and local.isdisjoint(status.cell.endpoints)
+    ]
+    responses = await request.session.statuses_at([endpoint for cell in cells for endpoint in cell.endpoints])
     for cell in cells:
-        found = alarms_of([each for at in cell.endpoints if isinstance(each := answers.get(at), Status)])
-        alarms += [replace(each, message=f"cell {cell.cell_id}: {each.message}") for each in found]
+        found = alarms_of([node for node in map(responses.get, cell.endpoints) if isinstance(node, Status)])
+        alarms += [replace(alarm, message=f"cell {cell.cell_id}: {alarm.message}") for alarm in found]
     return alarms
 
 
 @page("/node", "Node", in_menu=False)
-async def node(asked: Asked) -> Mapping[str, object]:
-    """Everything that a node says."""
-    view = await look(asked)
-    return {"view": view, "node": _chosen(view, asked)}
+async def node(request: PageRequest) -> Mapping[str, object]:
+    """Shows a node's full status."""
+    view = await read_cluster(request)
+    return {"view": view, "node": _requested_node(view, request)}
 
 
-def _chosen(view: View, asked: Asked) -> Node:
-    for each in view.nodes:
-        if each.member.id == asked.number("id"):
-            return each
-    raise HTTPException(404, f"node {asked.number('id')} is not a member of the cluster")
+def _requested_node(view: ClusterView, request: PageRequest) -> Node:
+    for candidate in view.nodes:
+        if candidate.member.id == request.number("id"):
+            return candidate
+    raise HTTPException(404, f"node {request.number('id')} is not a member of the cluster")
 
 
-def operates(**_: object) -> Grant:
-    """To operate the cluster."""
+def cluster_admin(**_: object) -> Grant:
+    """Returns the permission to administer the cluster."""
     return Grant(Access.ADMIN, Resource.CLUSTER)
 
 
-@action("Make leader", operates)
-async def transfer_leadership(asked: Asked) -> Plan:
-    """To one node."""
-    view = await look(asked)
-    chosen = _chosen(view, asked).member.id
+@action("Make leader", cluster_admin)
+async def transfer_leadership(request: PageRequest) -> Plan:
+    """Transfers leadership to the requested node."""
+    view = await read_cluster(request)
+    chosen = _requested_node(view, request).member.id
 
-    async def do() -> str:
-        header = await asked.client.cluster.transfer_leadership(chosen)
+    async def apply() -> str:
+        header = await request.client.cluster.transfer_leadership(chosen)
         return f"Node {header.leader_id} is the leader."
 
     return Plan(
@@ -152,39 +154,39 @@ async def transfer_leadership(asked: Asked) -> Plan:
             f"Current leader: {view.newest.header.leader_id or 'none'} (term {view.newest.header.term}).",
             "Writes will pause briefly; none will be lost. Connected devices will move to the new leader.",
         ),
-        do=do,
+        apply=apply,
         back="/",
-        seen=view.newest.header.term,
+        version=view.newest.header.term,
     )
 
 
-@action("Promote to voter", operates)
-async def promote_member(asked: Asked) -> Plan:
-    """Of a standby."""
-    chosen = _chosen(await look(asked), asked).member
+@action("Promote to voter", cluster_admin)
+async def promote_member(request: PageRequest) -> Plan:
+    """Promotes a standby to a voter."""
+    chosen = _requested_node(await read_cluster(request), request).member
 
-    async def do() -> str:
-        await asked.client.cluster.promote_member(chosen.id)
+    async def apply() -> str:
+        await request.client.cluster.promote_member(chosen.id)
         return f"Node {chosen.id} is now a voter."
 
     return Plan(
         title=f"Promote node {chosen.id} to voter",
         effects=("The node will count toward the quorum, so writes may have to wait for it.",),
-        do=do,
+        apply=apply,
         back=link("/node", id=chosen.id),
-        seen=chosen.incarnation,
+        version=chosen.incarnation,
     )
 
 
-@action("Remove", operates)
-async def remove_member(asked: Asked) -> Plan:
-    """For ever."""
-    view = await look(asked)
-    chosen = _chosen(view, asked).member
-    voters = sum(not each.member.learner for each in view.nodes if each.member.id != chosen.id)
+@action("Remove", cluster_admin)
+async def remove_member(request: PageRequest) -> Plan:
+    """Removes a member permanently."""
+    view = await read_cluster(request)
+    chosen = _requested_node(view, request).member
+    voters = sum(not other.member.learner for other in view.nodes if other.member.id != chosen.id)
 
-    async def do() -> str:
-        await asked.client.cluster.remove_member(chosen.id)
+    async def apply() -> str:
+        await request.client.cluster.remove_member(chosen.id)
         return f"Node {chosen.id} was removed. Stop it and delete its data directory."
 
     return Plan(
@@ -194,20 +196,20 @@ async def remove_member(asked: Asked) -> Plan:
             "be reused.",
             f"{voters} voters will remain, tolerating the failure of {max(0, (voters - 1) // 2)}.",
         ),
-        do=do,
+        apply=apply,
         back="/",
-        seen=chosen.incarnation,
-        typed=f"node {chosen.id}",
+        version=chosen.incarnation,
+        phrase=f"node {chosen.id}",
     )
 
 
-@action("Add a node", operates)
-async def add_member(asked: Asked) -> Plan:
-    """With an invitation for it."""
-    clients, peers, is_standby = asked.text("clients"), asked.text("peers"), bool(asked.text("standby"))
+@action("Add a node", cluster_admin)
+async def add_member(request: PageRequest) -> Plan:
+    """Adds a member, and shows the command that starts it."""
+    clients, peers, is_standby = request.text("clients"), request.text("peers"), bool(request.text("standby"))
 
-    async def do() -> str:
-        added = await asked.client.cluster.add_member(clients, peers, standby=is_standby)
+    async def apply() -> str:
+        added = await request.client.cluster.add_member(clients, peers, standby=is_standby)
         command = [
             "kvraft",
             "serve",
@@ -230,19 +232,19 @@ async def add_member(asked: Asked) -> Plan:
             if is_standby
             else "It will replicate all data and become a voter once it has caught up.",
         ),
-        do=do,
+        apply=apply,
         back="/",
         fields={"clients": clients, "peers": peers, "standby": "yes" if is_standby else ""},
     )
 
 
-@action("Finalize the upgrade", operates)
-async def finalize_upgrade(asked: Asked) -> Plan:
-    """To the level that all can do."""
-    planned = await asked.client.cluster.finalize_upgrade(dry_run=True)
+@action("Finalize the upgrade", cluster_admin)
+async def finalize_upgrade(request: PageRequest) -> Plan:
+    """Raises the feature level to the highest that all members support."""
+    planned = await request.client.cluster.finalize_upgrade(dry_run=True)
 
-    async def do() -> str:
-        done = await asked.client.cluster.finalize_upgrade()
+    async def apply() -> str:
+        done = await request.client.cluster.finalize_upgrade()
         return f"The cluster is at feature level {done.feature_level}."
 
     return Plan(
@@ -252,8 +254,8 @@ async def finalize_upgrade(asked: Asked) -> Plan:
             "enabling the new version's features.",
             "This cannot be undone: older versions will no longer start.",
         ),
-        do=do,
+        apply=apply,
         back="/",
-        seen=planned.previous_level,
-        typed="finalize",
+        version=planned.previous_level,
+        phrase="finalize",
     )

@@ -1,4 +1,4 @@
-"""Queues of devices: which are deep, and what is in one. What messages say is shown to nobody."""
+"""Device queues and the metadata of their messages. Content is never shown."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from starlette.exceptions import HTTPException
 
 from kvraft.client import Access, Grant, Queue, Users
 from kvraft.client.listing import PAGE_SIZE
-from kvraft.console.page_request import Asked, link
+from kvraft.console.page_request import PageRequest, link
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
-from kvraft.console.values import shown
+from kvraft.console.values import printable
 
 ROWS = 50
-READS = 20
-"""Of 1,000 queues each, empty ones among them, that are compared: the cluster has no order by depth."""
+SCAN_PAGES_MAX = 20
+"""The cluster has no index by depth, so the console sorts this many pages, each of 1,000 scanned queues."""
 ORDERS = {
     "live": "messages",
     "live_bytes": "bytes",
@@ -27,15 +27,15 @@ ORDERS = {
 
 
 @page("/queues", "Queues")
-async def queues(asked: Asked) -> Mapping[str, object]:
-    """The deepest first."""
-    order, first, after = asked.text("order", "live"), asked.number("first"), asked.text("after")
+async def queues(request: PageRequest) -> Mapping[str, object]:
+    """Lists the non-empty queues, largest first."""
+    order, first, after = request.text("order", "live"), request.number("first"), request.text("after")
     if order not in ORDERS:
         raise HTTPException(400, f"queues cannot be sorted by {order!r}")
     found: list[Queue] = []
     token, unavailable = after, set[int]()
-    for _ in range(READS):
-        read = await asked.client.messages.queues(
+    for _ in range(SCAN_PAGES_MAX):
+        read = await request.client.messages.queues(
             only_nonempty=True, page_size=PAGE_SIZE, page_token=token, allow_partial=True
         )
         found += read.queues
@@ -61,21 +61,23 @@ async def queues(asked: Asked) -> Mapping[str, object]:
 
 
 @page("/queue", "Queue", in_menu=False)
-async def queue(asked: Asked) -> Mapping[str, object]:
-    """One of them, with what is known of its messages."""
-    user, device, after = asked.text("user"), asked.text("device"), asked.number("after")
-    messages = asked.client.messages
+async def queue(request: PageRequest) -> Mapping[str, object]:
+    """Shows a queue's counters, messages and dead letters."""
+    user, device, after = request.text("user"), request.text("device"), request.number("after")
+    messages = request.client.messages
     found = (await messages.queue(user, device)).queue
-    if asked.is_live:
+    if request.is_live:
         return {"queue": found, "messages": (), "dead_letters": ()}
-    held = await messages.pull(user, device, max_messages=ROWS, after_seq=after, silent_messages=True)
+    queued = await messages.pull(user, device, max_messages=ROWS, after_seq=after, silent_messages=True)
     dead = await messages.dead_letters(
-        user, device, page_size=ROWS, page_token=asked.text("dead"), silent_messages=True
+        user, device, page_size=ROWS, page_token=request.text("dead"), silent_messages=True
     )
     return {
         "queue": found,
-        "messages": held.deliveries,
-        "next": link("/queue", user=user, device=device, after=held.deliveries[-1].seq) if held.more else "",
+        "messages": queued.deliveries,
+        "next": link("/queue", user=user, device=device, after=queued.deliveries[-1].seq)
+        if queued.more
+        else "",
         "dead_letters": dead.dead_letters,
         "next_dead": link("/queue", user=user, device=device, dead=dead.next_page_token)
         if dead.next_page_token
@@ -83,52 +85,52 @@ async def queue(asked: Asked) -> Mapping[str, object]:
     }
 
 
-def changes_user(*, user: str, **_: object) -> Grant:
-    """To change what is a user's."""
+def user_write(*, user: str, **_: object) -> Grant:
+    """Returns the permission to write a user's data."""
     return Grant(Access.WRITE, Users(user))
 
 
-@action("Purge", changes_user)
-async def purge_queue(asked: Asked) -> Plan:
-    """Of all its messages."""
-    user, device = asked.text("user"), asked.text("device")
-    found = (await asked.client.messages.queue(user, device)).queue
+@action("Purge", user_write)
+async def purge_queue(request: PageRequest) -> Plan:
+    """Deletes all queued and scheduled messages of a device."""
+    user, device = request.text("user"), request.text("device")
+    found = (await request.client.messages.queue(user, device)).queue
 
-    async def do() -> str:
-        purged = await asked.client.messages.purge(user, device)
+    async def apply() -> str:
+        purged = await request.client.messages.purge(user, device)
         return f"{purged.purged + purged.unscheduled:,} messages were deleted."
 
     return Plan(
-        title=f"Purge the queue of {shown(user)}'s {shown(device)}",
+        title=f"Purge the queue of {printable(user)}'s {printable(device)}",
         effects=(
             f"{found.live:,} queued and {found.scheduled:,} scheduled messages will be deleted "
             "without delivery.",
             "Messages that arrive before you confirm will also be deleted. Dead letters are kept.",
         ),
-        do=do,
+        apply=apply,
         back=link("/queue", user=user, device=device),
-        seen=(await asked.client.sessions.list_devices(user)).device_set_revision,
-        typed=shown(user),
+        version=(await request.client.sessions.list_devices(user)).device_set_revision,
+        phrase=printable(user),
     )
 
 
-@action("Redrive dead letters", changes_user)
-async def redrive_dead_letters(asked: Asked) -> Plan:
-    """Of one device."""
-    user, device = asked.text("user"), asked.text("device")
-    found = (await asked.client.messages.queue(user, device)).queue
+@action("Redrive dead letters", user_write)
+async def redrive_dead_letters(request: PageRequest) -> Plan:
+    """Moves a device's dead letters back to its queue."""
+    user, device = request.text("user"), request.text("device")
+    found = (await request.client.messages.queue(user, device)).queue
 
-    async def do() -> str:
-        done = await asked.client.messages.redrive(user, device)
+    async def apply() -> str:
+        done = await request.client.messages.redrive(user, device)
         left = f" {done.left:,} dead letters remain because the queue is full." if done.left else ""
         return f"{done.redriven:,} messages were requeued.{left}"
 
     return Plan(
-        title=f"Redrive the dead letters of {shown(user)}'s {shown(device)}",
+        title=f"Redrive the dead letters of {printable(user)}'s {printable(device)}",
         effects=(
             f"{found.dead_letters:,} messages will be appended to the queue with new sequence numbers.",
         ),
-        do=do,
+        apply=apply,
         back=link("/queue", user=user, device=device),
-        seen=(await asked.client.sessions.list_devices(user)).device_set_revision,
+        version=(await request.client.sessions.list_devices(user)).device_set_revision,
     )

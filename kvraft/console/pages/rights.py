@@ -1,4 +1,4 @@
-"""Who may do what."""
+"""Principals, roles and permissions."""
 
 from __future__ import annotations
 
@@ -6,23 +6,23 @@ from collections import defaultdict
 from collections.abc import Mapping
 
 from kvraft.client import AuthState, Grant, PermissionDenied, Token
-from kvraft.console.page_request import Asked
+from kvraft.console.page_request import PageRequest
 from kvraft.console.table import page
 
 
 @page("/auth", "Auth")
-async def auth(asked: Asked) -> Mapping[str, object]:
-    """Roles, principals and tokens, for those who may see them; and for everybody what they may do."""
-    wanted, answer, problem = asked.text("can").strip(), None, ""
+async def auth(request: PageRequest) -> Mapping[str, object]:
+    """Shows roles, principals and tokens, if permitted. Every user can check their own permissions."""
+    wanted, answer, problem = request.text("can").strip(), None, ""
     if wanted:
         try:
-            answer = await asked.may(Grant.parse(wanted))
+            answer = await request.is_allowed(Grant.parse(wanted))
         except ValueError as error:
             problem = str(error)
     state: AuthState | None = None
     tokens: dict[str, list[Token]] = defaultdict(list)
     try:
-        state = await asked.client.auth.get()
+        state = await request.client.auth.get()
     except PermissionDenied as error:
         problem = problem or str(error)
     else:

@@ -10,13 +10,13 @@ from starlette.exceptions import HTTPException
 from kvraft.client import Access, Grant, NotFound, Users
 from kvraft.console.conversations import if_supported, rows_of
 from kvraft.console.notifications import explain
-from kvraft.console.page_request import Asked, link
-from kvraft.console.pages.queues import changes_user
+from kvraft.console.page_request import PageRequest, link
+from kvraft.console.pages.queues import user_write
 from kvraft.console.plans import Plan
 from kvraft.console.table import action, page
-from kvraft.console.values import shown
+from kvraft.console.values import printable
 
-NAMED_MAX = 100
+LISTED_MAX = 100
 """Limit on the contacts, blocked users and files that are listed. All are counted."""
 SUSPENSION_HOURS = 24
 SUSPENSION_HOURS_MAX = 1_000_000
@@ -24,23 +24,23 @@ _NOTE = {"note": "Requester and reason (for the audit log)"}
 
 
 @page("/user", "Users")
-async def user(asked: Asked) -> Mapping[str, object]:
-    """One of them: the cluster has no list of all."""
-    name, client = asked.text("user"), asked.client
+async def user(request: PageRequest) -> Mapping[str, object]:
+    """Shows one user by ID. The cluster cannot list its users."""
+    name, client = request.text("user"), request.client
     if not name:
         return {"user": "", "devices": None}
     try:
         devices = await client.sessions.list_devices(name)
     except NotFound:
         return {"user": name, "devices": None}
-    contacts = [each async for each in client.contacts.all(name)]
-    blocked = [each async for each in client.contacts.all_blocked(name)]
-    sessions = {each.device_id: each for each in (await client.sessions.list(user_id=name)).sessions}
+    contacts = [contact async for contact in client.contacts.all(name)]
+    blocked = [block async for block in client.contacts.all_blocked(name)]
+    sessions = {session.device_id: session for session in (await client.sessions.list(user_id=name)).sessions}
     push = await if_supported(client.push.tokens(name))
     status = await if_supported(client.admin.user_status(name))
     is_suspended = status is not None and status.suspension_end_time is not None
     conversations, has_more = await rows_of(client, name, contacts)
-    is_admin = await asked.may(administers_user(user=name))
+    is_admin = await request.is_allowed(user_admin(user=name))
     return {
         "user": name,
         "undelivered": await if_supported(client.admin.undelivered_messages(name)) if is_admin else None,
@@ -48,136 +48,136 @@ async def user(asked: Asked) -> Mapping[str, object]:
         "sessions": sessions,
         "status": status,
         "unread": await if_supported(client.history.unread_total(name)),
-        "media": await if_supported(client.media.list(name, page_size=NAMED_MAX)),
-        "tokens": {each.device_id: each for each in push.tokens} if push else {},
+        "media": await if_supported(client.media.list(name, page_size=LISTED_MAX)),
+        "tokens": {token.device_id: token for token in push.tokens} if push else {},
         "notifications": {
-            each.device_id: explain(
-                each.device_id, push, is_connected=each.device_id in sessions, is_suspended=is_suspended
+            device.device_id: explain(
+                device.device_id, push, is_connected=device.device_id in sessions, is_suspended=is_suspended
             )
-            for each in devices.devices
+            for device in devices.devices
         },
         "conversations": conversations,
         "has_more_conversations": has_more,
-        "queues": {each.device_id: each for each in (await client.messages.queues(name)).queues},
-        "groups": [each async for each in client.groups.all_of_user(name)],
-        "contacts": [each.contact_id for each in contacts[:NAMED_MAX]],
+        "queues": {queue.device_id: queue for queue in (await client.messages.queues(name)).queues},
+        "groups": [group async for group in client.groups.all_of_user(name)],
+        "contacts": [contact.contact_id for contact in contacts[:LISTED_MAX]],
         "contact_count": len(contacts),
-        "blocked": blocked[:NAMED_MAX],
+        "blocked": blocked[:LISTED_MAX],
         "blocked_count": len(blocked),
     }
 
 
 @page("/message", "Message", in_menu=False)
-async def message(asked: Asked) -> Mapping[str, object]:
-    """What happened to a message on each device of a user."""
-    ids = {name: asked.text(name) for name in ("user", "sender", "message", "group")}
-    result = await asked.client.admin.lookup_message(
+async def message(request: PageRequest) -> Mapping[str, object]:
+    """Shows the outcome of a message on each device of a user."""
+    ids = {name: request.text(name) for name in ("user", "sender", "message", "group")}
+    result = await request.client.admin.lookup_message(
         ids["sender"], ids["message"], to=ids["user"], group=ids["group"]
     )
     return {**ids, "result": result}
 
 
-@action("Log out everywhere", changes_user)
-async def revoke_sessions(asked: Asked) -> Plan:
-    """Of all devices."""
-    name = asked.text("user")
-    devices = await asked.client.sessions.list_devices(name)
-    sessions = (await asked.client.sessions.list(user_id=name)).sessions
+@action("Log out everywhere", user_write)
+async def revoke_sessions(request: PageRequest) -> Plan:
+    """Logs out all devices of a user."""
+    name = request.text("user")
+    devices = await request.client.sessions.list_devices(name)
+    sessions = (await request.client.sessions.list(user_id=name)).sessions
 
-    async def do() -> str:
-        revoked = await asked.client.sessions.revoke(name)
+    async def apply() -> str:
+        revoked = await request.client.sessions.revoke(name)
         return f"{revoked.closed_sessions} sessions were closed and all earlier tokens were revoked."
 
     return Plan(
-        title=f"Log out {shown(name)} everywhere",
+        title=f"Log out {printable(name)} everywhere",
         effects=(
             f"{len(sessions)} of {len(devices.devices)} devices are connected and will lose their sessions.",
             "All tokens issued to this user so far will be revoked. Messages are kept.",
         ),
-        do=do,
+        apply=apply,
         back=link("/user", user=name),
-        seen=devices.device_set_revision,
+        version=devices.device_set_revision,
     )
 
 
-def administers_user(*, user: str) -> Grant:
-    """To suspend or erase a user, or to look up their messages."""
+def user_admin(*, user: str) -> Grant:
+    """Returns the permission to suspend or erase a user, or to look up their messages."""
     return Grant(Access.ADMIN, Users(user))
 
 
-@action("Suspend", administers_user)
-async def suspend_user(asked: Asked) -> Plan:
-    """For a number of hours from the confirmation."""
-    name = asked.text("user")
-    current = (await asked.client.admin.user_status(name)).suspension_end_time
+@action("Suspend", user_admin)
+async def suspend_user(request: PageRequest) -> Plan:
+    """Suspends a user for a number of hours from the confirmation."""
+    name = request.text("user")
+    current = (await request.client.admin.user_status(name)).suspension_end_time
 
-    async def do() -> str:
-        hours = asked.number("hours") if asked.text("hours").strip() else SUSPENSION_HOURS
+    async def apply() -> str:
+        hours = request.number("hours") if request.text("hours").strip() else SUSPENSION_HOURS
         if not 1 <= hours <= SUSPENSION_HOURS_MAX:
             raise HTTPException(400, f"hours must be from 1 to {SUSPENSION_HOURS_MAX:,}")
         until = datetime.now(UTC) + timedelta(hours=hours)
-        result = await asked.client.admin.suspend_user(name, until, note=asked.text("note"))
+        result = await request.client.admin.suspend_user(name, until, note=request.text("note"))
         return f"Suspended until {until:%Y-%m-%d %H:%M} UTC. {result.closed_sessions} sessions were closed."
 
     return Plan(
-        title=f"Suspend {shown(name)}",
+        title=f"Suspend {printable(name)}",
         effects=(
             "The user's sessions will end, and their tokens, sends and edits will be refused.",
             "Messages to the user are still queued.",
         ),
-        do=do,
+        apply=apply,
         back=link("/user", user=name),
-        seen=int(current.timestamp()) if current else 0,
+        version=int(current.timestamp()) if current else 0,
         warning=f"This replaces the suspension until {current:%Y-%m-%d %H:%M} UTC." if current else "",
-        asks={"hours": f"Duration in hours (default: {SUSPENSION_HOURS})", **_NOTE},
+        inputs={"hours": f"Duration in hours (default: {SUSPENSION_HOURS})", **_NOTE},
     )
 
 
-@action("End suspension", administers_user)
-async def unsuspend_user(asked: Asked) -> Plan:
-    """Before its time."""
-    name = asked.text("user")
-    current = (await asked.client.admin.user_status(name)).suspension_end_time
+@action("End suspension", user_admin)
+async def unsuspend_user(request: PageRequest) -> Plan:
+    """Ends a suspension early."""
+    name = request.text("user")
+    current = (await request.client.admin.user_status(name)).suspension_end_time
 
-    async def do() -> str:
-        await asked.client.admin.unsuspend_user(name, note=asked.text("note"))
+    async def apply() -> str:
+        await request.client.admin.unsuspend_user(name, note=request.text("note"))
         return "The user is not suspended any more."
 
     return Plan(
-        title=f"End the suspension of {shown(name)}",
+        title=f"End the suspension of {printable(name)}",
         effects=("The user will be able to connect and send again.",),
-        do=do,
+        apply=apply,
         back=link("/user", user=name),
-        seen=int(current.timestamp()) if current else 0,
-        asks=_NOTE,
+        version=int(current.timestamp()) if current else 0,
+        inputs=_NOTE,
     )
 
 
-@action("Erase", administers_user)
-async def erase_user(asked: Asked) -> Plan:
-    """With everything that is theirs."""
-    name = asked.text("user")
-    devices = await asked.client.sessions.list_devices(name)
-    queues = (await asked.client.messages.queues(name)).queues
-    waiting = sum(each.live + each.scheduled for each in queues)
+@action("Erase", user_admin)
+async def erase_user(request: PageRequest) -> Plan:
+    """Erases all data of a user."""
+    name = request.text("user")
+    devices = await request.client.sessions.list_devices(name)
+    queues = (await request.client.messages.queues(name)).queues
+    waiting = sum(queue.live + queue.scheduled for queue in queues)
 
-    async def do() -> str:
-        erased = await asked.client.admin.erase_user(name, note=asked.text("note"))
+    async def apply() -> str:
+        erased = await request.client.admin.erase_user(name, note=request.text("note"))
         return (
             f"{erased.removed_rows:,} rows were erased. The Tasks page tracks their removal from the "
             "nodes' files."
         )
 
     return Plan(
-        title=f"Erase {shown(name)}",
+        title=f"Erase {printable(name)}",
         effects=(
             f"{len(devices.devices)} devices, {waiting:,} queued messages, and all contacts, blocks, "
             "group memberships, conversation history and media files will be deleted permanently.",
             "Messages that this user sent to others are kept.",
         ),
-        do=do,
+        apply=apply,
         back="/tasks",
-        seen=devices.device_set_revision,
-        typed=shown(name),
-        asks=_NOTE,
+        version=devices.device_set_revision,
+        phrase=printable(name),
+        inputs=_NOTE,
     )

@@ -1,41 +1,40 @@
-// Fetches the page again every two seconds while somebody looks at it, and puts in the parts that change: those
-// with `data-live`. Without it a page shows how things were when it was loaded.
+// Refreshes the elements with `data-live` every 2 seconds while the page is visible. Pages also work without it.
 "use strict";
 
-const PAUSE_MS = 2000;
+const INTERVAL_MS = 2000;
 const POINTS = 60;
 const trends = new Map();
 
 async function refresh() {
-  const told = document.getElementById("live");
+  const indicator = document.getElementById("live");
   try {
     const response = await fetch(location.href, { headers: { "X-Live": "1" } });
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     const parts = [...document.querySelectorAll("[data-live]")];
     if (response.redirected || parts.some((part) => !page.getElementById(part.id))) {
-      location.reload(); // it is another page now: an error, its end, or the login
+      location.reload(); // the page has changed: an error began or ended, or the session expired
       return;
     }
-    for (const part of parts) exchange(part, page.getElementById(part.id));
-    told.textContent = "live";
-    told.classList.remove("late");
+    for (const part of parts) replace(part, page.getElementById(part.id));
+    indicator.textContent = "live";
+    indicator.classList.remove("late");
   } catch {
-    told.textContent = "console unreachable";
-    told.classList.add("late");
+    indicator.textContent = "console unreachable";
+    indicator.classList.add("late");
   }
 }
 
-function exchange(part, fresh) {
+function replace(part, fresh) {
   draw(fresh);
-  const chosen = getSelection();
-  const isRead = !chosen.isCollapsed && part.contains(chosen.anchorNode);
-  if (isRead || part.innerHTML === fresh.innerHTML) return;
+  const selection = getSelection();
+  const hasSelection = !selection.isCollapsed && part.contains(selection.anchorNode);
+  if (hasSelection || part.innerHTML === fresh.innerHTML) return;
   const focused = part.contains(document.activeElement) && document.activeElement.getAttribute("href");
   part.replaceWith(fresh);
   if (focused) fresh.querySelector(`[href="${CSS.escape(focused)}"]`)?.focus();
 }
 
-// A line for each number with `data-trend`, from what it was since the page was loaded.
+// Draws a sparkline of the recent values of each number with `data-trend`.
 function draw(part) {
   for (const cell of part.querySelectorAll("[data-trend]")) {
     const values = trends.get(cell.dataset.trend) ?? [];
@@ -57,7 +56,7 @@ function draw(part) {
 
 async function live() {
   if (!document.hidden) await refresh();
-  setTimeout(live, PAUSE_MS);
+  setTimeout(live, INTERVAL_MS);
 }
 
-if (document.querySelector("[data-live]")) setTimeout(live, PAUSE_MS);
+if (document.querySelector("[data-live]")) setTimeout(live, INTERVAL_MS);

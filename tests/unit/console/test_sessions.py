@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from kvraft.console import sessions
-from kvraft.console.sessions import IDLE_S, LOGIN_S, VISITORS_MAX, Visitors
+from kvraft.console.sessions import IDLE_S, LOGIN_S, SESSIONS_MAX, Sessions
 
 
 class AnyClient:
@@ -43,7 +43,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
 
 
 def test_a_page_that_is_left_open_keeps_nobody_logged_in(clock: Clock) -> None:
-    found = Visitors("127.0.0.1:1", None, 1)
+    found = Sessions("127.0.0.1:1", None, 1)
     cookie = asyncio.run(found.log_in("token"))
     clock.now_s += IDLE_S / 2
     assert found.find(cookie, is_active=True).is_logged_in
@@ -55,7 +55,7 @@ def test_a_page_that_is_left_open_keeps_nobody_logged_in(clock: Clock) -> None:
 
 
 def test_one_has_to_log_in_again_after_a_day_of_work(clock: Clock) -> None:
-    found = Visitors("127.0.0.1:1", None, 1)
+    found = Sessions("127.0.0.1:1", None, 1)
     cookie = asyncio.run(found.log_in("token"))
     while clock.now_s <= LOGIN_S:
         assert found.find(cookie, is_active=True).is_logged_in
@@ -65,9 +65,9 @@ def test_one_has_to_log_in_again_after_a_day_of_work(clock: Clock) -> None:
 
 def test_there_is_an_end_to_how_many_are_remembered(clock: Clock) -> None:
     async def story() -> None:
-        found = Visitors("127.0.0.1:1", None, 1)
-        cookies = [await found.log_in("token") for _ in range(VISITORS_MAX + 1)]
+        found = Sessions("127.0.0.1:1", None, 1)
+        cookies = [await found.log_in("token") for _ in range(SESSIONS_MAX + 1)]
         logged_in = [found.find(cookie, is_active=True).is_logged_in for cookie in cookies]
-        assert logged_in == [False] + [True] * VISITORS_MAX
+        assert logged_in == [False] + [True] * SESSIONS_MAX
 
     asyncio.run(story())

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kvraft.console.values import FORMS, difference, shown, shown_as
+from kvraft.console.values import FORMS, difference, editable_forms, printable
 
 TEXTS = st.text(st.characters(codec="utf-8")).map(str.encode)
 OBJECTS = st.recursive(
@@ -32,7 +32,7 @@ def sent(text: str) -> str:
 @example(b'{"a":1.10,"a":2}')
 @example(b'{"a" : "b \\" c"}')
 def test_what_is_not_changed_stays_as_it_is(value: bytes) -> None:
-    forms = shown_as(value)
+    forms = editable_forms(value)
     assert "hex" in forms
     for name, text in forms.items():
         kept = FORMS[name].read(sent(text))
@@ -53,7 +53,7 @@ def test_what_is_not_changed_stays_as_it_is(value: bytes) -> None:
     ],
 )
 def test_the_best_form_comes_first(value: bytes, forms: list[str]) -> None:
-    assert list(shown_as(value)) == forms
+    assert list(editable_forms(value)) == forms
 
 
 def test_differences_are_told_by_line_and_not_for_ever() -> None:
@@ -62,4 +62,4 @@ def test_differences_are_told_by_line_and_not_for_ever() -> None:
 
 
 def test_what_cannot_be_seen_is_written_out() -> None:
-    assert shown("a\n\u202eb".encode() + b"\xff") == "a\\n\\u202eb\\xff"
+    assert printable("a\n\u202eb".encode() + b"\xff") == "a\\n\\u202eb\\xff"
