@@ -45,7 +45,7 @@ def unavailable_error(message: str, reason: str = "UNAVAILABLE") -> Failure:
     return Failure(message, exit_code=ExitCode.UNAVAILABLE, reason=reason)
 
 
-def say_no(settings: Settings, message: str, *, reason: str) -> NoReturn:
+def exit_false(settings: Settings, message: str, *, reason: str) -> NoReturn:
     """Exits with code 1 for a negative result. Prints the message, unless the JSON output has the result."""
     if settings.as_json:
         raise click.exceptions.Exit(ExitCode.NOT_FOUND)

@@ -343,14 +343,14 @@ class Cluster:
     async def status_of_all(self, *, with_load: bool = False) -> dict[str, Status | KvraftError]:
         """Queries all endpoints concurrently and returns a status or an error for each."""
 
-        async def ask(endpoint: str) -> Status | KvraftError:
+        async def query(endpoint: str) -> Status | KvraftError:
             try:
                 return await self.status(endpoint, with_load=with_load)
             except KvraftError as error:
                 return error
 
         addresses = self._failover.addresses
-        return dict(zip(addresses, await asyncio.gather(*map(ask, addresses)), strict=True))
+        return dict(zip(addresses, await asyncio.gather(*map(query, addresses)), strict=True))
 
     async def hash_log(self, endpoint: str, first_index: int, last_index: int) -> LogHash:
         """Hashes a range of log entries on the node at `endpoint`. The node may shorten a large range.

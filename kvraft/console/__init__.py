@@ -5,7 +5,7 @@ are rendered on the server and work without JavaScript; `static/console.js` only
 
     app           the ASGI application; start here
     guard         security headers, and host and origin checks
-    sessions      login sessions, each with its own client
+    sessions     login sessions, each with its own client
     page_request  the request object passed to pages and actions
     table         the registry of pages and actions
     pages         page and action handlers

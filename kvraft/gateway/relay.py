@@ -192,20 +192,20 @@ class _Relay:
     async def run(self, read: Callable[[], Awaitable[bytes | None]], on_open: Callable[[], None]) -> None:
         """Passes on both directions until the node has ended the call, or the caller has gone. `on_open` is
         called when the node has responded."""
-        asking = asyncio.create_task(self._ask(read))
+        forwarding = asyncio.create_task(self._forward_requests(read))
         try:
             is_accepted = await accepts_upload(self._call)
             on_open()
             await self._emit(None, _ACCEPTED if is_accepted else START)
             end = await self._answer()
-            asking.cancel()
+            forwarding.cancel()
             if end is not None:
                 await self._send({"type": "http.response.body", "body": b""})
                 await self._send({"type": "http.response.trailers", "headers": end})
         finally:
             self._call.cancel()
-            asking.cancel()
-            await asyncio.wait((asking,))
+            forwarding.cancel()
+            await asyncio.wait((forwarding,))
 
     async def _answer(self) -> Headers | None:
         """Relays the node's responses. Returns the final status, or None if the caller has disconnected."""
@@ -223,7 +223,7 @@ class _Relay:
             return None if self._refusal is None else trailers_of(self._refusal)
         return trailers(grpc.StatusCode.OK, "", await self._call.trailing_metadata())
 
-    async def _ask(self, read: Callable[[], Awaitable[bytes | None]]) -> None:
+    async def _forward_requests(self, read: Callable[[], Awaitable[bytes | None]]) -> None:
         """Relays the caller's requests with the node's backpressure, and waits for the caller to
         disconnect."""
         try:

@@ -20,17 +20,17 @@ _TIMEOUT_S = 3.0
 async def serve(listening: socket.socket, ports: Mapping[int, int], until: asyncio.Event) -> None:
     """Serves until the event is set. `ports` has the current port of each worker."""
 
-    async def ask_all(path: str) -> dict[int, str]:
+    async def query_workers(path: str) -> dict[int, str]:
         asked = dict(ports)
         bodies = await asyncio.gather(*(_get(port, path) for port in asked.values()))
         return {index: body for index, body in zip(asked, bodies, strict=True) if body is not None}
 
     async def is_ready() -> bool:
-        return bool(await ask_all("/readyz"))
+        return bool(await query_workers("/readyz"))
 
     async def read() -> Iterable[Family]:
         merged: dict[str, Family] = {}
-        for index, text in (await ask_all("/metrics")).items():
+        for index, text in (await query_workers("/metrics")).items():
             for family in text_string_to_metric_families(text):
                 whole = merged.setdefault(family.name, Family(family.name, family.documentation, family.type))
                 for sample in family.samples:

@@ -182,7 +182,7 @@ class CellDirectory:
         by_address = {address: nodes for nodes in sources for address in nodes.calls.addresses}
         outcomes, responded = list[GetShardMapResponse | KvraftError](), asyncio.Event()
 
-        async def ask(address: str, nodes: Nodes) -> None:
+        async def query(address: str, nodes: Nodes) -> None:
             response = await fetch_map(nodes.calls.endpoint(address, headers))
             outcomes.append(response)
             if isinstance(response, GetShardMapResponse):
@@ -190,9 +190,9 @@ class CellDirectory:
             if len(outcomes) == len(by_address) or isinstance(response, GetShardMapResponse):
                 responded.set()
 
-        asked = [self._spawn(ask(*each)) for each in by_address.items()]
+        queries = [self._spawn(query(*each)) for each in by_address.items()]
         await responded.wait()
-        await asyncio.wait(asked, timeout=FETCH_S)  # the first copy may be stale, but a node may hang
+        await asyncio.wait(queries, timeout=FETCH_S)  # the first copy may be stale, but a node may hang
         has_map = any(isinstance(each, GetShardMapResponse) for each in outcomes)
         return has_map or not any(isinstance(each, Unauthenticated) for each in outcomes)
 
@@ -232,9 +232,9 @@ class CellDirectory:
             self._verified[cell_id] = self._direct[cell_id] = nodes
             return
         has_leader = False
-        asked = [asyncio.create_task(fetch_map(nodes.calls.endpoint(each, headers))) for each in addresses]
+        queries = [asyncio.create_task(fetch_map(nodes.calls.endpoint(each, headers))) for each in addresses]
         try:
-            for answered in asyncio.as_completed(asked):
+            for answered in asyncio.as_completed(queries):
                 if isinstance(response := await answered, KvraftError):
                     continue
                 if response.cell_id != cell_id or not is_same_cluster(self._map, response.shard_map):
@@ -244,7 +244,7 @@ class CellDirectory:
                 if response.header.leader_id:
                     self._direct[cell_id], has_leader = nodes, True
         finally:
-            for task in asked:
+            for task in queries:
                 task.cancel()
         if not has_leader:
             self._direct.pop(cell_id, None)

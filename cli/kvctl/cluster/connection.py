@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from kvraft.client import Client, KvraftError, Status, SyncClient
 
 
-LOOK_S = 1.0
-"""How long the endpoints are asked how they are when a call failed."""
+PROBE_S = 1.0
+"""The timeout of diagnostic requests, such as the status queries after a failed call."""
 
 
 @contextmanager
@@ -50,7 +50,7 @@ def connect(
                 yield client
             except (Unavailable, DeadlineExceeded) as error:
                 # Over the same connections: gRPC does not like another event loop after this one.
-                _add_endpoint_notes(error, client.with_timeout(LOOK_S).cluster.status_of_all())
+                _add_endpoint_notes(error, client.with_timeout(PROBE_S).cluster.status_of_all())
                 raise
 
 
@@ -76,7 +76,7 @@ async def connect_async(settings: Settings, *, endpoints: str | None = None) -> 
             try:
                 yield client
             except (Unavailable, DeadlineExceeded) as error:
-                _add_endpoint_notes(error, await client.with_timeout(LOOK_S).cluster.status_of_all())
+                _add_endpoint_notes(error, await client.with_timeout(PROBE_S).cluster.status_of_all())
                 raise
 
 

@@ -7,7 +7,7 @@ import click
 from kvctl.arguments.encoding import from_typed, to_cell
 from kvctl.arguments.parameters import BYTES, REVISION
 from kvctl.cluster.connection import connect
-from kvctl.failure import say_no
+from kvctl.failure import exit_false
 from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
 
@@ -51,4 +51,6 @@ def cas(settings: Settings, *, key: str, value: str | None, expect: int, delete:
     shown = to_cell(name, hexadecimal=settings.hex)
     found = f"is at revision {result.current.mod_revision}" if result.current else "does not exist"
     expected = f"revision {expect}" if expect else "no such key"
-    say_no(settings, f"nothing was changed: {shown} {found}, expected {expected}", reason="COMPARE_FAILED")
+    exit_false(
+        settings, f"nothing was changed: {shown} {found}, expected {expected}", reason="COMPARE_FAILED"
+    )

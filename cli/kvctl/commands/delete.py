@@ -11,7 +11,7 @@ from kvctl.arguments.encoding import from_typed, to_cell
 from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
-from kvctl.failure import Failure, say_no
+from kvctl.failure import Failure, exit_false
 from kvctl.printing.output import show
 from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
@@ -90,7 +90,7 @@ def _delete_key(settings: Settings, key: bytes) -> None:
         show(settings, answer, f"deleted 1 key, revision {result.header.revision}")
     else:
         show(settings, answer)
-        say_no(settings, f"{to_cell(key, hexadecimal=settings.hex)} does not exist", reason="NOT_FOUND")
+        exit_false(settings, f"{to_cell(key, hexadecimal=settings.hex)} does not exist", reason="NOT_FOUND")
 
 
 def _delete_range(settings: Settings, keys: KeyRange, *, ask: bool) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 import click
 
 from kvctl.arguments.parameters import FILE
-from kvctl.cluster.connection import LOOK_S, connect
+from kvctl.cluster.connection import PROBE_S, connect
 from kvctl.cluster.endpoints import healths, objects_of
 from kvctl.printing.objects import to_object
 from kvctl.printing.output import print_note, show
@@ -85,15 +85,15 @@ def _add_nodes(bundle: tarfile.TarFile, settings: Settings) -> None:
     with connect(settings) as client:
         endpoints = list(client.cluster.status_of_all())
         with suppress(KvraftError):  # the statuses show why
-            shard_map = client.with_timeout(LOOK_S).cells.shard_map(linearizable=False)
+            shard_map = client.with_timeout(PROBE_S).cells.shard_map(linearizable=False)
             endpoints += [each for cell in shard_map.live_cells for each in cell.endpoints]
     with connect(settings, endpoints=",".join(dict.fromkeys(endpoints))) as client:
         first = client.cluster.status_of_all(with_load=True)
         time.sleep(APART_S)
         answers = client.cluster.status_of_all(with_load=True)
-    for look, found in (("first", first), ("second", answers)):
+    for sample, found in (("first", first), ("second", answers)):
         shown = [to_object(each, hexadecimal=False, without=()) for each in objects_of(found)]
-        _add(bundle, f"status-{look}.json", json.dumps(shown, indent=1).encode())
+        _add(bundle, f"status-{sample}.json", json.dumps(shown, indent=1).encode())
     lines = [f"kvctl {__version__}", *(f"{each.endpoint}  {each.text}" for each in healths(answers))]
     _add(bundle, "health.txt", "\n".join(lines).encode())
 

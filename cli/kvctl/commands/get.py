@@ -12,7 +12,7 @@ from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import from_typed, is_text, to_cell, to_text
 from kvctl.arguments.parameters import BYTES, FILE
 from kvctl.cluster.connection import connect
-from kvctl.failure import say_no
+from kvctl.failure import exit_false
 from kvctl.printing.output import Columns, Table, print_line, print_note, print_value, show
 from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
@@ -70,7 +70,9 @@ def get(
         result = client.kv.get(wanted, consistency=consistency)
     if result.kv is None:
         show(settings, result)
-        say_no(settings, f"{to_cell(wanted, hexadecimal=settings.hex)} does not exist", reason="NOT_FOUND")
+        exit_false(
+            settings, f"{to_cell(wanted, hexadecimal=settings.hex)} does not exist", reason="NOT_FOUND"
+        )
     if to_file is not None:
         with open_output(to_file, may_compress=False) as out:
             out.write(result.kv.value)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.cluster.connection import LOOK_S, connect
+from kvctl.cluster.connection import PROBE_S, connect
 from kvctl.cluster.endpoints import answered, answering, authorized, healths, objects_of, unreachable
 from kvctl.failure import unavailable_error
 from kvctl.printing.output import Columns, Table, show, warn
@@ -103,7 +103,7 @@ def _shard_map(
     if not any(each.feature_level > 1 for each in answering(answers).values()):
         return ShardMap()
     try:
-        return (client if is_required else client.with_timeout(LOOK_S)).cells.shard_map(linearizable=False)
+        return (client if is_required else client.with_timeout(PROBE_S)).cells.shard_map(linearizable=False)
     except KvraftError as error:
         if is_required:
             raise

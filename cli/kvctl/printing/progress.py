@@ -37,20 +37,20 @@ def bar(title: str, total: Callable[[], float | None], *, is_hidden: bool = Fals
 @contextmanager
 def transfer_bar(title: str) -> Iterator[Callable[[int, int], None]]:
     """Yields the client library's progress callback, which takes the bytes transferred and the total."""
-    with bar(title, lambda: 1.0) as tell:
-        yield lambda done, total: tell(done / max(total, 1), f"{done / 1e6:,.1f} of {total / 1e6:,.1f} MB")
+    with bar(title, lambda: 1.0) as update:
+        yield lambda done, total: update(done / max(total, 1), f"{done / 1e6:,.1f} of {total / 1e6:,.1f} MB")
 
 
 @asynccontextmanager
 async def polled_bar(
-    title: str, total: Callable[[], float | None], look: Callable[[], tuple[float, str]]
+    title: str, total: Callable[[], float | None], read_progress: Callable[[], tuple[float, str]]
 ) -> AsyncIterator[None]:
-    """Asks again and again how much is done, as long as it is entered."""
-    with bar(title, total) as tell:
+    """Shows a progress bar that polls `read_progress` while the block runs."""
+    with bar(title, total) as update:
 
         async def follow() -> None:
             while True:
-                tell(*look())
+                update(*read_progress())
                 await asyncio.sleep(POLL_S)
 
         following = asyncio.create_task(follow())

@@ -290,7 +290,7 @@ class HeldLease:
         self._is_held = True
         self._releases.hold(self, self._abandon)
         self._lives_since(sent_s)
-        self._look()
+        self._tick()
 
     async def _grant(self) -> tuple[float, int]:
         """Returns when the lease was asked for, and its id. Raises KvraftError."""
@@ -331,7 +331,7 @@ class HeldLease:
         self._until_s = max(self._until_s, sent_s + self.ttl_s * (1 - CLOCK_MARGIN))
         self._renew_at_s = max(self._renew_at_s, sent_s + self.ttl_s / _RENEWALS_PER_TTL)
 
-    def _look(self) -> None:
+    def _tick(self) -> None:
         """Does what is due, and schedules the next check."""
         if self._timer is not None:
             self._timer.cancel()
@@ -352,7 +352,7 @@ class HeldLease:
                 self._confirming = loop.create_task(self._extend(self._confirm))
                 self._renewals.add(self._confirming)
                 self._confirming.add_done_callback(self._renewed)
-        self._timer = loop.call_later(max(0.0, min(self._until_s, self._renew_at_s) - now_s), self._look)
+        self._timer = loop.call_later(max(0.0, min(self._until_s, self._renew_at_s) - now_s), self._tick)
 
     @property
     def _patience_s(self) -> float:
@@ -394,7 +394,7 @@ class HeldLease:
             if error is not None or renewal.cancelled():
                 again_s = self._clock() + min(_PAUSE_S_MAX, self._patience_s / 5)
                 self._renew_at_s = min(self._renew_at_s, again_s)
-            self._look()
+            self._tick()
 
     # --- the end --------------------------------------------------------------------------------
 

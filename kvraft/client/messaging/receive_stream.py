@@ -122,7 +122,7 @@ class ReceiveStream:
             self._runner = asyncio.create_task(self._run(), name="kvraft-receive")
             self._runner.add_done_callback(self._ran)
 
-    def say(self, attachment_id: int) -> None:
+    def schedule_send(self, attachment_id: int) -> None:
         """Records that the device has pending commands."""
         if attachment_id in self._devices:
             self._due[attachment_id] = None
@@ -214,24 +214,26 @@ class ReceiveStream:
             commands: list[Command] = []
             while self._attach and len(commands) < COMMANDS_MAX:
                 attachment_id = self._attach.popleft()
-                commands.extend(self._ask(attachment_id, lambda device, number: [device.attach(number)]))
+                commands.extend(self._collect(attachment_id, lambda device, number: [device.attach(number)]))
             while self._due and len(commands) < COMMANDS_MAX:
                 attachment_id = next(iter(self._due))
                 del self._due[attachment_id]
-                commands.extend(self._ask(attachment_id, lambda device, _: device.take_commands()))
+                commands.extend(self._collect(attachment_id, lambda device, _: device.take_commands()))
             if commands:
                 return message_pb2.ReceiveMessagesRequest(commands=commands)
             self._wake.clear()
             await self._wake.wait()
         raise StopAsyncIteration
 
-    def _ask(self, attachment_id: int, ask: Callable[[Attachable, int], list[Command]]) -> list[Command]:
+    def _collect(
+        self, attachment_id: int, build: Callable[[Attachable, int], list[Command]]
+    ) -> list[Command]:
         """Returns a device's pending commands. If they cannot be encoded, only that device fails."""
         device = self._devices.get(attachment_id)
         if device is None:
             return []
         try:
-            return ask(device, attachment_id)
+            return build(device, attachment_id)
         except (TypeError, ValueError) as error:
             del self._devices[attachment_id]
             device.fail(error)
@@ -294,7 +296,7 @@ class _Listening:
         """Serves the stream until it ends. Returns why it did. Raises AioRpcError."""
         self._stream.begin()
         call = self._endpoint.bidirectional(_RECEIVE, self)
-        watchdog = asyncio.create_task(self._look_after(call), name="kvraft-receive-watchdog")
+        watchdog = asyncio.create_task(self._run_watchdog(call), name="kvraft-receive-watchdog")
         try:
             while self._stream.has_devices:
                 response = await call.read()
@@ -326,7 +328,7 @@ class _Listening:
             reason="CONNECTION_LOST",
         )
 
-    async def _look_after(
+    async def _run_watchdog(
         self, call: grpc.aio.StreamStreamCall[Message, message_pb2.ReceiveMessagesResponse]
     ) -> None:
         """Leaves a node that has stalled, and a relay once the leader is reachable."""

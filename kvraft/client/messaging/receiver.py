@@ -334,7 +334,7 @@ class Reception:
             del acks.handed[seq]
             acks.confirming[seq] = confirmed
             acks.unsaid[seq] = None
-            self._stream.say(self._attachment_id)
+            self._stream.schedule_send(self._attachment_id)
         return acks.confirming.get(seq)
 
     def refuse(self, seq: int, delay_s: float, reason: str) -> None:
@@ -345,7 +345,7 @@ class Reception:
             nack = message_pb2.Nack(seq=seq, reason=reason)
             nack.delay.FromMilliseconds(round(delay_s * 1000))
             self._acks.refused[seq] = nack
-            self._stream.say(self._attachment_id)
+            self._stream.schedule_send(self._attachment_id)
 
     # --- for the stream -------------------------------------------------------------------------
 
@@ -358,7 +358,7 @@ class Reception:
         self._acks.delivered_seq = 0  # until the node says where it begins, nothing can be acknowledged
         self._acks.unsaid = dict.fromkeys(self._acks.confirming)
         if self._detach is not None:
-            self._stream.say(attachment_id)
+            self._stream.schedule_send(attachment_id)
         return Command(
             attach=Command.Attach(
                 attachment_id=attachment_id,
@@ -388,7 +388,7 @@ class Reception:
 
     def take(self, event: Event) -> None:
         if self._detach is not None and self._acks.unsaid:
-            self._stream.say(self._attachment_id)  # afterwards there may be nothing left to say
+            self._stream.schedule_send(self._attachment_id)  # afterwards there may be nothing left to send
         match event.WhichOneof("event"):
             case "attached":
                 self._attached(event.attached)
@@ -411,7 +411,7 @@ class Reception:
             self._messages.clear()  # they will be redelivered
             self._ready.set()
             self._detach = asyncio.get_running_loop().create_future()
-            self._stream.say(self._attachment_id)
+            self._stream.schedule_send(self._attachment_id)
         return self._detach
 
     def interrupted(self) -> None:
@@ -458,7 +458,7 @@ class Reception:
             acks.passed(seq)
             if seq in acks.confirming:
                 # It was lost, and can be said again now.
-                self._stream.say(self._attachment_id)
+                self._stream.schedule_send(self._attachment_id)
                 return
             if seq in acks.handed:
                 return

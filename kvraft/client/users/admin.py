@@ -286,7 +286,7 @@ class Admin:
         """Returns the erasure's progress, or an error, for each endpoint. The erasure is complete when
         `is_clean` is true on every node of the cluster. On a sharded cluster, the endpoints must be the nodes
         of the cell that erased the user (`ShardMap.cell_of`); see also `remote_erasure`."""
-        return await self._ask_each(admin_pb2.GetErasureRequest(erasure_id=erasure_id))
+        return await self._query_all(admin_pb2.GetErasureRequest(erasure_id=erasure_id))
 
     async def remote_erasure(
         self, erase_time: datetime, *, rewrite_id: int = 0
@@ -296,7 +296,7 @@ class Admin:
         that later erasures do not delay the result."""
         request = admin_pb2.GetErasureRequest(erasure_id=rewrite_id)
         request.remote_erase_time.FromDatetime(erase_time)
-        return await self._ask_each(request)
+        return await self._query_all(request)
 
     async def force_rewrite(self) -> Header:
         """Makes every node remove the users erased so far from its files now, regardless of the delay and the
@@ -305,15 +305,15 @@ class Admin:
         response = await self._failover.call(_FORCE, admin_pb2.ForceRewriteRequest())
         return Header.of(response.header)
 
-    async def _ask_each(self, request: admin_pb2.GetErasureRequest) -> dict[str, Erasure | KvraftError]:
-        async def ask(endpoint: str) -> Erasure | KvraftError:
+    async def _query_all(self, request: admin_pb2.GetErasureRequest) -> dict[str, Erasure | KvraftError]:
+        async def query(endpoint: str) -> Erasure | KvraftError:
             try:
                 return Erasure.of(await self._failover.call_at(endpoint, _ERASURE, request))
             except KvraftError as error:
                 return error
 
         addresses = self._failover.addresses
-        return dict(zip(addresses, await asyncio.gather(*map(ask, addresses)), strict=True))
+        return dict(zip(addresses, await asyncio.gather(*map(query, addresses)), strict=True))
 
     async def suspend_user(self, user_id: str, until: datetime, *, note: str = "") -> SuspendUserResult:
         """Suspends a user until a timezone-aware time, replacing any earlier suspension. Needs feature

@@ -99,11 +99,11 @@ class Events:
         with self._streams.open("events") as end:
             try:
                 await send({"type": "http.response.start", "status": 200, "headers": _HEADERS})
-                await _say(send, b"retry: %d\n\n" % random.randint(*_RETRY_MS))
+                await _send_chunk(send, b"retry: %d\n\n" % random.randint(*_RETRY_MS))
                 while not (end.done() or gone.done() or scope["method"] == "HEAD"):
                     waited = (self._coming, end, gone)
                     await asyncio.wait(waited, timeout=self._quiet_s, return_when=asyncio.FIRST_COMPLETED)
-                    await _say(send, self._next())
+                    await _send_chunk(send, self._next())
             except StopAsyncIteration:
                 pass
             finally:
@@ -135,7 +135,7 @@ async def _leave(receive: Receive) -> None:
         pass
 
 
-async def _say(send: Send, text: bytes) -> None:
+async def _send_chunk(send: Send, text: bytes) -> None:
     await send({"type": "http.response.body", "body": text, "more_body": True})
 
 
