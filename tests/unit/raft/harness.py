@@ -1,9 +1,8 @@
-"""A cluster of pure cores in one hand: a bag of messages, disks that take their time, clocks that
-run only when told to, and the laws of `tests.sim.checkers.invariants` checked after every step.
+"""A single-threaded cluster of Raft cores, with a simulated network, slow disks and manual clocks.
 
-A node is `step`ped like the real loop does it: what it hands over to be written becomes one write,
-at most one of them under way; messages that wait for the disk leave when that write completes.
-The state is the list of applied entries, so that states can be compared.
+The invariants of `tests.sim.checkers.invariants` are checked after every step. As in the real loop, a node's
+pending output becomes one disk write, with at most one in flight, and messages that depend on that write are
+sent when it completes. The state is the list of applied entries, so that states can be compared.
 """
 
 from __future__ import annotations
@@ -48,7 +47,7 @@ from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, Snapsh
 from tests.sim.checkers.invariants import ClusterChecker, TransitionChecker, check_state
 
 AppliedState = tuple[Entry, ...]
-"""Every entry from index 1 on: what a state machine that forgets nothing would hold."""
+"""Every applied entry, starting at index 1."""
 
 
 BEFORE_THE_LOG = Index(0)
@@ -70,7 +69,7 @@ def hard_state(term: int, voted_for: int | None) -> HardState:
 
 @dataclass(slots=True)
 class Write:
-    """What waits for the disk, or is on its way there."""
+    """A pending or in-flight disk write."""
 
     install: SnapshotMetadata | None = None
     hard_state: HardState | None = None
@@ -82,7 +81,7 @@ class Write:
         return self.install is not None or self.hard_state is not None or bool(self.entries)
 
     def add(self, ready: Ready) -> None:
-        """Joins what came while another write was under way into one."""
+        """Merges output that was produced while another write was in flight."""
         if ready.install_snapshot is not None:
             self.install = ready.install_snapshot
             self.entries.clear()
@@ -105,10 +104,10 @@ class Write:
 
 @dataclass(slots=True)
 class Disk:
-    """What survives a crash. Also the core's `LogReader`."""
+    """A node's durable state. Also the core's `LogReader`."""
 
     configuration: Configuration
-    """As of the state."""
+    """The configuration at the state's applied index."""
     hard_state: HardState = field(default_factory=lambda: HardState(BEFORE_ANY_TERM, None))
     base_index: Index = BEFORE_THE_LOG
     base_term: Term = BEFORE_ANY_TERM
@@ -120,7 +119,7 @@ class Disk:
         return Index(self.base_index + len(self.log))
 
     def write(self, write: Write, state: AppliedState | None) -> None:
-        """All of it or, if this is never called, none of it."""
+        """Applies a write atomically."""
         if write.install is not None:
             assert state is not None
             self.state = state
@@ -164,7 +163,7 @@ class Disk:
 
 
 class Node:
-    """One core with its disk, and a record of everything it handed over."""
+    """One core with its disk, and a record of all its output."""
 
     def __init__(self, node_id: NodeId, disk: Disk, settings: Settings, seed: int) -> None:
         self.node_id = node_id
@@ -182,7 +181,7 @@ class Node:
         self.start()
 
     def start(self) -> None:
-        """Begins anew from what the disk holds."""
+        """Restarts from the durable state."""
         disk = self.disk
         runs = [
             (entry.index, entry.term)
@@ -217,7 +216,7 @@ class Node:
 
     @property
     def core(self) -> State:
-        """Everything the node knows; tests may look."""
+        """The core's internal state, for assertions."""
         return self.raft._state
 
     @property
@@ -257,7 +256,7 @@ class Node:
 
 
 class Cluster:
-    """Nodes, the messages between them, and the laws over all of them."""
+    """Nodes, the messages between them, and the checkers of their invariants."""
 
     def __init__(
         self,
@@ -276,15 +275,15 @@ class Cluster:
         ids = range(1, voters + 1) if isinstance(voters, int) else voters
         self.configuration = Configuration.of(tuple(map(NodeId, ids)), tuple(map(NodeId, learners)))
         self.settings = replace(settings or Settings(heartbeat_interval_ms=100), thrift_ms=thrift_ms)
-        """As in the paper everybody is asked at once, unless a test wants thrift."""
+        """As in the paper, the leader broadcasts every request, unless a test enables thrift."""
         self.writes_at_once = writes_at_once
-        """Whether every write completes by itself; otherwise `complete_write` does it."""
+        """Whether writes complete automatically, or only through `complete_write`."""
         self.network: list[Message] = []
         self.lost: list[Message] = []
         self.cuts: set[tuple[int, int]] = set()
         """Directed links on which everything is lost."""
         self.reports: list[tuple[NodeId, SnapshotReported]] = []
-        """Ends of snapshot transfers that their senders do not know of yet."""
+        """Results of snapshot transfers that have not been reported to their senders yet."""
         self.snapshots: dict[tuple[Index, Term], AppliedState] = {}
         self.checker = ClusterChecker()
         self.observer: Callable[[Node, Ready], None] = lambda node, ready: None
@@ -301,7 +300,7 @@ class Cluster:
     # --- one node -----------------------------------------------------------------------------
 
     def start(self, node_id: int, disk: Disk | None = None) -> Node:
-        """A node begins to live; without a disk as one that knows nothing and is to join."""
+        """Starts a node. Without a disk, it starts empty and waits to join."""
         new = disk or Disk(NOBODY)
         node = Node(NodeId(node_id), new, self.settings, self.seed * 100 + node_id)
         node.clock_ms = max((other.clock_ms for other in self.nodes.values()), default=0)
@@ -309,7 +308,7 @@ class Cluster:
         return node
 
     def step(self, node_id: int, *events: Event) -> None:
-        """Steps the events, then takes what is owed, once, as a turn of the loop does."""
+        """Steps the events, then handles the output once, like one turn of the loop."""
         node = self.nodes[node_id]
         for event in events:
             node.step(event)
@@ -349,7 +348,7 @@ class Cluster:
             node.waiting.messages.clear()
 
     def write_to_disk(self, node: Node) -> Write:
-        """The write under way reaches the disk; the node does not know yet."""
+        """Makes the in-flight write durable without notifying the node."""
         write = node.under_way
         assert write is not None
         node.under_way = None
@@ -358,7 +357,7 @@ class Cluster:
         return write
 
     def complete_write(self, node_id: int) -> None:
-        """The write under way is durable: its messages leave, and the node hears of it."""
+        """Completes the in-flight write, sends its messages, and notifies the node."""
         node = self.nodes[node_id]
         write = self.write_to_disk(node)
         self.network.extend(write.messages)
@@ -376,14 +375,14 @@ class Cluster:
             self.complete_write(node_id)
 
     def receive(self, message: Message) -> None:
-        """A message arrives, wherever it came from."""
+        """Passes a message directly to its target."""
         self.step(message.target, Received(message))
 
     def propose(self, node_id: int, data: bytes = b"x", *, ticket: int = 0) -> None:
         self.step(node_id, Propose(ticket=ticket, data=data))
 
     def change(self, node_id: int, change: MembershipChange, *, ticket: int = 0) -> Proposed | Refusal:
-        """Asks a node for a membership change: the entry that makes it, or why there is none."""
+        """Proposes a membership change. Returns its entry, or the reason for the refusal."""
         node = self.nodes[node_id]
         before = len(node.proposed)
         self.step(node_id, ChangeMembership(ticket=ticket, change=change))
@@ -393,7 +392,7 @@ class Cluster:
         self.step(node_id, RequestRead(ticket=ticket))
 
     def flush_and_compact(self, node_id: int, index: int | None = None) -> None:
-        """The state becomes durable, then the log before it goes."""
+        """Flushes the state, then compacts the log."""
         node = self.nodes[node_id]
         if node.core.installing is not None:
             return
@@ -405,7 +404,7 @@ class Cluster:
             self.step(node_id, Compacted(index=until))
 
     def crash(self, node_id: int, *, write_survives: bool = False) -> None:
-        """What was not durable is gone; of the write under way, everything or nothing."""
+        """Discards volatile state. The in-flight write is either kept whole or lost."""
         node = self.nodes[node_id]
         if write_survives and node.under_way is not None:
             self.write_to_disk(node)
@@ -463,7 +462,7 @@ class Cluster:
             self.step(sender, report)
 
     def deliver_all(self) -> None:
-        """Until nothing is on its way."""
+        """Delivers messages until none is in flight."""
         for _ in range(100_000):
             if self.network:
                 self.deliver(self.network.pop(0))
@@ -474,7 +473,7 @@ class Cluster:
         raise AssertionError(f"messages without end: {self.network[:10]}")
 
     def take_sent(self, sender: int | None = None) -> list[Message]:
-        """What is on its way, taken off it."""
+        """Removes the messages in flight and returns them."""
         taken = [message for message in self.network if sender in (None, message.sender)]
         self.network = [message for message in self.network if sender not in (None, message.sender)]
         return taken
@@ -482,7 +481,7 @@ class Cluster:
     # --- time ---------------------------------------------------------------------------------
 
     def pass_ms(self, duration_ms: int) -> None:
-        """Time passes at the same pace everywhere; what is sent arrives at once."""
+        """Advances all clocks equally, delivering messages immediately."""
         self.deliver_all()
         rounds_left = 100 + duration_ms
         while duration_ms >= 0:
@@ -502,13 +501,13 @@ class Cluster:
             self.deliver_all()
 
     def time_out(self, node_id: int) -> None:
-        """The node's own clock comes to its deadline, nobody else's does."""
+        """Advances only this node's clock to its next deadline."""
         node = self.nodes[node_id]
         node.clock_ms = max(node.clock_ms, node.raft.deadline_ms)
         self.step(node_id, TimePassed())
 
     def elect(self, node_id: int) -> None:
-        """Time passes everywhere until the node stands for election, first of all, and wins."""
+        """Advances all clocks so that this node campaigns first and wins."""
         node = self.nodes[node_id]
         pause = max(0, node.raft.deadline_ms - node.clock_ms)
         for other in self.nodes.values():
@@ -530,8 +529,7 @@ class Cluster:
 
 
 def become_leader(cluster: Cluster, node_id: int = 1, *, voters: Iterable[int] = (2, 3)) -> Node:
-    """Makes the node leader by answers written here, without stepping any other node. What it
-    sent is taken off the network."""
+    """Elects the node with scripted responses, without stepping other nodes, and discards its messages."""
     node = cluster.nodes[node_id]
     cluster.time_out(node_id)
     for voter in voters:

@@ -1,19 +1,19 @@
-"""The language of `scripts/*.txt`: commands to a cluster, each followed by what it brought about.
+"""The language of `scripts/*.txt`: commands to a cluster, each followed by its output.
 
     > cluster 3 log2=1,1 term2=4 learners=4 writes=slow inflight_messages_max=2
                         nodes, their logs (terms of the entries), terms, and settings;
                         `writes=slow`: a write completes when `write` says so
-    > campaign 1        time passes until node 1 loses patience, alone
+    > campaign 1        time passes until node 1 alone times out
     > lead 1            and wins, and everybody knows; only the outcome is shown
     > pass 600          time passes; messages arrive at once
     > propose 1 x       > read 1 7        > transfer 1 [2]     > unreachable 1 2     > wait 1 2
-    > deliver           until nothing is on its way; `deliver 1->2`: what is on this link now
+    > deliver           until nothing is in flight; `deliver 1->2`: what is on this link now
     > drop 1->2         > repeat 1->2     loses, or delivers and keeps, what is on this link;
                         a number after a link chooses one message: `deliver 1->2 2`, the second
     > cut 1->2          > isolate 3       > heal
-    > write 1           node 1's write under way is durable; `write all`: everybody's, to the last
+    > write 1           node 1's write in flight is durable; `write all`: everybody's, to the last
     > crash 1           > restart 1       > compact 1 [5]
-    > network           what is on its way        > status        > log 1 [2 ...]     > progress 1
+    > network           messages in flight        > status        > log 1 [2 ...]     > progress 1
 
 A `*` in a link is any node. Lines that begin with `#` are for the reader. Heartbeats are shown
 after `> heartbeats`. Everything else is output, recorded by `pytest --rewrite-scripts`.
@@ -43,7 +43,7 @@ from tests.unit.raft.harness import Cluster, Node
 
 
 def describe_entry(entry: Entry) -> str:
-    """index/term and what it holds."""
+    """Formats an entry as index/term and its contents."""
     data = "no-op" if entry.kind is EntryKind.NOOP else entry.data.decode() or "-"
     return f"{entry.index}/{entry.term} {data}"
 
@@ -53,7 +53,7 @@ def describe_entries(entries: tuple[Entry, ...]) -> str:
 
 
 def describe(message: Message) -> str:
-    """A message in a line."""
+    """Formats a message as one line."""
     head = f"{message.sender}->{message.target} {type(message).__name__} term {message.term}"
     match message:
         case RequestVote():
@@ -82,7 +82,7 @@ def describe(message: Message) -> str:
 
 
 class ScriptedCluster(Cluster):
-    """A cluster that tells what it does."""
+    """A cluster that records its actions as text."""
 
     def __init__(self, words: list[str]) -> None:
         self.lines: list[str] = []
@@ -150,7 +150,7 @@ class ScriptedCluster(Cluster):
         super().lose(message)
 
     def take(self, link: str, position: str = "") -> list[Message]:
-        """What is on this link, or the one message there at `position`, taken off the network."""
+        """Removes and returns the messages on a link, or only the one at `position`."""
         sender, _, target = link.partition("->")
         taken = [
             message
@@ -194,7 +194,7 @@ class ScriptedCluster(Cluster):
 
 
 def run_script(text: str) -> str:
-    """The script with the output that its commands bring about now."""
+    """Runs a script, and returns it with the current output of each command."""
     recorded: list[str] = []
     cluster: ScriptedCluster | None = None
     for line in text.splitlines():

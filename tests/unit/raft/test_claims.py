@@ -1,5 +1,4 @@
-"""What a message may claim: nothing that a peer says stops a node, spoils its disk, or is believed against
-what the node knows better."""
+"""Validation of peer messages: none may crash a node, corrupt its disk, or override what it knows."""
 
 from __future__ import annotations
 
@@ -154,7 +153,7 @@ def test_leader_ignores_a_second_leader_of_its_term() -> None:
 
 
 def test_overwrite_of_committed_entries_is_rejected() -> None:
-    """5.4.3, Leader Completeness: a leader without a committed entry cannot be."""
+    """5.4.3, Leader Completeness: every valid leader has all committed entries."""
     cluster = Cluster(3)
     cluster.receive(append(2, *entries(1, 1, 1, 1), term=1, commit=3))
     cluster.take_sent()
@@ -166,8 +165,8 @@ def test_overwrite_of_committed_entries_is_rejected() -> None:
 
 
 def test_commit_index_beyond_the_log_is_rejected() -> None:
-    """Figure 2, "persistent state": a disk that forgot is noticed by the first heartbeat, and acknowledges
-    nothing. Or somebody speaks in the leader's name: that proves nothing of this disk."""
+    """Figure 2, "persistent state": the first heartbeat exposes a disk that lost entries, and the node
+    acknowledges nothing. The heartbeat could also be forged, so it does not prove that the disk is faulty."""
     cluster = Cluster(3)
     cluster.receive(heartbeat(2, term=1, commit=5))
     assert cluster.take_sent() == []

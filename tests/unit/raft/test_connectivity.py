@@ -1,12 +1,11 @@
-"""Every way in which three nodes can hear each other, and every way in which five can be linked.
+"""Leader stability in every directed topology of 3 nodes and every undirected topology of 5.
 
-A link that fails in one direction only, or a node that sees both sides of a partition, has stopped
-real clusters for hours. The rule that must hold: if some node exchanges messages both ways with
-nodes that make a majority with it, there is a leader, it stays, and terms do not rise any more.
+One-way link failures and partial partitions have stopped real clusters for hours. The invariant: if some node
+has two-way links to a majority (itself included), a stable leader emerges and terms stop rising.
 
-Why a leader stays: those who follow it answer no pre-votes (dissertation 4.2.3), so nobody else
-can win one (9.6), and a term rises only after a pre-vote was won. Why no other node leads: an
-election needs answers from a majority, so whoever wins one exchanges messages both ways with it.
+The leader is stable because its followers ignore pre-votes (dissertation 4.2.3), so no other node can win one
+(9.6), and terms rise only after a successful pre-vote. A node without such links cannot lead, because an
+election needs responses from a majority.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ def renamed(links: Links, names: tuple[int, ...]) -> tuple[tuple[int, int], ...]
 
 
 def different_graphs(nodes: int, links: list[frozenset[tuple[int, int]]]) -> Iterator[Links]:
-    """Every choice among `links`, once for all that differ by the nodes' names only."""
+    """Every subset of `links`, up to isomorphism."""
     seen: set[tuple[tuple[int, int], ...]] = set()
     names = list(permutations(range(1, nodes + 1)))
     for count in range(len(links) + 1):
@@ -94,7 +93,7 @@ def check(nodes: int, links: Links) -> None:
 
 
 def test_graph_enumeration_is_complete() -> None:
-    """Of directed graphs of three nodes 16 differ by more than names, of undirected ones of five 34."""
+    """Up to isomorphism, there are 16 directed graphs of 3 nodes and 34 undirected graphs of 5."""
     assert len(DIRECTED_THREE) == 16
     assert len(UNDIRECTED_FIVE) == 34
 
@@ -119,7 +118,7 @@ def test_asymmetric_topology_has_a_stable_leader_if_possible(seed: int) -> None:
 
 @pytest.mark.parametrize("cut", [((1, 2),), ((2, 1),), ((1, 2), (2, 1)), ((2, 1), (3, 1))])
 def test_leadership_stabilizes_after_links_break(cut: tuple[tuple[int, int], ...]) -> None:
-    """The same, from a cluster at work: at most one change of leader, then rest."""
+    """Links break in a running cluster: the leader changes at most once."""
     cluster = Cluster(3, settings=SLOW_HEARTBEATS)
     cluster.elect(1)
     cluster.pass_ms(1_000)

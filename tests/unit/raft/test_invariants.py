@@ -1,4 +1,4 @@
-"""The checkers must be able to fail: each broken law is noticed."""
+"""The checkers detect a violation of each invariant."""
 
 from __future__ import annotations
 
@@ -199,7 +199,7 @@ def test_conflicting_applied_entries_are_detected() -> None:
 
 
 def test_disk_of_the_harness_refuses_a_second_vote() -> None:
-    """What was voted is remembered across a restart, and a second vote never reaches the disk."""
+    """A vote survives a restart, and a second vote never reaches the disk."""
     cluster = Cluster(3)
     cluster.receive(request_vote(2, 1, term=1))
     cluster[1].core.voted_for = NodeId(3)

@@ -1,4 +1,4 @@
-"""`RaftLog`: terms by runs, a cache of recent entries, and what is durable."""
+"""`RaftLog`: run-length encoded terms, the cache of recent entries, and the durable index."""
 
 from __future__ import annotations
 
@@ -152,8 +152,8 @@ def test_write_completion_counts_only_for_its_own_entries() -> None:
 
 
 def test_reappended_entry_is_written_before_eviction() -> None:
-    """Overwritten and restored between two turns, while its first write was under way: what is durable
-    is ahead of what was handed over."""
+    """The entry is overwritten and restored between two turns, while its first write is in flight. The
+    durable index is then ahead of the entries submitted for writing."""
     log = stored(cache_bytes_max=0)
     log.append(entries(1, 1, 2))
     log.take_new()

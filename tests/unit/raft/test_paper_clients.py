@@ -18,14 +18,14 @@ from tests.unit.raft.harness import (
 
 
 def rounds(cluster: Cluster) -> list[int]:
-    """The rounds of the heartbeats on their way to node 2, taken off the network."""
+    """Removes the heartbeats in flight to node 2, and returns their rounds."""
     return [
         sent.round for sent in cluster.take_sent() if isinstance(sent, Heartbeat) and sent.target == NodeId(2)
     ]
 
 
 def serving(voters: int = 3) -> Cluster:
-    """Node 1 leads and has committed its no-op; the test writes the answers of the others."""
+    """Node 1 leads and has committed its no-op. The test supplies the other nodes' responses."""
     cluster = Cluster(voters)
     become_leader(cluster)
     for voter in range(2, voters + 1):
@@ -76,8 +76,8 @@ def test_read_1_waits_for_the_terms_first_commit() -> None:
 
 
 def test_read_2_the_read_index_is_the_commit_index_when_the_round_is_sent() -> None:
-    """6.4: "2. The leader saves its current commit index in a local variable readIndex": what commits
-    while the round is under way is no part of it."""
+    """6.4: "2. The leader saves its current commit index in a local variable readIndex". Entries that commit
+    during the round are not included."""
     cluster = serving()
     cluster.read(1, 1)
     cluster.propose(1)
@@ -89,7 +89,7 @@ def test_read_2_the_read_index_is_the_commit_index_when_the_round_is_sent() -> N
 
 def test_read_3_needs_a_majority_for_a_round_sent_after_it() -> None:
     """6.4: "3. It issues a new round of heartbeats and waits for their acknowledgments from a majority
-    of the cluster": the answer to an earlier round confirms nothing."""
+    of the cluster": the response to an earlier round confirms nothing."""
     cluster = serving(5)
     cluster.time_out(1)
     assert rounds(cluster) == [1]
@@ -122,7 +122,7 @@ def test_read_4_waits_for_the_state() -> None:
 
 def test_reads_that_wait_share_the_next_round() -> None:
     """6.4: "one round of heartbeats ... for any number of read-only queries that it has accumulated":
-    each is confirmed by a round sent after it came, and one round is under way at a time."""
+    each is confirmed by a round sent after it came, and one round is in flight at a time."""
     cluster = serving()
     cluster.read(1, 1)
     assert rounds(cluster) == [1]
@@ -137,7 +137,7 @@ def test_reads_that_wait_share_the_next_round() -> None:
 
 
 def test_later_rounds_response_confirms_earlier_reads() -> None:
-    """Rounds rise: a lost answer is made up for by the next periodic one."""
+    """Round numbers increase, so the next periodic response replaces a lost one."""
     cluster = serving()
     cluster.read(1, 1)
     rounds(cluster)
@@ -148,8 +148,7 @@ def test_later_rounds_response_confirms_earlier_reads() -> None:
 
 
 def test_rounds_are_never_used_twice() -> None:
-    """Not by a retry, nor by a pause: after any delay a read needs the answer to a round that was sent
-    after it came."""
+    """After any retry or pause, a read still needs a response to a round that was sent after it arrived."""
     cluster = serving()
     seen: list[int] = []
     for ticket in range(1, 6):
@@ -165,7 +164,7 @@ def test_rounds_are_never_used_twice() -> None:
 
 
 def test_commit_heartbeat_repeats_the_current_round() -> None:
-    """It left after that round began, so its answer may confirm it, and nothing later."""
+    """The heartbeat was sent after the round began, so its response confirms that round but no later one."""
     cluster = serving()
     cluster.propose(1)
     cluster.step(1, CommitWanted(peer=NodeId(2)))
@@ -179,7 +178,7 @@ def test_commit_heartbeat_repeats_the_current_round() -> None:
 
 
 def test_reads_fail_when_leadership_is_lost() -> None:
-    """Those whose round is under way, and those that wait for one. None is confirmed later."""
+    """Reads fail whether their round is in flight or not yet sent. None is confirmed later."""
     cluster = serving()
     cluster.read(1, 1)
     cluster.read(1, 2)
@@ -220,9 +219,9 @@ def test_learners_do_not_confirm_reads() -> None:
 
 
 def test_response_to_a_stale_heartbeat_confirms_no_read() -> None:
-    """Node 1 led term 1 and sent round 1 to node 2, which arrives only when node 1 has been deposed
-    and leads term 3. The answer carries term 3, but not as a word on a round of that term: when it
-    left, node 2 had not heard of the read, and may since have voted in term 4."""
+    """Node 1 sends round 1 in term 1, and node 2 receives it only when node 1 leads again in term 3. The
+    response carries term 3 but must not confirm a round of that term: it was sent before the read, and node 2
+    may since have voted in term 4."""
     cluster = Cluster(3)
     become_leader(cluster)
     cluster.time_out(1)

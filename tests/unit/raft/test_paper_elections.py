@@ -46,7 +46,7 @@ def test_stale_request_is_rejected_with_the_current_term() -> None:
 
 
 def test_stale_response_is_ignored() -> None:
-    """5.1: terms order what was said; votes of an earlier term elect nobody."""
+    """5.1: votes from an earlier term do not count."""
     cluster = Cluster(3, terms={1: 5})
     cluster.time_out(1)
     cluster.receive(vote(2, term=6, pre_vote=True))
@@ -60,7 +60,7 @@ def test_stale_response_is_ignored() -> None:
 
 
 def test_election_timeouts_are_random_between_once_and_twice_the_minimum() -> None:
-    """5.2: "election timeouts are chosen randomly from a fixed interval", anew each time."""
+    """5.2: "election timeouts are chosen randomly from a fixed interval", again each time."""
     timeouts = set()
     for seed in range(60):
         cluster = Cluster(3, seed=seed)
@@ -74,7 +74,7 @@ def test_election_timeouts_are_random_between_once_and_twice_the_minimum() -> No
 
 def test_split_vote_is_resolved_by_random_timeouts() -> None:
     """5.2: "each candidate restarts its randomized election timeout at the start of an election", so
-    that a tie does not repeat for ever."""
+    that a tie does not repeat forever."""
     for seed in range(20):
         cluster = Cluster(4, seed=seed)
         for node_id in (1, 2, 3, 4):
@@ -126,7 +126,7 @@ def test_candidates_own_vote_counts_once_durable() -> None:
 
 
 def test_messages_from_non_peers_are_ignored() -> None:
-    """5.2: votes and what was accepted count from members only; an echo changes nothing at all."""
+    """5.2: only members' votes and acknowledgements count. A node's own message changes nothing."""
     cluster = Cluster(3)
     cluster.time_out(1)
     cluster.take_sent()
@@ -183,7 +183,7 @@ def test_only_a_log_at_least_as_up_to_date_gets_the_vote(
 
 
 def test_election_restriction_includes_entries_that_are_not_durable() -> None:
-    """5.4.1: an entry that was taken may be acknowledged any moment, so a candidate must have it."""
+    """5.4.1: an appended entry may be acknowledged at any moment, so a candidate must have it."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(append(2, *entries(1, 1), term=1))
     cluster[2].clock_ms = 700
@@ -220,7 +220,7 @@ def test_pre_vote_grant_echoes_the_term_and_rejection_has_the_current_one() -> N
 
 
 def test_any_number_of_pre_votes_may_be_granted() -> None:
-    """9.6: it is not a vote: it does not bind, nor put off the voter's own election."""
+    """9.6: a pre-vote is not binding, and does not reset the voter's election timer."""
     cluster = Cluster(3)
     deadline_ms = cluster[1].raft.deadline_ms
     for asking in (2, 3, 2):
@@ -230,7 +230,7 @@ def test_any_number_of_pre_votes_may_be_granted() -> None:
 
 
 def test_pre_vote_grant_of_another_round_does_not_count() -> None:
-    """9.6: an answer to a question that is no longer asked."""
+    """9.6: the grant responds to an obsolete request."""
     cluster = Cluster(3, terms={1: 4})
     cluster.time_out(1)
     cluster.receive(vote(2, term=4, pre_vote=True))
@@ -310,7 +310,7 @@ def test_votes_are_ignored_within_an_election_timeout_of_hearing_a_leader(*, pre
 
 
 def test_broken_leader_connection_halves_the_election_timeout() -> None:
-    """With a process its connections end at once; whoever still hears it ignores votes."""
+    """A process that exits closes its connections at once. Nodes that still hear the leader ignore votes."""
     for seed in range(20):
         cluster = Cluster(3, seed=seed)
         cluster.receive(heartbeat(2, term=1))
@@ -326,7 +326,7 @@ def test_broken_leader_connection_halves_the_election_timeout() -> None:
 
 
 def test_leader_ignores_vote_requests() -> None:
-    """4.2.3: a leader hears itself; `check_quorum` is what ends its time."""
+    """4.2.3: a leader counts as hearing from itself. `check_quorum` makes it step down."""
     cluster = Cluster(3)
     become_leader(cluster)
     cluster.receive(request_vote(3, 1, term=9, last=(9, 8)))
@@ -376,7 +376,7 @@ def test_learners_do_not_satisfy_the_quorum_check() -> None:
 
 
 def test_leader_that_receives_nothing_steps_down() -> None:
-    """6.2: what counts is what it hears: its messages arrive, no answer does."""
+    """6.2: the leader's messages arrive, but no response does."""
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.cut((2, 1), (3, 1))
@@ -476,7 +476,7 @@ def test_transfer_to_an_inactive_voter_is_ignored() -> None:
 
 
 def test_leader_deposed_during_a_transfer_forgets_it() -> None:
-    """The transfer is the old leader's; a later term begins without."""
+    """A transfer does not carry over into a later term."""
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.cut((1, 2))
@@ -500,7 +500,7 @@ def test_late_timeout_now_of_a_stale_term_is_ignored() -> None:
 
 
 def test_timers_have_one_deadline() -> None:
-    """`deadline_ms` is never missed by more than it says: a leader's is its next heartbeat."""
+    """`deadline_ms` is the earliest timer: on a leader, the next heartbeat."""
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.step(1, TimePassed())

@@ -140,7 +140,7 @@ def test_leader_state_is_reinitialized_after_election() -> None:
 
 
 def test_append_1_a_stale_term_is_rejected() -> None:
-    """1. "Reply false if term < currentTerm (5.1)", and the answer names the newer term."""
+    """1. "Reply false if term < currentTerm (5.1)", and the response names the newer term."""
     cluster = Cluster(3, terms={2: 5})
     cluster.receive(append(2, *entries(1, 1), term=4))
     (answer,) = cluster.take_sent()
@@ -159,7 +159,7 @@ def test_append_2_missing_previous_entry_is_rejected() -> None:
 
 
 def test_append_2_conflicting_previous_entry_is_rejected() -> None:
-    """2. The entry is there, of another term."""
+    """2. The entry exists, but has another term."""
     cluster = Cluster(3, logs={2: [1, 2]})
     cluster.receive(append(2, *entries(3, 3), term=3, prev=(2, 3)))
     assert cluster.take_sent() == [refused(2, term=3, rejected=2, hint=(2, 2))]
@@ -176,7 +176,7 @@ def test_append_3_a_conflict_deletes_the_entry_and_all_that_follow_it() -> None:
 
 
 def test_append_3_without_a_conflict_nothing_is_deleted() -> None:
-    """3. Entries that follow the new ones stay, if those are there already."""
+    """3. If the new entries are already in the log, the entries after them are kept."""
     cluster = Cluster(3, logs={2: [1, 2, 2, 2]})
     cluster.receive(append(2, *entries(2, 2), term=2, prev=(1, 1)))
     cluster.receive(append(2, term=2, prev=(1, 1)))
@@ -229,7 +229,7 @@ def test_vote_2_is_granted_to_the_first_candidate() -> None:
 
 
 def test_vote_2_is_denied_to_a_candidate_with_an_older_log() -> None:
-    """2. And is not voted for, but its term is taken."""
+    """2. The voter denies the vote, but adopts the candidate's term."""
     cluster = Cluster(3, logs={1: [1, 2]})
     cluster.receive(request_vote(2, 1, term=3, last=(5, 1)))
     assert cluster.take_sent() == [vote(1, target=2, term=3, granted=False)]
@@ -276,7 +276,7 @@ def test_every_request_of_a_newer_term_makes_a_follower() -> None:
 
 
 def test_every_response_of_a_newer_term_makes_a_follower() -> None:
-    """The same: responses, whatever they answer."""
+    """The rule for a newer term also applies to every kind of response."""
     responses: list[Message] = [
         accepted(2, term=9, match=0),
         refused(2, term=9, rejected=0, hint=(0, 0)),
@@ -314,8 +314,7 @@ def test_follower_without_a_leader_campaigns() -> None:
 
 
 def test_leader_contact_and_granted_vote_reset_the_election_timer() -> None:
-    """The same: hearing from the leader and granting a vote begin the timeout anew; refusing a vote
-    does not."""
+    """Hearing from the leader or granting a vote resets the election timer. Denying a vote does not."""
     cluster = Cluster(3, logs={1: [1]})
     node = cluster[1]
     for message in (
@@ -380,7 +379,7 @@ def test_candidate_follows_the_new_leader() -> None:
 
 
 def test_candidate_whose_timeout_elapses_starts_again() -> None:
-    """ "If election timeout elapses: start new election" - asking first, once more."""
+    """ "If election timeout elapses: start new election" - again with a pre-vote first."""
     cluster = Cluster(3)
     cluster.time_out(1)
     cluster.receive(vote(2, term=1, pre_vote=True))
@@ -483,7 +482,7 @@ def test_majority_of_match_indexes_commits_an_entry_of_the_current_term() -> Non
 
 
 def test_applied_entry_is_the_one_that_was_sent() -> None:
-    """Entries travel unchanged: kind, data, index and term."""
+    """Replication preserves an entry's kind, data, index and term."""
     cluster = Cluster(3)
     sent = entry(1, 1, b"\x00\xff")
     cluster.receive(append(2, sent, term=1, commit=1))

@@ -47,7 +47,7 @@ def led(voters: int = 3, **options: object) -> Cluster:
 
 
 def make(cluster: Cluster, change: AddLearner | Promote | Remove | Describe) -> None:
-    """Carries a change through."""
+    """Runs a membership change to completion."""
     leader = cluster.leader
     made = cluster.change(leader.node_id, change)
     assert isinstance(made, Proposed), made
@@ -56,7 +56,7 @@ def make(cluster: Cluster, change: AddLearner | Promote | Remove | Describe) -> 
 
 
 def join(cluster: Cluster) -> int:
-    """A new node joins as a learner and catches up: its id."""
+    """Adds a learner, lets it catch up, and returns its ID."""
     make(cluster, learner(f"node-{cluster.leader.raft.configuration.last_id + 1}"))
     node_id = cluster.leader.raft.configuration.last_id
     cluster.start(node_id)
@@ -149,8 +149,9 @@ def test_no_change_before_an_entry_of_the_current_term_is_committed() -> None:
 
 
 def test_concurrent_changes_of_two_leaders_cannot_both_commit() -> None:
-    """The same: 1 makes 5 a voter, which only 5 hears; 2 is elected by 3 and 4, and would remove 1. It could
-    commit that with 3 alone, while 1 is elected again by 4 and 5, and goes on without knowing of it."""
+    """The bug of July 2015: node 1 promotes 5, and only 5 receives the entry. Node 2 is elected by 3 and 4,
+    and proposes to remove 1. It could commit that with 3 alone, while 4 and 5 reelect 1, which lacks the
+    entry."""
     cluster = led(4)
     assert join(cluster) == 5
     cluster.isolate(1)
@@ -292,7 +293,7 @@ def test_learner_that_lags_is_not_promoted() -> None:
 
 
 def test_recent_entries_do_not_delay_a_promotion() -> None:
-    """It need only hold what was committed an election timeout ago: under load nobody has everything."""
+    """The learner needs only the entries committed an election timeout ago: under load, every node lags."""
     cluster = led()
     joined = join(cluster)
     cluster.cut((1, joined))
@@ -440,7 +441,7 @@ def test_last_voter_cannot_be_removed() -> None:
 
 
 def test_change_without_an_active_majority_is_rejected() -> None:
-    """Of three with one dead, the dead one may go, and none of the others."""
+    """With 1 of 3 voters down, only that voter may be removed."""
     cluster = led()
     cluster.crash(3)
     cluster.pass_ms(1_000)
@@ -451,7 +452,7 @@ def test_change_without_an_active_majority_is_rejected() -> None:
 
 
 def test_voter_silent_since_the_request_counts_as_inactive() -> None:
-    """Within an election timeout of its last answer nobody has missed it yet."""
+    """The voter's last response is less than an election timeout old, so it still appears active."""
     cluster = led()
     cluster.pass_ms(200)
     cluster.crash(3)
@@ -534,7 +535,7 @@ def test_member_addresses_and_labels_can_change() -> None:
 
 
 def test_read_needs_a_majority_of_the_latest_configuration() -> None:
-    """6.4 under changing members: the last follower is gone, and with it the answer that was waited for."""
+    """6.4: removing the last follower also removes the need for its response."""
     cluster = led(2)
     cluster.cut((1, 2))
     cluster.read(1, 5)
@@ -544,7 +545,7 @@ def test_read_needs_a_majority_of_the_latest_configuration() -> None:
 
 
 def test_every_member_is_replaced_under_load() -> None:
-    """Three become five, then three others, the leader among those who go."""
+    """The cluster grows from 3 to 5 members, and ends with 3 new ones. The leader is replaced too."""
     cluster = led()
     for _ in range(3):
         make(cluster, promote(join(cluster)))

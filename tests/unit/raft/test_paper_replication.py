@@ -82,7 +82,7 @@ def test_figure_7_logs_converge_with_one_probe_per_term(case: str) -> None:
     ],
 )
 def test_probes_are_bounded_by_terms_in_both_directions(leader: list[int], follower: list[int]) -> None:
-    """5.3: whoever has more entries per term, a whole term is stepped over at once."""
+    """5.3: each probe skips a whole term, whichever log has more entries per term."""
     cluster = Cluster(
         3, logs={1: leader, 2: follower, 3: leader}, terms={1: max(leader + follower), 2: max(follower)}
     )
@@ -123,8 +123,7 @@ def test_followers_learn_of_commits() -> None:
 
 
 def test_follower_that_waits_learns_of_the_commit_at_once() -> None:
-    """Its clients' commands wait: no heartbeat interval is added to them. The others are told with
-    the next entries or heartbeat."""
+    """Its clients do not wait for a heartbeat. Other followers learn with the next entries or heartbeat."""
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.pass_ms(100)
@@ -135,7 +134,7 @@ def test_follower_that_waits_learns_of_the_commit_at_once() -> None:
 
 
 def test_follower_with_subscribers_learns_of_each_commit_at_once() -> None:
-    """Whoever watches its state waits for no heartbeat, as long as its answers to them say so."""
+    """Its watchers do not wait for a heartbeat, as long as its responses report subscribers."""
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.pass_ms(100)
@@ -231,7 +230,7 @@ def test_leader_replicates_before_its_write_and_counts_itself_after() -> None:
 
 
 def test_single_voter_waits_for_its_disk() -> None:
-    """10.2.1: there is nobody else to have it on disk."""
+    """10.2.1: no other node can make the entry durable."""
     cluster = Cluster(1, writes_at_once=False)
     cluster.time_out(1)
     assert cluster[1].raft.role is Role.CANDIDATE
@@ -254,7 +253,7 @@ WINDOW = Settings(
 
 
 def replicating(settings: Settings = WINDOW) -> Cluster:
-    """Node 1 leads and replicates to node 2, whose answers the test writes."""
+    """Node 1 leads and replicates to node 2, whose responses the test writes."""
     cluster = Cluster(3, settings=settings)
     become_leader(cluster)
     cluster.receive(accepted(2, term=1, match=1))
@@ -293,7 +292,7 @@ def test_window_is_bounded_in_messages() -> None:
 
 
 def test_window_is_bounded_in_bytes() -> None:
-    """The limit is passed by the last message at most."""
+    """Only the last message may exceed the limit."""
     cluster = replicating()
     for _ in range(5):
         cluster.propose(1, b"x" * 600)
@@ -313,7 +312,7 @@ def test_message_is_bounded_in_bytes_but_holds_one_entry() -> None:
 
 
 def test_heartbeat_response_recovers_a_lost_window() -> None:
-    """Nothing else would ever be sent again: the one message tells, by its refusal, where to go on."""
+    """Replication would otherwise stall. The rejection of one more message shows where to resume."""
     cluster = replicating()
     for _ in range(5):
         cluster.propose(1, b"x")
@@ -329,7 +328,7 @@ def test_heartbeat_response_recovers_a_lost_window() -> None:
 
 
 def test_lost_window_is_recovered_within_the_byte_limit() -> None:
-    """Where one small message fills no room, as many are given up as it takes."""
+    """If releasing one small message frees too little of the window, more are released."""
     cluster = replicating()
     for size in (10, 400, 900):
         cluster.propose(1, b"x" * size)
@@ -342,7 +341,7 @@ def test_lost_window_is_recovered_within_the_byte_limit() -> None:
 
 
 def test_heartbeat_response_resends_nothing_while_the_window_advances() -> None:
-    """What is merely on its way is not taken for lost."""
+    """Messages that are still in flight are not treated as lost."""
     cluster = replicating()
     cluster.propose(1, b"x")
     cluster.take_sent()
@@ -352,7 +351,7 @@ def test_heartbeat_response_resends_nothing_while_the_window_advances() -> None:
 
 
 def test_broken_connection_starts_a_probe() -> None:
-    """What was in flight may be lost."""
+    """Messages in flight may have been lost."""
     cluster = replicating()
     cluster.propose(1, b"x")
     cluster.take_sent()
@@ -371,7 +370,7 @@ def test_lost_probe_is_sent_again_after_a_heartbeat_response() -> None:
 
 
 def test_late_rejection_is_ignored() -> None:
-    """An answer to an older message says nothing about the last one."""
+    """A response to an older message says nothing about the last one."""
     cluster = replicating()
     cluster.propose(1, b"x")
     cluster.receive(accepted(2, term=1, match=2))
@@ -467,7 +466,7 @@ def test_late_fsync_after_a_new_election_is_counted_if_the_entry_is_still_there(
 
 
 def test_follower_that_only_answers_heartbeats_is_sent_no_more_than_its_window() -> None:
-    """Its disk stands still. What it was sent it keeps in memory."""
+    """The follower's disk is stalled, so it holds every received entry in memory."""
     settings = Settings(heartbeat_interval_ms=100, inflight_messages_max=2, append_bytes_max=1)
     cluster = Cluster(3, settings=settings)
     leader = become_leader(cluster)

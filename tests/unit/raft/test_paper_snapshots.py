@@ -24,7 +24,7 @@ from tests.unit.raft.harness import (
 
 
 def with_snapshot(cluster: Cluster, index: int, term: int) -> None:
-    """A snapshot of entries 1..index, all of that term, waits beside the state of whoever gets it."""
+    """Stages a snapshot of entries 1..index, all of the given term, for its receiver."""
     cluster.snapshots[Index(index), Term(term)] = entries(1, *[term] * index)
 
 
@@ -80,7 +80,7 @@ def test_nothing_is_sent_while_a_snapshot_is_in_flight() -> None:
 
 
 def test_log_that_follows_a_snapshot_in_flight_is_kept() -> None:
-    """The receiver will need it next; otherwise it would need snapshots for ever."""
+    """The receiver will need it next; otherwise it would need snapshots forever."""
     cluster = lagging()
     cluster.step(1, Unreachable(peer=NodeId(3)))
     for _ in range(3):
@@ -121,8 +121,8 @@ def test_inactive_follower_gets_no_snapshot() -> None:
 
 
 def test_snapshot_after_a_lost_window_has_the_applied_index() -> None:
-    """The answer to a heartbeat finds what was in flight lost and compacted. The snapshot that is
-    offered then is of the state after everything that is applied in the same turn."""
+    """A heartbeat response reveals that the entries in flight are lost, and they are already compacted. The
+    snapshot must include everything that is applied in the same turn."""
     cluster = Cluster(3, settings=Settings(heartbeat_interval_ms=100, inflight_messages_max=1))
     cluster.elect(1)
     cluster.pass_ms(100)
@@ -142,8 +142,8 @@ def test_snapshot_after_a_lost_window_has_the_applied_index() -> None:
 
 
 def test_stale_response_causes_no_second_snapshot() -> None:
-    """A late acceptance of early entries arrives while the follower is probed after its snapshot: it
-    must not lead back before the log's beginning, and to one more transfer."""
+    """A late acknowledgement of early entries arrives while the follower is probed after its snapshot. It
+    must not move the next index before the start of the log, which would cause another transfer."""
     cluster = lagging()
     cluster.step(1, Unreachable(peer=NodeId(3)))
     cluster.take_sent()
@@ -168,7 +168,7 @@ def test_install_1_a_stale_term_is_rejected() -> None:
 
 
 def test_install_5_an_older_snapshot_changes_nothing() -> None:
-    """Figure 13, 5. and section 7: what is committed here already covers it."""
+    """Figure 13, 5. and section 7: the local commit index already covers the snapshot."""
     cluster = Cluster(3)
     cluster.receive(append(2, *entries(1, 1, 1, 1), term=1, commit=3))
     cluster.take_sent()
@@ -293,7 +293,7 @@ def test_compaction_that_ends_after_an_installation_changes_nothing() -> None:
 
 
 def test_old_log_write_is_harmless_during_an_installation() -> None:
-    """It vouches for entries that are no more."""
+    """The completed write refers to entries that have been discarded."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(append(2, *entries(1, *[1] * 12), term=1))
     with_snapshot(cluster, 9, 3)
@@ -306,7 +306,7 @@ def test_old_log_write_is_harmless_during_an_installation() -> None:
 
 
 def test_compaction_under_a_probe_leads_to_a_snapshot() -> None:
-    """The leader compacts while it still looks for where the logs meet."""
+    """The leader compacts its log while it is still probing for the match index."""
     cluster = Cluster(3, logs={1: [1] * 5, 2: [1] * 5})
     leader = become_leader(cluster)
     cluster.receive(accepted(2, term=2, match=6))

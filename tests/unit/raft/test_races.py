@@ -1,4 +1,4 @@
-"""What may come between: slow disks, restarts, roles that change while something is under way."""
+"""Races with slow disks, restarts, and role changes while writes or messages are in flight."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.unit.raft.harness import (
 
 
 def test_heartbeat_is_answered_without_waiting_for_the_disk() -> None:
-    """The term is durable already; entries under way do not matter to it."""
+    """The term is durable already; entries in flight do not matter to it."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(heartbeat(2, term=1))
     cluster.complete_writes(2)
@@ -42,7 +42,7 @@ def test_first_heartbeat_of_a_term_is_answered_after_the_term_is_durable() -> No
 
 
 def test_response_without_anything_to_write_waits_for_the_write_in_flight() -> None:
-    """A repeated message brings nothing new, but what it repeats is not durable yet."""
+    """A duplicate message adds no entries, but its entries are not durable yet."""
     cluster = Cluster(3, writes_at_once=False)
     message = append(2, *entries(1, 1), term=1)
     cluster.receive(message)
@@ -146,7 +146,7 @@ def test_leader_with_a_healthy_disk_keeps_leadership() -> None:
 
 
 def test_candidate_with_a_stalled_disk_requests_no_votes() -> None:
-    """The vote for itself is not durable, so nobody may hear of that election."""
+    """The candidate must not request votes before its own vote is durable."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(heartbeat(2, term=1))
     cluster.complete_writes(2)
@@ -163,7 +163,7 @@ def test_candidate_with_a_stalled_disk_requests_no_votes() -> None:
 
 
 def test_follower_restarted_with_an_old_log_is_repaired() -> None:
-    """What it had not acknowledged is gone; the leader finds out and sends it again."""
+    """The follower has lost unacknowledged entries. The leader detects that and resends them."""
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.pass_ms(100)
@@ -213,7 +213,7 @@ def test_restarted_leader_does_not_lead() -> None:
 
 
 def test_node_with_an_unapplied_change_of_members_does_not_campaign() -> None:
-    """Which voters it must ask may be about to change. Once it has applied that, it may."""
+    """The set of voters may be about to change. The node may campaign once it has applied the change."""
     cluster = Cluster(3, writes_at_once=False)
     change = Entry(Index(1), Term(1), EntryKind.CONFIGURATION, cluster.configuration.encode())
     cluster.receive(append(2, change, term=1, commit=1))
@@ -242,7 +242,7 @@ def test_second_timeout_now_starts_no_second_election() -> None:
 
 
 def test_leader_events_are_ignored_in_other_roles() -> None:
-    """They come late, when leadership is lost already."""
+    """The events arrive after leadership is lost."""
     cluster = Cluster(3)
     for event in (
         Unreachable(peer=NodeId(2)),
@@ -257,7 +257,7 @@ def test_leader_events_are_ignored_in_other_roles() -> None:
 
 def test_old_leader_learns_of_the_newer_term_from_any_response() -> None:
     """A node that has seen a newer term answers an old leader, so that it steps down and the node can
-    rejoin: otherwise both would wait for each other for ever."""
+    rejoin: otherwise both would wait for each other forever."""
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.isolate(3)
@@ -272,7 +272,7 @@ def test_old_leader_learns_of_the_newer_term_from_any_response() -> None:
 
 
 def test_term_is_durable_before_any_entry_of_it() -> None:
-    """One write, one order: the disk of the harness refuses an entry that is ahead of its term."""
+    """The harness's disk refuses an entry whose term is ahead of the stored term."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(append(2, *entries(1, 1, 4), term=5))
     under_way = cluster[2].under_way
@@ -291,7 +291,7 @@ def test_time_is_monotonic() -> None:
 
 
 def test_paused_leader_steps_down_before_sending() -> None:
-    """After a pause longer than the election timeout, the first thing a leader does is to give up."""
+    """After a pause longer than the election timeout, the leader's first action is to step down."""
     cluster = Cluster(3)
     cluster.elect(1)
     cluster.pass_ms(100)
@@ -312,7 +312,7 @@ def test_every_proposal_gets_an_outcome_in_its_turn() -> None:
 
 
 def test_disconnected_followers_campaign_in_turn() -> None:
-    """Whatever chance says: two who stand at once split the vote, and wait a whole timeout more."""
+    """Campaigns are staggered for any random seed, because a split vote costs another election timeout."""
     for seed in range(30):
         cluster = Cluster(5, seed=seed)
         cluster.elect(3)

@@ -1,6 +1,6 @@
-"""Golden scripts: what the cluster does, step by step, as a reader would want to see it.
+"""Golden scripts that show the cluster's behavior step by step.
 
-`pytest --rewrite-scripts` records the output anew; the diff is the review.
+`pytest --rewrite-scripts` records the output again. Review the diff.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A node whose state is not to be believed replicates and votes, and does not lead."""
+"""A node whose state has diverged replicates and votes, but does not lead."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A busy leader asks a majority at once, and the others now and then."""
+"""A busy leader sends to a majority immediately, and to the other followers periodically."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ THRIFT_MS = 10
 
 
 def busy(nodes: int = 3) -> Cluster:
-    """Node 1 leads, and has just had a write and a read answered, by lower ids first."""
+    """Node 1 leads and has just completed a write and a read. Lower IDs responded first."""
     cluster = Cluster(nodes, thrift_ms=THRIFT_MS)
     cluster.elect(1)
     cluster.pass_ms(2 * THRIFT_MS)
@@ -25,7 +25,7 @@ def busy(nodes: int = 3) -> Cluster:
 
 
 def asked(cluster: Cluster) -> list[int]:
-    """Delivers what is on its way; returns to whom it was."""
+    """Delivers the messages in flight, and returns their targets."""
     sent = cluster.take_sent()
     for message in sent:
         cluster.deliver(message)

@@ -1,4 +1,4 @@
-"""Logs whose bytes can be compared."""
+"""Makes log files deterministic, so that tests can compare their bytes."""
 
 from __future__ import annotations
 

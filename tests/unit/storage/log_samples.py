@@ -1,4 +1,4 @@
-"""Small logs for tests, and crashes at will."""
+"""Small sample logs, and crash injection."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def segments(directory: Path) -> list[Path]:
 
 
 class Crash(BaseException):
-    """The process ends here."""
+    """A simulated process crash."""
 
 
 class CrashAt:

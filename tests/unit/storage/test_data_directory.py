@@ -1,4 +1,4 @@
-"""One process at a time, one format, and either initialised or not."""
+"""The data directory's lock, format check and atomic initialization."""
 
 from __future__ import annotations
 
@@ -143,7 +143,7 @@ def test_a_file_in_its_place_is_refused(tmp_path: Path) -> None:
 def test_a_log_that_may_not_be_listed_is_not_taken_for_none(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A new one would be begun over it, without the votes that were cast."""
+    """A new log would replace it and lose the recorded votes."""
     monkeypatch.chdir(tmp_path)
     tmp_path.chmod(0o755)
     directory = DataDirectory.open(Path("node"))
@@ -159,8 +159,8 @@ def test_a_log_that_may_not_be_listed_is_not_taken_for_none(
 
 @contextmanager
 def without_privileges(path: Path) -> Iterator[None]:
-    """Gives everything from a (relative) path on to a user who has none, and acts as this user; whoever has
-    none anyway stays as he is."""
+    """Gives the tree at a relative path to an unprivileged user, and runs as that user. A process that is
+    already unprivileged keeps its user."""
     if os.geteuid() != 0:
         yield
         return
@@ -260,7 +260,7 @@ def test_a_crash_during_an_exchange_leaves_the_old_node_or_the_new_one(
 
 
 def _release_locks(path: Path) -> None:
-    """Closes the LOCK that a crash in this very process has left open."""
+    """Closes the LOCK file that a simulated crash has left open."""
     for name in os.listdir("/proc/self/fd"):
         try:
             target = os.readlink(f"/proc/self/fd/{name}")

@@ -1,4 +1,4 @@
-"""Files written past the page cache hold what was written, wherever a write begins and ends."""
+"""Direct I/O preserves the written data at any offset and length."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from kvraft.storage.direct_file import BUFFER_BYTES, PAGE_BYTES, DirectFile
 
 @pytest.fixture(params=["direct", "through the cache"])
 def path(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A file to be; on a file system with and without O_DIRECT."""
+    """The path of a new file, on a file system with or without O_DIRECT."""
     if request.param == "through the cache":
         refuse_direct(monkeypatch)
     return tmp_path / "file"
 
 
 def refuse_direct(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As file systems do that have no O_DIRECT."""
+    """Simulates a file system without O_DIRECT."""
     real_open = os.open
 
     def open_file(path: Path, flags: int, mode: int = 0o777) -> int:
@@ -125,7 +125,7 @@ def test_a_write_that_is_cut_short_continues(
 
 
 def test_a_write_that_does_not_come_on_found_no_space(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """So it is at a limit that ends within a page: no call ever says so."""
+    """At a size limit inside a page, writes are short but never return an error."""
     with DirectFile(path, create=True) as file:
         monkeypatch.setattr(os, "pwrite", lambda descriptor, data, offset: len(data) - 512)
         with pytest.raises(OSError, match="only 3584 of 4096 bytes were written") as error:

@@ -1,5 +1,5 @@
-"""The history of a state: the same whether it is in memory, on its way to disk, there, or made again by a
-replay after a crash; and never longer than it may be."""
+"""The watch history stays within its limits, and reads the same from memory, during a flush, from disk, and
+after crash recovery."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ Log = list[tuple[int, list[Change]]]
 
 @pytest.fixture(params=["lmdb", "memory"])
 def reopen(request: pytest.FixtureRequest, tmp_path: Path) -> Make:
-    """Opens what was flushed so far; a new state the first time."""
+    """Opens the flushed state, or a new one on the first call."""
     engine = MemoryEngine()
 
     def make() -> LayeredState:
@@ -81,7 +81,7 @@ def flush(state: LayeredState) -> None:
 
 
 def read(state: LayeredState, first: int) -> Log:
-    """Slice by slice."""
+    """Reads the history one slice at a time."""
     found: Log = []
     while revisions := state.read_history(found[-1][0] + 1 if found else first):
         found += [(revision, list(changes)) for revision, changes in revisions]
@@ -273,7 +273,7 @@ def test_a_received_state_has_history_from_its_revision_on(tmp_path: Path) -> No
 
 @pytest.fixture
 def on_disk(tmp_path: Path) -> Callable[[], LayeredState]:
-    """Opens the state in `tmp_path`; its history has then begun."""
+    """Opens the state in `tmp_path` and starts its history."""
 
     def make() -> LayeredState:
         state = open_state(tmp_path, FIRST_GENERATION, configuration=Configuration.of((1,)))
@@ -294,7 +294,7 @@ def five(on_disk: Callable[[], LayeredState]) -> Log:
 
 
 def block_files(directory: Path) -> dict[str, int]:
-    """Name and size of each."""
+    """Returns the name and size of each block file."""
     return {path.name: path.stat().st_size for path in sorted((directory / "00000001" / "history").iterdir())}
 
 
@@ -396,7 +396,7 @@ def test_a_file_ends_when_it_is_large(
 def test_what_a_crash_left_behind_the_history_is_not_there(
     tmp_path: Path, on_disk: Callable[[], LayeredState], five: Log
 ) -> None:
-    """Blocks that were written, and whose transaction was not."""
+    """The blocks were written, but their transaction did not commit."""
     directory = tmp_path / "00000001" / "history"
     with (directory / "00000001.blocks").open("ab") as file:
         file.write(bytes(range(256)) * 64)

@@ -1,4 +1,4 @@
-"""A log is what was written to it, before and after it is opened again."""
+"""The log returns the written data, both before and after reopening."""
 
 from __future__ import annotations
 
@@ -209,7 +209,7 @@ def test_a_record_larger_than_a_segment_gets_a_segment_of_its_size(tmp_path: Pat
 
 
 def test_segments_are_filled_up_to_the_last_byte(tmp_path: Path) -> None:
-    """At every length of a record around what is left of a segment."""
+    """Tries every record length near the remaining space of a segment."""
     for length in range(3500, 3900, 16):
         directory = tmp_path / str(length)
         log = create(directory)

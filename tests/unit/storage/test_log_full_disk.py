@@ -1,4 +1,4 @@
-"""An append that finds no room comes again, and leaves what it would have left at once."""
+"""An append that is retried after a full disk has the same result as one that succeeds immediately."""
 
 from __future__ import annotations
 
@@ -46,8 +46,7 @@ def contents(directory: Path) -> dict[str, bytes]:
 
 
 class TornWrite:
-    """Instead of `os.pwrite`: the first of a pair of calls is cut short after so many bytes, and the next one
-    finds no room."""
+    """Replaces `os.pwrite`: calls alternate between a short write and an out-of-space error."""
 
     def __init__(self, kept_bytes: int, number: int) -> None:
         self._kept_bytes = kept_bytes
@@ -93,7 +92,7 @@ def test_an_append_that_was_torn_is_retried_at_the_same_place(
 
 
 class FullAt:
-    """Nothing that changes the disk works from the nth change on: it is full."""
+    """Simulates a full disk from the nth modification on."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, nth: int, number: int) -> None:
         self.met: str | None = None

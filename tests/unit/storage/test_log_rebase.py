@@ -1,4 +1,4 @@
-"""A log that begins anew after a snapshot of its own: what follows stays, the bytes of the rest are gone."""
+"""Rebasing the log on a local snapshot keeps later entries, and removes earlier ones from disk."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def holds(directory: Path, what: bytes) -> list[str]:
 
 
 def filled(directory: Path) -> SegmentedLog:
-    """Several segments of secrets, and two entries without."""
+    """A log with several segments of entries that contain a secret, and two entries that do not."""
     log = create(directory)
     log.append(LogWrite(hard_state=hard_state(1, 2)))
     for index in range(1, 41):

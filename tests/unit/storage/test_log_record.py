@@ -1,4 +1,4 @@
-"""Frames and contents: every byte has one meaning."""
+"""The encoding of log record frames and their contents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A torn tail is cut off and told; every other change of a stored byte is corruption."""
+"""Recovery truncates and reports a torn tail. Any other change to a stored byte is corruption."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def used(raw: bytes) -> int:
 
 
 def small_log(directory: Path, *last_writes: LogWrite) -> tuple[Path, bytes, int]:
-    """The one segment of a log of some writes, its bytes, and where its last record begins."""
+    """Writes a one-segment log. Returns the segment, its bytes, and the offset of its last record."""
     log = create(directory)
     log.append(LogWrite(hard_state=hard_state(1, 2)))
     log.append(write(1, 3))
@@ -85,8 +85,7 @@ def test_a_torn_tail_is_zeros_after_opening_and_the_log_continues(tmp_path: Path
 
 @pytest.mark.parametrize("hole", [0, 900])
 def test_a_write_of_which_any_sectors_are_missing_is_torn(tmp_path: Path, hole: int) -> None:
-    """A disk may write the sectors of one write in any order. Sectors that were zero by themselves,
-    in the middle of the data, make no difference."""
+    """A disk may persist the sectors of a write in any order. Zero sectors in the data make no difference."""
     data = NOISE[:400] + bytes(hole) + NOISE[400:]
     path, raw, start = small_log(tmp_path, write(4, 4, data=data))
     end = used(raw)
@@ -113,7 +112,7 @@ def test_a_write_of_which_any_sectors_are_missing_is_torn(tmp_path: Path, hole: 
     ids=["small", "small-lowest-bit", "zeros"],
 )
 def test_every_flipped_bit_is_corruption(tmp_path: Path, data: bytes, bits: range) -> None:
-    """Also next to sectors that are zero by themselves, which are no sign of a torn write."""
+    """This includes bits next to zero sectors in the data, which do not indicate a torn write."""
     log = create(tmp_path)
     log.append(LogWrite(hard_state=hard_state(1, 2), entries=write(1, 3).entries))
     log.append(LogWrite(installed_snapshot=snapshot(8, 1)))
@@ -143,7 +142,7 @@ def test_a_flipped_bit_after_the_last_record_loses_nothing(tmp_path: Path) -> No
 
 
 def test_only_two_bytes_of_the_last_record_could_become_zero_unnoticed(tmp_path: Path) -> None:
-    """As the module says: exactly these look like a write that did not get there."""
+    """Zeroing either of these bytes is indistinguishable from a torn write."""
     path, raw, start = small_log(tmp_path, write(4, 4))
     end = used(raw)
     cut_at = []
@@ -323,7 +322,7 @@ def test_leftovers_of_a_crash_are_removed_and_strange_files_left_alone(tmp_path:
 
 
 def test_a_value_that_is_itself_a_log_is_only_a_value(tmp_path: Path) -> None:
-    """A client may store the bytes of a segment; torn, they are not taken for later records."""
+    """A client may store the bytes of a segment as a value."""
     _, stored, _ = small_log(tmp_path / "a", write(4, 4))
     log = create(tmp_path / "b")
     for index in range(1, 6):
@@ -345,8 +344,8 @@ def test_a_value_that_is_itself_a_log_is_only_a_value(tmp_path: Path) -> None:
 def test_a_value_that_looks_like_the_next_record_does_not_make_a_torn_write_corruption(
     tmp_path: Path, seed: int
 ) -> None:
-    """Somebody has stored records of a log that they made up, with all that clients are told, and the power
-    fails while that is written."""
+    """A client stores forged log records, built from all the information available to clients, and the power
+    fails during that write."""
     later, _ = record.encode_record(
         record.Kind.WRITE, b"x", sequence=1 << 60, previous_chain=record.FIRST_CHAIN, offset=0, seed=seed
     )

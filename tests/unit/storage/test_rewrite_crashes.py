@@ -1,4 +1,4 @@
-"""A node that makes its files anew may die at any call: what it finds then is whole, and it goes on."""
+"""After a crash at any call of a rewrite, the node's data is intact and the rewrite completes."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def start(directory: Path) -> tuple[SegmentedLog, LayeredState]:
 
 
 def make_anew(directory: Path) -> None:
-    """What a node does, from its start to the end of the job."""
+    """Runs a node's steps from startup to the end of the rewrite."""
     log, state = start(directory)
     try:
         replaced = int(min(path.name for path in (directory / "state").iterdir()))

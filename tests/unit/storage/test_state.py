@@ -1,5 +1,5 @@
-"""The state answers like one sorted table, wherever its rows are just now: in memory, frozen, on the way to
-disk or there; and a view goes on answering as on the day it was taken."""
+"""The state reads as one sorted table, whether its rows are in memory, frozen, being flushed or on disk. A
+view is a read snapshot."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Make = Callable[[], LayeredState]
 
 @pytest.fixture(params=["lmdb", "memory"])
 def reopen(request: pytest.FixtureRequest, tmp_path: Path) -> Make:
-    """Opens what was flushed so far; a new state the first time."""
+    """Opens the flushed state, or a new one on the first call."""
     engine = MemoryEngine()
 
     def make() -> LayeredState:
@@ -68,7 +68,7 @@ def rows(state: LayeredState, start: bytes = b"", end: bytes | None = None) -> d
 
 
 def layered(state: LayeredState) -> dict[str, bytes]:
-    """Rows, newer rows above them and tombstones in every layer; what must be seen of them."""
+    """Puts rows, overwrites and tombstones in every layer. Returns the rows that must be visible."""
     apply(state, a=b"disk", b=b"disk", c=b"disk", d=b"disk", g=b"disk")
     flush(state)
     apply(state, b=b"flushing", c=None, e=b"flushing", f=b"flushing")
@@ -243,7 +243,7 @@ def test_one_flush_takes_all_tables_that_were_frozen(state: LayeredState, reopen
 
 
 def test_a_flush_that_ended_untold_does_not_stop_the_next(state: LayeredState, reopen: Make) -> None:
-    """A node that stops waits for the thread, but hears of its end only afterwards."""
+    """A stopping node waits for the flush thread, but handles its completion only afterwards."""
     apply(state, a=b"1")
     assert state.freeze()
     state.flush()

@@ -1,4 +1,4 @@
-"""A state is there whole or not at all: the first one, and every one that is received."""
+"""State generations are created atomically, both at first start and from a snapshot."""
 
 from __future__ import annotations
 
@@ -251,7 +251,7 @@ def test_what_arrives_just_now_is_not_superseded(tmp_path: Path) -> None:
 
 
 def test_opening_a_received_state_deletes_nothing(tmp_path: Path) -> None:
-    """Which takes long; it is done elsewhere, and may be cut off by a crash."""
+    """Deletion is slow, so it runs separately, and a crash may interrupt it."""
     open_first(tmp_path).close()
     open_received(tmp_path, receive(tmp_path, ROWS)).close()
     assert names(tmp_path) == ["00000001", "00000002"]

@@ -1,4 +1,4 @@
-"""What LMDB is trusted with and what not: crashes, failed writes, damaged bytes, foreign hands."""
+"""The LMDB state under crashes, failed writes, corruption and outside interference."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def check(directory: Path) -> tuple[int, int]:
 
 @contextlib.contextmanager
 def full_disk(room_bytes: int) -> Iterator[None]:
-    """No file of this process grows beyond this."""
+    """Limits the size of every file that this process writes."""
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (room_bytes, limits[1]))
     try:
@@ -200,7 +200,7 @@ def test_a_flush_for_which_there_is_no_space_is_retried_and_nothing_is_lost(tmp_
 def test_memory_that_lmdb_writes_to_has_its_space_on_the_disk_before(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A page of it for which there is none would kill the process."""
+    """Writing to a mapped page without disk space would kill the process."""
     real_open = lmdb_engine.lmdb.open
     sizes: list[int] = []
 
@@ -227,7 +227,7 @@ def test_memory_that_lmdb_writes_to_has_its_space_on_the_disk_before(
 def test_a_write_that_was_cut_short_on_a_nearly_full_disk_is_retried_though_there_is_space_by_now(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """LMDB says EIO of it, as of a broken disk."""
+    """LMDB reports a short write as EIO, like a disk failure."""
     file = data_file(tmp_path)
     open_first(tmp_path).close()
     error = lmdb_engine.lmdb.Error("mdb_txn_commit")

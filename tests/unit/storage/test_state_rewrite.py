@@ -1,4 +1,4 @@
-"""A state that is copied into new files while it is used: nothing is lost, nothing deleted comes along."""
+"""An online rewrite of the state keeps every live row, and copies no deleted data."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def rows_of(state: LayeredState) -> list[tuple[bytes, bytes]]:
 
 
 def rewritten(state: LayeredState, directory: Path) -> int:
-    """Rewrites and exchanges; the new generation."""
+    """Rewrites the state, switches to the copy, and returns the new generation."""
     state.begin_rewrite(lambda: state_beside(directory), CLEANED)
     while not (state.rewrite is not None and state.rewrite.is_complete):
         assert state.freeze(), "a rewrite goes on without new entries"

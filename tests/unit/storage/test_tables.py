@@ -1,4 +1,4 @@
-"""A table in memory: in order whenever somebody looks, however its rows came."""
+"""An in-memory table scans in key order, whatever the order of its writes."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def test_one_over_another_is_their_rows_in_order(below, lower_steps, upper_steps
 @pytest.mark.parametrize("freezes_for", ["flush", "view"])
 @pytest.mark.skipif(compiled.in_use(), reason="reads an attribute that is private to the C type")
 def test_a_frozen_table_is_in_order_before_another_thread_looks(freezes_for: str) -> None:
-    """Else two threads would put it in order at once."""
+    """Otherwise two threads could sort it concurrently."""
     state = LayeredState(MemoryEngine(), configuration=Configuration.of((1,)))
     for key in (b"k3", b"k1", b"k2"):
         state.put(key, b"row", None)
