@@ -64,7 +64,7 @@ def pytest_in(
         ("nightly", {"unit longer", "crashes longer"}),
     ],
 )
-def test_a_suite_has_its_tests(tmp_path: Path, suite: str, expected: set[str]) -> None:
+def test_each_suite_selects_its_own_tests(tmp_path: Path, suite: str, expected: set[str]) -> None:
     files = dict.fromkeys(("unit/test_unit.py", "cluster/faults/test_crashes.py"), MARKED)
     ran = pytest_in(tmp_path, files | {"cluster/test_other.py": "def test_plain(): pass"}, suite)
     assert set(map(" ".join, re.findall(r"test_(\w+)\.py::test_(\w+)", ran.stdout))) == expected
@@ -135,7 +135,7 @@ def test_a_mark_that_its_suite_would_miss_is_an_error(tmp_path: Path) -> None:
     assert "--suite=acceptance would miss unit/test_unit.py" in ran.stderr
 
 
-def test_the_listed_files_exist() -> None:
+def test_files_listed_in_the_suites_exist() -> None:
     assert [name for name in (*suites.MAIN, *suites.LONGEST) if not (suites.TESTS / name).exists()] == []
 
 

@@ -50,7 +50,7 @@ PACKAGES = [name for name, file in modules().items() if file.name == "__init__.p
 
 
 @pytest.mark.parametrize("package", sorted(set(PACKAGES) - ONE_FOR_EACH))
-def test_a_package_names_its_modules(package: str) -> None:
+def test_package_docstring_names_its_modules(package: str) -> None:
     named = _named(ast.get_docstring(tree_of(package)) or "")
     children = {name.rpartition(".")[2] for name in modules() if name.rpartition(".")[0] == package}
     unnamed = {
@@ -106,7 +106,7 @@ FOREIGN = (
 
 
 @pytest.mark.needs("git")
-def test_the_text_speaks_of_the_project_alone() -> None:
+def test_repository_text_has_no_references_to_the_work_environment() -> None:
     patterns = [argument for pattern in FOREIGN for argument in ("-e", pattern)]
     command = ["git", "grep", "-nIE", *patterns, "--", ".", ":!tests/test_tidy.py"]
     found = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)

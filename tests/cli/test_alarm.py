@@ -9,7 +9,7 @@ from tests.cli.conftest import Run
 from tests.fakes.kv_server import FakeNode, dead_endpoint
 
 
-def test_alarms_are_told_with_their_time_and_what_to_do(run: Run, node: FakeNode) -> None:
+def test_alarms_are_listed_with_their_time_and_remedy(run: Run, node: FakeNode) -> None:
     node.alarms.append(
         cluster_pb2.Alarm(
             kind=cluster_pb2.ALARM_KIND_DIVERGED,
@@ -29,12 +29,12 @@ def test_alarms_are_told_with_their_time_and_what_to_do(run: Run, node: FakeNode
     }
 
 
-def test_no_alarm_is_told_to_people_only(run: Run) -> None:
+def test_empty_alarm_list_prints_a_note_only_on_stderr(run: Run) -> None:
     result = run("alarm", "list")
     assert (result.exit_code, result.stdout, result.stderr) == (0, "", "no active alarms\n")
     assert run("alarm", "list", "-o", "json").stdout == ""
 
 
-def test_if_no_node_answers_it_is_not_said_that_all_is_well(run: Run) -> None:
+def test_alarm_list_fails_if_no_node_responds(run: Run) -> None:
     result = run("--endpoints", dead_endpoint(), "alarm", "list")
     assert (result.exit_code, result.stdout) == (3, "")

@@ -28,34 +28,34 @@ def test_an_alias_does_what_its_command_does(run: Run, node: FakeNode) -> None:
     assert run("get", "k", "-w", "json").exit_code == 1
 
 
-def test_groups_go_by_either_name(served: Served) -> None:
+def test_subcommand_aliases_work_inside_command_groups(served: Served) -> None:
     assert served.run("device", "create", "ann", "phone").stdout == "registered\n"
     assert served.run("device", "ls", "ann").stdout == served.run("device", "list", "ann").stdout
     assert served.run("lease", "ls").exit_code == 0
     assert served.run("help", "device", "ls").stdout == served.run("device", "list", "--help").stdout
 
 
-def test_etcd_s_order_of_a_prefix_is_understood(run: Run, node: FakeNode) -> None:
+def test_prefix_flag_is_accepted_in_etcdctl_order(run: Run, node: FakeNode) -> None:
     for arguments in (["a/", "--prefix"], ["--prefix", "a/"], ["--prefix", "--yes", "a/"]):
         node.put(b"a/1", b"")
         assert run("del", *arguments).stdout.startswith("deleted 1 keys")
 
 
 @pytest.mark.parametrize("words", HINTS, ids=" ".join)
-def test_a_hint_names_the_command(run: Run, words: tuple[str, ...]) -> None:
+def test_foreign_command_gets_a_hint_with_the_kvctl_equivalent(run: Run, words: tuple[str, ...]) -> None:
     result = run(*words)
     assert result.exit_code == 2
     assert f"Use: {HINTS[words]}" in result.stderr
 
 
 @pytest.mark.parametrize(("command", "option"), OPTION_HINTS)
-def test_an_option_of_another_tool_is_told_apart(run: Run, command: str, option: str) -> None:
+def test_foreign_option_gets_a_hint_with_the_kvctl_equivalent(run: Run, command: str, option: str) -> None:
     result = run(*filter(None, [command]), option, "k")
     assert result.exit_code == 2
     assert f"Use: {OPTION_HINTS[command, option]}" in result.stderr
 
 
-def test_the_table_names_commands_that_exist_and_hides_none() -> None:
+def test_aliases_and_hints_name_real_commands_and_shadow_none() -> None:
     every = {path for path, _ in commands()}
     grouped = {path for path, _ in groups()}
     for alias, meant in ALIASES.items():
@@ -69,7 +69,7 @@ def test_the_table_names_commands_that_exist_and_hides_none() -> None:
     assert not {words for words in HINTS if words in every}
 
 
-def test_what_nobody_knows_is_an_error_of_usage(run: Run) -> None:
+def test_unknown_command_is_a_usage_error(run: Run) -> None:
     assert "No such command 'frobnicate'" in run("frobnicate").stderr
     assert "No such command 'frobnicate'" in run("help", "frobnicate").stderr
     assert isinstance(kvctl, click.Group)
@@ -79,7 +79,7 @@ def test_what_nobody_knows_is_an_error_of_usage(run: Run) -> None:
     ("endpoints", "told"),
     [("http://{}", ""), ("http://{}/", ""), ("https://{}", "no CA certificate is configured")],
 )
-def test_endpoints_may_be_urls_of_http(run: Run, node: FakeNode, endpoints: str, told: str) -> None:
+def test_endpoints_may_be_http_urls(run: Run, node: FakeNode, endpoints: str, told: str) -> None:
     node.put(b"k", b"v")
     at = run("status", "-o", "json").stdout.split('"endpoint": "')[1].split('"')[0]
     result = run("--endpoints", endpoints.format(at), "get", "k")

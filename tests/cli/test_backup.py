@@ -8,7 +8,7 @@ from tests.cli.served import Served
 from tests.unit.backup.test_file import parts, written
 
 
-def test_a_key_that_is_too_short_is_an_error_of_usage(served: Served, tmp_path: Path) -> None:
+def test_short_backup_key_is_a_usage_error(served: Served, tmp_path: Path) -> None:
     key, file = tmp_path / "key", tmp_path / "file"
     key.write_bytes(b"short")
     result = served.run("backup", "create", str(file), f"--encryption-key={key}")
@@ -16,7 +16,7 @@ def test_a_key_that_is_too_short_is_an_error_of_usage(served: Served, tmp_path: 
     assert not file.exists()
 
 
-def test_a_damaged_file_is_named(served: Served, tmp_path: Path) -> None:
+def test_damaged_backup_file_is_named_in_the_error(served: Served, tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_bytes(written(parts())[:-1])
     result = served.run("backup", "verify", str(file))

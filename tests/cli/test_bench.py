@@ -61,7 +61,7 @@ def numbers(result: Result) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("load", ["put", "get", "txn"])
-def test_every_call_is_counted_once(bench: Bench, client: SyncClient, load: str) -> None:
+def test_bench_counts_every_call_once(bench: Bench, client: SyncClient, load: str) -> None:
     measured = numbers(bench(load, "--callers", "7", "--count", "50", "-o", "json"))
     assert (measured["load"], measured["callers"], measured["count"]) == (load, 7, 50)
     assert (measured["key_bytes"], measured["value_bytes"], measured["errors"]) == (32, 256, {})
@@ -80,7 +80,7 @@ def test_watch_counts_an_event_for_each_put_and_watch(bench: Bench, client: Sync
     assert client.kv.count().count == 0
 
 
-def test_keys_and_values_are_as_long_as_asked_and_kept_if_asked(bench: Bench, client: SyncClient) -> None:
+def test_bench_honors_key_size_value_size_and_keep_options(bench: Bench, client: SyncClient) -> None:
     arguments = ["--count", "20", "--key-size", "40", "--value-size", "100", "--prefix", "b/", "--keep"]
     result = bench("put", *arguments)
     kept = re.search(r"^kept: (b/[0-9a-f]{8}/)$", result.stdout, re.MULTILINE)
@@ -91,13 +91,13 @@ def test_keys_and_values_are_as_long_as_asked_and_kept_if_asked(bench: Bench, cl
     assert all(each.key.startswith(kept[1].encode()) for each in stored)
 
 
-def test_what_was_below_the_prefix_before_stays(bench: Bench, client: SyncClient) -> None:
+def test_bench_keeps_existing_keys_under_its_prefix(bench: Bench, client: SyncClient) -> None:
     client.kv.put(b"users/1", b"alice")
     assert bench("put", "--count", "3", "--prefix", "users/").exit_code == 0
     assert [each.key for each in client.kv.stream_range()] == [b"users/1"]
 
 
-def test_text_has_the_numbers_and_a_bar_for_each_doubling(bench: Bench) -> None:
+def test_bench_text_output_has_statistics_and_a_histogram(bench: Bench) -> None:
     summary, percentiles, empty, *rows = bench("put", "--callers", "2", "--count", "30").stdout.splitlines()
     assert re.fullmatch(r"put: 30 calls by 2 callers in \d+\.\d\d s, [\d,]+/s", summary)
     assert re.fullmatch(r"p50 \S+ ms, p90 \S+ ms, p99 \S+ ms, max \S+ ms", percentiles)
@@ -107,7 +107,7 @@ def test_text_has_the_numbers_and_a_bar_for_each_doubling(bench: Bench) -> None:
     assert all(re.fullmatch(r"below +\S+ ms  █* +\S+%  \d+", row) for row in rows)
 
 
-def test_a_number_of_seconds(bench: Bench) -> None:
+def test_bench_runs_for_the_given_duration(bench: Bench) -> None:
     measured = numbers(bench("put", "--callers", "2", "--seconds", "0.2", "-o", "json"))
     assert measured["elapsed_s"] >= 0.2
     assert measured["count"] > 2
@@ -125,12 +125,12 @@ def test_a_number_of_seconds(bench: Bench) -> None:
         ["--value-size", "7"],
     ],
 )
-def test_what_makes_no_sense_is_refused(run: Run, node: FakeNode, arguments: list[str]) -> None:
+def test_invalid_bench_options_are_rejected(run: Run, node: FakeNode, arguments: list[str]) -> None:
     assert run("bench", "put", *arguments).exit_code == 2
     assert node.calls == []
 
 
-def test_errors_are_counted_by_reason_and_the_last_one_is_the_exit_code(run: Run, node: FakeNode) -> None:
+def test_bench_counts_errors_by_reason_and_exits_with_the_last_ones_code(run: Run, node: FakeNode) -> None:
     full = Failure(code=grpc.StatusCode.RESOURCE_EXHAUSTED, reason="OVERLOADED", retry_after_ms=1)
     node.fail_after("Put", 2, full)  # the first put only connects
     node.fail("Put", full)
@@ -144,7 +144,7 @@ def test_errors_are_counted_by_reason_and_the_last_one_is_the_exit_code(run: Run
     assert node.keys == {}
 
 
-def test_without_an_answer_there_are_no_percentiles(run: Run, node: FakeNode) -> None:
+def test_bench_reports_no_percentiles_without_a_response(run: Run, node: FakeNode) -> None:
     full = Failure(code=grpc.StatusCode.RESOURCE_EXHAUSTED, reason="NO_SPACE", retry_after_ms=1)
     node.fail_after("Put", 1, full)
     node.fail_after("Put", 1, full)
@@ -156,7 +156,7 @@ def test_without_an_answer_there_are_no_percentiles(run: Run, node: FakeNode) ->
     assert errors == "1 failed: NO_SPACE"
 
 
-def test_where_nothing_can_be_written_nothing_is_measured(run: Run, node: FakeNode) -> None:
+def test_bench_fails_without_results_if_writes_are_refused(run: Run, node: FakeNode) -> None:
     full = Failure(code=grpc.StatusCode.RESOURCE_EXHAUSTED, reason="NO_SPACE")
     node.fail("Put", full)
     result = run("bench", "put", "--callers", "1")
@@ -164,7 +164,7 @@ def test_where_nothing_can_be_written_nothing_is_measured(run: Run, node: FakeNo
     assert node.methods()[-1] == "DeleteRange"
 
 
-def test_keys_that_could_not_be_deleted_are_named(run: Run, node: FakeNode) -> None:
+def test_bench_reports_keys_that_it_could_not_delete(run: Run, node: FakeNode) -> None:
     node.fail("DeleteRange", Failure(code=grpc.StatusCode.RESOURCE_EXHAUSTED, reason="OVERLOADED"))
     result = run("bench", "put", "--callers", "1", "--count", "1")
     assert result.exit_code == 5
@@ -209,7 +209,7 @@ def test_percentiles_are_exact_to_a_bucket() -> None:
     assert histogram.percentile_s(100) == histogram.max_s == 0.1
 
 
-def test_rows_are_doublings_without_gaps() -> None:
+def test_histogram_rows_double_without_gaps() -> None:
     histogram = Histogram()
     assert list(histogram.rows()) == list(histogram.lines()) == []
     for latency_s in (0.001, 0.001_999, 0.002, 0.009):
@@ -220,7 +220,7 @@ def test_rows_are_doublings_without_gaps() -> None:
     assert math.isclose(sum(float(line.split()[-2].rstrip("%")) for line in histogram.lines()), 100)
 
 
-def test_messages_are_sent_received_and_gone(served: Served) -> None:
+def test_message_bench_sends_receives_and_cleans_up(served: Served) -> None:
     served.node.node.lead()
     served.loop.call_soon_threadsafe(served.node.node.wake)
     for _ in range(2):

@@ -8,7 +8,7 @@ from tests.cli.conftest import Run
 from tests.fakes.kv_server import FakeNode
 
 
-def test_create_change_delete(run: Run, node: FakeNode) -> None:
+def test_cas_creates_updates_and_deletes_a_key(run: Run, node: FakeNode) -> None:
     assert run("cas", "k", "--expect", "0", "1").stdout == "revision 1\n"
     assert run("cas", "k", "2", "--expect", "1").stdout == "revision 2\n"
     assert node.keys[b"k"].value == b"2"
@@ -16,7 +16,7 @@ def test_create_change_delete(run: Run, node: FakeNode) -> None:
     assert node.keys == {}
 
 
-def test_a_comparison_that_does_not_hold(run: Run, node: FakeNode) -> None:
+def test_failed_cas_exits_1_and_reports_the_current_revision(run: Run, node: FakeNode) -> None:
     absent = run("cas", "k", "--expect", "7", "v")
     assert (absent.exit_code, absent.stdout) == (1, "")
     assert absent.stderr == "kvctl: nothing was changed: k does not exist, expected revision 7\n"
@@ -26,7 +26,7 @@ def test_a_comparison_that_does_not_hold(run: Run, node: FakeNode) -> None:
     assert present.stderr == "kvctl: nothing was changed: k is at revision 1, expected no such key\n"
 
 
-def test_as_json(run: Run, node: FakeNode) -> None:
+def test_cas_prints_its_outcome_as_json(run: Run, node: FakeNode) -> None:
     held = run("cas", "k", "--expect", "0", "v", "-o", "json")
     answer = json.loads(held.stdout)
     assert (held.exit_code, answer["succeeded"], answer["current"]) == (0, True, None)
@@ -39,6 +39,6 @@ def test_as_json(run: Run, node: FakeNode) -> None:
 @pytest.mark.parametrize(
     "arguments", [["v"], ["--expect", "1"], ["v", "--expect", "1", "--delete"], ["v", "--expect", "-1"]]
 )
-def test_what_is_missing_or_too_much(run: Run, node: FakeNode, arguments: list[str]) -> None:
+def test_cas_rejects_missing_or_conflicting_arguments(run: Run, node: FakeNode, arguments: list[str]) -> None:
     assert run("cas", "k", *arguments).exit_code == 2
     assert node.calls == []

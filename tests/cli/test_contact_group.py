@@ -63,7 +63,7 @@ def etag(result: Result) -> str:
     return etag
 
 
-def test_a_contact_from_its_creation_to_its_end(run: Run) -> None:
+def test_contact_commands_create_update_and_delete_a_contact(run: Run) -> None:
     run("contact", "set", "ada", "bob", "--name", "Bob", "--favorite")
     until = "2030-01-31T12:00:00Z"
     muted = etag(run("contact", "set", "ada", "bob", "--mute-until", until, "--data", "x"))
@@ -77,7 +77,7 @@ def test_a_contact_from_its_creation_to_its_end(run: Run) -> None:
     assert run("contact", "get", "ada", "bob").exit_code == 1
 
 
-def test_contacts_as_json(run: Run) -> None:
+def test_contact_commands_print_json(run: Run) -> None:
     until = "2030-01-31T13:00:00+01:00"
     arguments = ("--name", "Bob", "--data", "x", "--mute-until", until, "-o", "json")
     created = json.loads(run("contact", "set", "ada", "bob", *arguments).stdout)
@@ -98,7 +98,7 @@ def test_contacts_as_json(run: Run) -> None:
     assert json.loads(run("contact", "rm", "ada", "bob", "-o", "json").stdout)["deleted"]
 
 
-def test_a_copy_is_brought_up_to_date(run: Run) -> None:
+def test_contact_changes_are_listed_since_a_revision(run: Run) -> None:
     first = etag(run("contact", "set", "ada", "bob", "--name", "Bob"))
     second = etag(run("contact", "set", "ada", "cyd", "--name", "Cyd"))
     run("contact", "rm", "ada", "bob")
@@ -114,7 +114,7 @@ def test_a_copy_is_brought_up_to_date(run: Run) -> None:
     ]
 
 
-def test_blocks(run: Run) -> None:
+def test_contact_commands_block_unblock_and_list_users(run: Run) -> None:
     assert run("contact", "block", "ada", "eve").stdout == "blocked\n"
     assert json.loads(run("contact", "block", "ada", "mal", "--groups", "-o", "json").stdout).keys() == {
         "header"
@@ -138,7 +138,7 @@ def test_blocks(run: Run) -> None:
     assert cells(run("contact", "blocked", "ada")) == [["eve", "direct-and-groups", time, time]]
 
 
-def test_a_group_from_its_creation_to_its_end(run: Run) -> None:
+def test_group_commands_create_update_and_delete_a_group(run: Run) -> None:
     assert run("group", "create", "g", "ada", "bob", "--title", "Title").stdout == "2 members\n"
     changed = etag(run("group", "set", "g", "--title", "New", "--as", "ada"))
     assert run("group", "add", "g", "bob", "cyd").stdout == "added 1\n"
@@ -156,7 +156,7 @@ def test_a_group_from_its_creation_to_its_end(run: Run) -> None:
     assert run("group", "delete", "g").stdout == "there was none\n"
 
 
-def test_groups_as_json(run: Run) -> None:
+def test_group_commands_print_json(run: Run) -> None:
     created = json.loads(run("group", "create", "g", "ada", "--data", "x", "-o", "json").stdout)
     revision = created["header"]["revision"]
     group = {
@@ -190,7 +190,7 @@ def test_groups_as_json(run: Run) -> None:
     assert json.loads(run("group", "delete", "g", "-o", "json").stdout)["deleted"]
 
 
-def test_what_fails_has_its_exit_code(run: Run) -> None:
+def test_contact_and_group_failures_map_to_exit_codes(run: Run) -> None:
     run("group", "create", "g", "ada", "bob")
 
     for arguments, code, reason in (

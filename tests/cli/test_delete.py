@@ -17,14 +17,14 @@ def filled(node: FakeNode) -> FakeNode:
     return node
 
 
-def test_one_key(run: Run, filled: FakeNode) -> None:
+def test_del_deletes_a_single_key(run: Run, filled: FakeNode) -> None:
     deleted = run("del", "b")
     assert (deleted.exit_code, deleted.stdout) == (0, "deleted 1 key, revision 12\n")
     missing = run("del", "b")
     assert (missing.exit_code, missing.stdout, missing.stderr) == (1, "", "kvctl: b does not exist\n")
 
 
-def test_one_key_as_json(run: Run, filled: FakeNode) -> None:
+def test_del_of_a_single_key_prints_json(run: Run, filled: FakeNode) -> None:
     answer = json.loads(run("del", "b", "-o", "json").stdout)
     assert (answer["deleted"], answer["header"]["revision"]) == (1, 12)
     missing = run("del", "b", "-o", "json")
@@ -39,7 +39,7 @@ def test_a_prefix_is_deleted_in_steps(run: Run, filled: FakeNode) -> None:
     assert filled.methods() == ["DeleteRange"] * 3
 
 
-def test_a_range(run: Run, filled: FakeNode) -> None:
+def test_del_deletes_a_range_and_reports_the_count(run: Run, filled: FakeNode) -> None:
     answer = json.loads(run("del", "--range", "a/3", "a/7", "-o", "json").stdout)
     assert answer["deleted"] == 4
     assert json.loads(run("del", "--range", "a/8", "", "-o", "json").stdout)["deleted"] == 3
@@ -47,14 +47,14 @@ def test_a_range(run: Run, filled: FakeNode) -> None:
     assert (empty.exit_code, empty.stdout) == (0, "deleted 0 keys, revision 13\n")
 
 
-def test_every_key_is_deleted_only_when_it_is_meant(run: Run, filled: FakeNode) -> None:
+def test_deleting_all_keys_requires_confirmation(run: Run, filled: FakeNode) -> None:
     refused = run("del", "--prefix", "")
     assert (refused.exit_code, filled.calls) == (2, [])
     assert "pass --yes" in refused.stderr
     assert run("del", "--prefix", "", "--yes").stdout == "deleted 11 keys, revision 12\n"
 
 
-def test_a_failure_on_the_way_says_how_far_it_came(run: Run, filled: FakeNode) -> None:
+def test_partial_delete_failure_reports_its_progress(run: Run, filled: FakeNode) -> None:
     filled.delete_range_max = 4
     ordinary = Failure(code=grpc.StatusCode.UNAVAILABLE, reason="NOT_APPLIED")
     filled.fail("DeleteRange", ordinary)
@@ -68,6 +68,8 @@ def test_a_failure_on_the_way_says_how_far_it_came(run: Run, filled: FakeNode) -
 
 
 @pytest.mark.parametrize("arguments", [[], ["k", "--prefix", "p"], ["--prefix", "p", "--range", "a", "b"]])
-def test_exactly_one_kind_of_what_to_delete(run: Run, node: FakeNode, arguments: list[str]) -> None:
+def test_del_requires_exactly_one_of_key_prefix_or_range(
+    run: Run, node: FakeNode, arguments: list[str]
+) -> None:
     assert run("del", *arguments).exit_code == 2
     assert node.calls == []

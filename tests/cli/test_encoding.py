@@ -23,12 +23,12 @@ from kvctl.arguments.encoding import from_typed, to_cell, to_json, to_text
         (b"", ""),
     ],
 )
-def test_a_cell_is_printable(data: bytes, cell: str) -> None:
+def test_table_cell_escapes_unprintable_bytes(data: bytes, cell: str) -> None:
     assert to_cell(data, hexadecimal=False) == cell
 
 
 @given(st.binary())
-def test_a_cell_is_printable_and_stands_for_one_value_only(data: bytes) -> None:
+def test_table_cell_encoding_is_printable_and_unambiguous(data: bytes) -> None:
     cell = to_cell(data, hexadecimal=False)
     assert cell.isprintable()
     # What is escaped is a Python escape of latin-1 code points; everything else is itself.
@@ -43,7 +43,7 @@ def test_a_cell_is_printable_and_stands_for_one_value_only(data: bytes) -> None:
     assert back == data
 
 
-def test_text_for_a_terminal_keeps_lines_and_does_not_control_it() -> None:
+def test_terminal_text_keeps_newlines_and_escapes_control_characters() -> None:
     assert to_text(b"a\\b\n\tc\x1b[31m\r") == "a\\b\n\tc\\x1b[31m\\x0d"
 
 
@@ -59,11 +59,11 @@ def test_json_always_has_the_bytes_and_the_text_where_there_is_one(data: bytes) 
     assert to_json("key", data, hexadecimal=True) == {"key_hex": data.hex()}
 
 
-def test_json_of_what_is_not_text() -> None:
+def test_binary_data_is_only_base64_in_json() -> None:
     assert to_json("key", b"\xff", hexadecimal=False) == {"key": None, "key_b64": "/w=="}
 
 
-def test_typed_arguments() -> None:
+def test_arguments_are_decoded_as_utf_8_or_hex() -> None:
     assert from_typed("grüße", hexadecimal=False) == "grüße".encode()
     assert from_typed("\udcff", hexadecimal=False) == b"\xff"
     assert from_typed("00fF", hexadecimal=True) == b"\x00\xff"

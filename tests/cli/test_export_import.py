@@ -22,7 +22,7 @@ KEYS = {
 
 
 @pytest.mark.parametrize("name", ["keys.jsonl", "keys.jsonl.gz"])
-def test_a_round_trip_is_exact(run: Run, node: FakeNode, tmp_path: Path, name: str) -> None:
+def test_export_and_import_round_trip_exactly(run: Run, node: FakeNode, tmp_path: Path, name: str) -> None:
     for key, value in KEYS.items():
         node.put(key, value)
     file = tmp_path / name
@@ -37,7 +37,7 @@ def test_a_round_trip_is_exact(run: Run, node: FakeNode, tmp_path: Path, name: s
     assert [each.name for each in tmp_path.iterdir()] == [name]
 
 
-def test_a_prefix_goes_through_a_pipe(run: Run, node: FakeNode) -> None:
+def test_prefix_is_exported_and_imported_through_a_pipe(run: Run, node: FakeNode) -> None:
     for key, value in KEYS.items():
         node.put(key, value)
     exported = run("export", "--prefix", "a/")
@@ -51,7 +51,7 @@ def test_a_prefix_goes_through_a_pipe(run: Run, node: FakeNode) -> None:
     assert set(node.keys) == {b"a/1", b"a/\xff"}
 
 
-def test_what_ls_prints_can_be_imported(run: Run, node: FakeNode) -> None:
+def test_ls_output_can_be_imported(run: Run, node: FakeNode) -> None:
     node.put(b"k\xff", b"v\xff")
     listed = run("ls", "-o", "json").stdout_bytes
     node.keys.clear()
@@ -76,7 +76,7 @@ BAD = [
 
 
 @pytest.mark.parametrize("bad", BAD)
-def test_a_bad_line_is_named_and_told_how_to_continue(run: Run, node: FakeNode, bad: bytes) -> None:
+def test_import_reports_a_bad_line_and_how_to_resume(run: Run, node: FakeNode, bad: bytes) -> None:
     lines = b'{"key":"a","value":"1"}\n' + bad + b'\n{"key":"b","value":"2"}\n'
     stopped = run("import", "-", stdin=lines)
     assert stopped.exit_code == 2
@@ -88,7 +88,7 @@ def test_a_bad_line_is_named_and_told_how_to_continue(run: Run, node: FakeNode, 
     assert set(node.keys) == {b"a", b"b"}
 
 
-def test_only_a_regular_file_is_exchanged_for_the_new_one(run: Run, node: FakeNode, tmp_path: Path) -> None:
+def test_export_writes_through_symlinks_and_fifos(run: Run, node: FakeNode, tmp_path: Path) -> None:
     node.put(b"k", b"v")
     line = b'{"key":"k","value":"v"}\n'
     (tmp_path / "file").write_bytes(b"old")
@@ -106,7 +106,9 @@ def test_only_a_regular_file_is_exchanged_for_the_new_one(run: Run, node: FakeNo
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_an_untidy_file_on_stdin(run: Run, node: FakeNode, encoding: str) -> None:
+def test_import_tolerates_gzip_crlf_and_unknown_fields_on_stdin(
+    run: Run, node: FakeNode, encoding: str
+) -> None:
     text = '\r\n{"Key":17,"VALUE":1.50,"ttl":5}\r\n{"key_hex":"31ff","value":"é"}\r\n{"key":"x","value":""}'
     result = run("import", "-", "--prefix=1", stdin=gzip.compress(text.encode(encoding)))
     assert {key: kv.value for key, kv in node.keys.items()} == {b"17": b"1.50", b"1\xff": "é".encode()}

@@ -43,7 +43,9 @@ def in_time(run: Run, exit_code: int, *arguments: str) -> Result:
 
 
 @pytest.mark.parametrize(("failure", "exit_code", "applied"), FAILURES)
-def test_a_failed_put(run: Run, node: FakeNode, failure: Failure, exit_code: int, applied: str) -> None:
+def test_failed_put_reports_exit_code_reason_and_applied_status(
+    run: Run, node: FakeNode, failure: Failure, exit_code: int, applied: str
+) -> None:
     node.fail("Put", failure, times=100)
     as_text = in_time(run, exit_code, "--timeout", "1", "put", "k", "v")
     assert (as_text.exit_code, as_text.stdout) == (exit_code, "")
@@ -57,7 +59,7 @@ def test_a_failed_put(run: Run, node: FakeNode, failure: Failure, exit_code: int
     assert error["reason"] in (failure.reason, "CONNECTION_LOST", "UNIMPLEMENTED")
 
 
-def test_a_revision_that_does_not_come(run: Run, node: FakeNode) -> None:
+def test_unreached_min_revision_exits_3(run: Run, node: FakeNode) -> None:
     node.fail("Get", Failure(code=Code.DEADLINE_EXCEEDED, reason="REVISION_NOT_REACHED"), times=1000)
     result = run("--timeout", "1", "get", "k", "--consistency", "at-least", "--min-revision", "9")
     assert result.exit_code == 3
@@ -73,7 +75,7 @@ def test_a_leadership_transfer_that_times_out_has_advice(run: Run, monkeypatch: 
     assert "that the new leader is running" in result.stderr
 
 
-def test_what_is_wrong_with_a_request(run: Run, node: FakeNode) -> None:
+def test_field_violations_are_printed_as_text_and_json(run: Run, node: FakeNode) -> None:
     violation = ("key", "is empty")
     wrong = Failure(code=Code.INVALID_ARGUMENT, reason="INVALID_ARGUMENT", violations=(violation,))
     node.fail("Put", wrong, times=2)
@@ -82,13 +84,13 @@ def test_what_is_wrong_with_a_request(run: Run, node: FakeNode) -> None:
     assert error["violations"] == [{"field": "key", "description": "is empty"}]
 
 
-def test_the_delay_after_an_overload(run: Run, node: FakeNode) -> None:
+def test_overload_error_includes_the_retry_delay(run: Run, node: FakeNode) -> None:
     overloaded = Failure(code=Code.RESOURCE_EXHAUSTED, reason="OVERLOADED", retry_after_ms=250)
     node.fail("Put", overloaded)
     assert json.loads(run("-o", "json", "put", "k", "v").stderr)["error"]["retry_after_s"] == 0.25
 
 
-def test_nothing_listens(run: Run) -> None:
+def test_unreachable_endpoint_exits_3_as_not_applied(run: Run) -> None:
     result = run("--endpoints", dead_endpoint(), "--timeout", "1", "put", "k", "v")
     assert result.exit_code == 3
     assert "It was not applied." in result.stderr
@@ -105,7 +107,7 @@ def test_nothing_listens(run: Run) -> None:
         ["-o", "yaml", "get", "k"],
     ],
 )
-def test_a_wrong_command_line(run: Run, node: FakeNode, arguments: list[str]) -> None:
+def test_usage_error_exits_2_without_a_call(run: Run, node: FakeNode, arguments: list[str]) -> None:
     result = run(*arguments)
     assert (result.exit_code, result.stdout) == (2, "")
     assert result.stderr
@@ -124,7 +126,7 @@ def test_a_wrong_command_line(run: Run, node: FakeNode, arguments: list[str]) ->
         ["ls", "--limit", "many", "-o", "json"],
     ],
 )
-def test_a_wrong_command_line_in_json(run: Run, arguments: list[str]) -> None:
+def test_usage_error_is_printed_as_json(run: Run, arguments: list[str]) -> None:
     result = run(*arguments)
     error = json.loads(result.stderr)["error"]
     assert (result.exit_code, error["exit_code"], error["reason"]) == (2, 2, "USAGE")

@@ -22,9 +22,7 @@ def test_a_cluster_that_serves_is_healthy(run: Run) -> None:
     assert run("status", "--check").exit_code == 0
 
 
-def test_without_a_majority_the_exit_code_is_3_and_each_endpoint_is_told(
-    run: Run, server: FakeServer, node: FakeNode
-) -> None:
+def test_quorum_loss_exits_3_and_reports_each_endpoint(run: Run, server: FakeServer, node: FakeNode) -> None:
     no_leader = Failure(code=grpc.StatusCode.UNAVAILABLE, reason="NO_LEADER")
     for method in ("Get", "Put"):
         node.fail(method, no_leader, times=1000)
@@ -47,7 +45,7 @@ def test_without_a_majority_the_exit_code_is_3_and_each_endpoint_is_told(
     assert lines[-1] == f"  {dead}: unreachable (CONNECT_FAILED)"
 
 
-def test_a_node_that_is_down_is_told_and_minded_by_status_alone(run: Run, server: FakeServer) -> None:
+def test_one_down_node_passes_health_but_fails_status_check(run: Run, server: FakeServer) -> None:
     flags = ["--endpoints", f"{server.endpoint},{dead_endpoint()}"]
     result = run(*flags, "health")
     assert result.exit_code == 0

@@ -102,7 +102,7 @@ def check(result: Result, arguments: list[str]) -> None:
 @pytest.mark.sampled
 @pytest.mark.acceptance
 @pytest.mark.parametrize(("path", "command"), list(commands()), ids=[named(path) for path, _ in commands()])
-def test_every_command(
+def test_no_command_crashes_on_malformed_arguments(
     path: Words, command: click.Command, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -121,7 +121,7 @@ def test_every_command(
     ],
     ids=lambda value: ascii(value)[:20],
 )
-def test_global_options(option: str, value: str) -> None:
+def test_no_global_option_crashes_on_a_malformed_value(option: str, value: str) -> None:
     for arguments in (
         [option, value, "get", "k"],
         ["get", "k", option, value],
@@ -142,7 +142,7 @@ def test_global_options(option: str, value: str) -> None:
         (["msg", "pull", "bob", "phone", "--after", "99999999999999999999"], "is not in the range"),
     ],
 )
-def test_what_is_wrong_is_told_of_the_option(arguments: list[str], told: str) -> None:
+def test_usage_error_names_the_invalid_option(arguments: list[str], told: str) -> None:
     result = run(*arguments)
     assert result.exit_code == ExitCode.USAGE
     assert told in result.stderr

@@ -47,24 +47,24 @@ def imported(*arguments: str, **environment: str) -> set[str]:
 
 
 @pytest.mark.parametrize("arguments", [["--version"], ["version"], ["help"], ["--help"]])
-def test_what_needs_no_cluster_waits_for_no_library(arguments: list[str]) -> None:
+def test_offline_commands_import_no_heavy_library(arguments: list[str]) -> None:
     assert not imported(*arguments) & (HEAVY - {"asyncio", "subprocess"})
 
 
-def test_a_version_waits_for_no_command() -> None:
+def test_version_flag_imports_no_command_module() -> None:
     modules = imported("--version")
     assert not modules & HEAVY
     assert not {name for name in modules if name.startswith("kvctl.commands.")}
 
 
 @pytest.mark.parametrize("words", ["kvctl ge", "kvctl get --", "kvctl msg se"])
-def test_a_completion_waits_for_no_library(words: str) -> None:
+def test_shell_completion_imports_no_heavy_library(words: str) -> None:
     count = str(len(words.split()) - 1)
     modules = imported(_KVCTL_COMPLETE="bash_complete", COMP_WORDS=words, COMP_CWORD=count)
     assert not modules & (HEAVY - {"asyncio", "subprocess"})
 
 
-def test_a_read_waits_for_what_it_uses(server: FakeServer, node: FakeNode) -> None:
+def test_get_imports_only_the_modules_it_uses(server: FakeServer, node: FakeNode) -> None:
     node.put(b"k", b"v")
     modules = imported("get", "k", KVRAFT_ENDPOINTS=server.endpoint)
     assert "grpc" in modules

@@ -11,7 +11,7 @@ import pytest
 from tests.cli.served import PATIENCE_S, Served
 
 
-def test_a_lease_from_its_grant_to_its_end(served: Served) -> None:
+def test_lease_commands_grant_show_and_revoke_a_lease(served: Served) -> None:
     lease_id = served.run("lease", "grant", "5").stdout.strip()
     assert served.run("put", "b", "1", "--lease", lease_id).exit_code == 0
     assert served.run("put", "a", "1", "--lease", lease_id).exit_code == 0
@@ -24,7 +24,7 @@ def test_a_lease_from_its_grant_to_its_end(served: Served) -> None:
     assert served.run("get", "a").exit_code == 1
 
 
-def test_leases_as_json(served: Served) -> None:
+def test_lease_commands_print_json(served: Served) -> None:
     granted = json.loads(served.run("lease", "grant", "5", "--id", "7", "-o", "json").stdout)
     lease = {"lease_id": 7, "ttl_s": 5.0, "remaining_s": 5.0, "create_revision": 1}
     assert granted["lease"] == lease
@@ -43,7 +43,7 @@ def test_leases_as_json(served: Served) -> None:
     assert json.loads(served.run("lease", "revoke", "7", "-o", "json").stdout)["deleted"] == 1
 
 
-def test_what_fails_has_its_exit_code(served: Served) -> None:
+def test_lease_failures_map_to_exit_codes(served: Served) -> None:
     served.run("lease", "grant", "5", "--id", "7")
 
     for arguments, code, reason in (
@@ -82,12 +82,12 @@ def test_a_command_runs_under_the_lock_and_its_exit_code_is_passed_on(served: Se
         assert client.lease.list().leases == ()
 
 
-def test_a_command_that_a_signal_ended(served: Served) -> None:
+def test_lock_exits_128_plus_the_signal_that_killed_its_command(served: Served) -> None:
     with served.process("lock", "name", "sh", "-c", "kill -9 $$") as process:
         assert process.wait(PATIENCE_S) == 128 + signal.SIGKILL
 
 
-def test_a_command_that_does_not_exist(served: Served) -> None:
+def test_lock_with_a_missing_command_exits_2(served: Served) -> None:
     with served.process("lock", "name", "/no/such/command") as process:
         _, stderr = process.communicate(timeout=PATIENCE_S)
     assert process.returncode == 2
@@ -107,7 +107,7 @@ def test_the_command_is_killed_when_the_lock_is_lost(served: Served) -> None:
     assert "LEASE_LOST" in stderr or "was not renewed in time" in stderr
 
 
-def test_the_command_is_ended_with_kvctl(served: Served) -> None:
+def test_sigterm_stops_the_command_and_releases_the_lock(served: Served) -> None:
     script = "trap 'echo ended; exit 3' TERM; echo begun; while :; do sleep 0.05; done"
     with served.process("lock", "name", "sh", "-c", script) as process:
         assert process.stdout is not None
@@ -123,7 +123,7 @@ def test_the_command_is_ended_with_kvctl(served: Served) -> None:
 # --- elections ------------------------------------------------------------------------------------
 
 
-def test_a_leader_leads_until_it_is_interrupted(served: Served) -> None:
+def test_elect_holds_leadership_until_interrupted(served: Served) -> None:
     with served.process("elect", "name", "host-3") as leading:
         assert leading.stdout is not None
         value, token = leading.stdout.readline().split()
@@ -136,6 +136,6 @@ def test_a_leader_leads_until_it_is_interrupted(served: Served) -> None:
             assert listening.stdout.readline() == "nobody leads\n"
 
 
-def test_an_election_needs_a_value_or_a_listener(served: Served) -> None:
+def test_elect_requires_either_a_value_or_listen(served: Served) -> None:
     assert served.run("elect", "name").exit_code == 2
     assert served.run("elect", "name", "value", "--listen").exit_code == 2

@@ -48,13 +48,13 @@ def compared(nodes: Nodes, last: int = 40) -> Comparison:
 LOG = "abcdefghijklmnopqrstuvwxyzabcdefghijklmn"
 
 
-def test_equal_logs_are_compared_to_their_end() -> None:
+def test_identical_logs_are_verified_to_the_last_entry() -> None:
     found = compared(Nodes([LOG] * 3))
     assert (found.compared_until, found.difference, found.digests) == (40, None, {1: 5, 2: 5, 3: 5})
 
 
 @pytest.mark.parametrize("index", [1, 7, 8, 23, 40])
-def test_the_first_entry_that_differs_is_named(index: int) -> None:
+def test_log_verify_reports_the_first_differing_entry(index: int) -> None:
     wrong = f"{LOG[: index - 1]}{'X' * (41 - index)}"
     found = compared(Nodes([LOG, wrong, LOG]))
     assert found.difference == Difference("log", index, (2,), has_majority=True)
@@ -72,7 +72,7 @@ def test_a_log_that_begins_later_is_compared_from_there() -> None:
     assert compared(nodes).difference is None
 
 
-def test_who_does_not_catch_up_is_not_waited_for_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_verify_times_out_on_a_lagging_node(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_comparison, "TRY_AGAIN_S", 0)
     with pytest.raises(log_comparison.Failure, match="one is lagging"):
         compared(Nodes([LOG, LOG[:20], LOG]))

@@ -39,7 +39,7 @@ def run(served: Served) -> Run:
     return run
 
 
-def test_suspension(run: Run) -> None:
+def test_suspended_user_cannot_send_until_unsuspended(run: Run) -> None:
     assert "specify --until or --for" in run("user suspend eve", 2)
     assert "not both" in run("user suspend eve --for 1h --until 2099-01-01T00:00Z", 2)
     assert "is in the past" in run("user suspend eve --until 2020-01-01T00:00Z", 2)
@@ -61,7 +61,7 @@ def test_suspension(run: Run) -> None:
     run("msg send eve bob sorry")
 
 
-def test_quotas(run: Run) -> None:
+def test_quotas_are_set_and_shown(run: Run) -> None:
     assert run("quota set --queue-share 0 --user-history 0 --group-history 0").splitlines()[1:] == [
         "queue-share none 25%",
         "user-history none 64 MiB",
@@ -85,7 +85,7 @@ def test_quotas(run: Run) -> None:
     assert "history 0 B of 100 MiB" in run("user status bob")
 
 
-def test_the_eviction_of_reactions_is_a_choice(served: Served, run: Run) -> None:
+def test_reaction_eviction_is_configurable(served: Served, run: Run) -> None:
     def evicts() -> bool:
         return json.loads(run("quota show -o json"))["evict_reactions"]
 
@@ -100,7 +100,7 @@ def test_the_eviction_of_reactions_is_a_choice(served: Served, run: Run) -> None
     assert not evicts()
 
 
-def test_the_policy_for_absent_devices_is_a_choice(served: Served, run: Run) -> None:
+def test_absent_device_policy_is_configurable(served: Served, run: Run) -> None:
     assert "absent" not in run("quota set --defaults --yes")
     assert "absent after 7d" in run("quota set --absent-after 7d")
     assert "absent after 7d" in run("quota set --defaults")
@@ -112,7 +112,7 @@ def test_the_policy_for_absent_devices_is_a_choice(served: Served, run: Run) -> 
     assert "feature level 6" in run("quota set --absent-after 7d", 1)
 
 
-def test_group_options(run: Run) -> None:
+def test_group_options_are_set_and_shown(run: Run) -> None:
     run("group create news ann bob --admins-only --disappear-after 36h --membership-events")
     assert "senders admins only\nmessages disappear after 36h" in run("group show news")
     run("msg send bob news hello --group", 9)
@@ -146,7 +146,7 @@ def test_the_limits_of_a_subscription_take_units(run: Run) -> None:
     run("change unsubscribe units")
 
 
-def test_muting_and_disappearing_messages(run: Run) -> None:
+def test_settings_commands_set_mute_and_disappearing_messages(run: Run) -> None:
     assert run("settings mute bob team --group") == "muted"
     run("settings mute bob ann --until 2099-01-01T00:00Z")
     assert "is in the past" in run("settings mute bob ann --until 2020-01-01T00:00Z", 2)
@@ -162,7 +162,7 @@ def test_muting_and_disappearing_messages(run: Run) -> None:
     assert run("settings list bob").splitlines()[1:] == ["team muted"]
 
 
-def test_clearing_a_conversation(run: Run) -> None:
+def test_history_clear_affects_only_one_side(run: Run) -> None:
     first = json.loads(run("msg send ann bob one --keep-history -o json"))["header"]["revision"]
     run("msg send ann bob two --keep-history")
     assert run(f"history clear bob ann --through {first}") == f"cleared through {first}"
@@ -175,7 +175,7 @@ def test_clearing_a_conversation(run: Run) -> None:
     assert run("history clear bob eve") == "there was nothing to clear"
 
 
-def test_push_tokens_of_both_kinds(served: Served, run: Run) -> None:
+def test_alert_and_voip_push_tokens_are_managed_separately(served: Served, run: Run) -> None:
     run("push set bob phone alert-1 --provider apns")
     run("push set bob phone voip-1 --provider apns --kind voip")
     run("msg send ann bob hello --keep-history --id m1")
@@ -192,7 +192,7 @@ def test_push_tokens_of_both_kinds(served: Served, run: Run) -> None:
     assert run("push rm bob phone --kind alert") == "deleted"
 
 
-def test_synchronizing(run: Run) -> None:
+def test_history_sync_prints_changes_since_a_cursor(run: Run) -> None:
     run("msg send ann bob one --id m1 --keep-history")
     cursor = run("history sync bob").removeprefix("cursor ")
     run("msg edit ann bob m1 edited")

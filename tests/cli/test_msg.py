@@ -32,7 +32,7 @@ def texts(served: Served, *arguments: str) -> list[str]:
     return [line.split("  ", 1)[1] for line in served.run(*arguments).stdout.splitlines()]
 
 
-def test_send_and_receive_like_a_chat(served: Served) -> None:
+def test_sent_messages_are_received_as_chat_lines(served: Served) -> None:
     sent = served.run("msg", "send", "alice", "bob", "hello", "--id", "m1").stdout
     assert sent == "m1  queued for 1 device\n"
     assert served.run("msg", "send", "alice", "bob", "hello", "--id", "m1").stdout.endswith("(sent before)\n")
@@ -51,12 +51,12 @@ def test_a_send_that_only_the_history_keeps_reports_no_device(
     assert sent.stdout == "m2  queued for 0 devices\n"
 
 
-def test_what_controls_a_terminal_is_escaped(served: Served) -> None:
+def test_terminal_control_characters_are_escaped(served: Served) -> None:
     served.run("msg", "send", "alice", "bob", "\x1b[2Jboo")
     assert texts(served, "msg", "receive", "bob", "phone") == [r"alice: \x1b[2Jboo"]
 
 
-def test_one_object_a_line(served: Served) -> None:
+def test_messages_print_as_one_json_object_per_line(served: Served) -> None:
     (sent,) = objects(served, "msg", "send", "alice", "bob", "hello", "--id", "m1")
     assert (sent["message_id"], sent["outcome"], sent["device_results"][0]["seq"]) == ("m1", "queued", 1)
     served.run("msg", "send", "alice", "bob", "again")
@@ -66,7 +66,7 @@ def test_one_object_a_line(served: Served) -> None:
     assert second["payload"] == "again"
 
 
-def test_following_continues_with_what_comes(served: Served) -> None:
+def test_receive_follow_prints_new_messages(served: Served) -> None:
     with served.process("msg", "receive", "bob", "phone", "--follow") as following:
         assert following.stdout is not None
         for text in ("one", "two"):
@@ -79,7 +79,7 @@ def test_following_continues_with_what_comes(served: Served) -> None:
         assert client.messages.queue("bob", "phone").queue.attempts == 0
 
 
-def test_pull_and_ack(served: Served) -> None:
+def test_messages_are_pulled_and_acknowledged(served: Served) -> None:
     for text in ("one", "two", "three"):
         served.run("msg", "send", "alice", "bob", text)
     pulled = served.run("msg", "pull", "bob", "phone", "--max", "2")
@@ -103,7 +103,7 @@ def test_a_device_with_a_session_needs_its_epoch(served: Served, command: str) -
     assert served.run("msg", command, "bob", "phone", "1", "--epoch", epoch).exit_code == 0
 
 
-def test_queues(served: Served) -> None:
+def test_queues_are_shown_listed_and_purged(served: Served) -> None:
     served.run("msg", "send", "alice", "bob", "one")
     served.run("device", "add", "carol", "phone")
     shown = dict(line.split() for line in served.run("msg", "queue", "bob", "phone").stdout.splitlines())
@@ -114,7 +114,7 @@ def test_queues(served: Served) -> None:
     assert served.run("msg", "queue", "bob", "watch").exit_code == 1
 
 
-def test_dead_letters(served: Served) -> None:
+def test_dead_letters_are_listed_redriven_and_deleted(served: Served) -> None:
     for text in ("poison", "fine"):
         served.run("msg", "send", "alice", "bob", text)
     with served.client() as client:
@@ -129,14 +129,14 @@ def test_dead_letters(served: Served) -> None:
     assert texts(served, "msg", "receive", "bob", "phone") == ["alice: fine", "alice: poison"]
 
 
-def test_nobody_to_send_to(served: Served) -> None:
+def test_send_or_receive_for_an_unknown_user_exits_1(served: Served) -> None:
     missing = served.run("msg", "send", "alice", "nobody", "hello")
     assert missing.exit_code == 1
     assert "USER_NOT_FOUND" in missing.stderr
     assert served.run("msg", "receive", "nobody", "phone").exit_code == 1
 
 
-def test_an_outcome_that_is_unknown_names_the_id_to_send_again(served: Served) -> None:
+def test_unknown_send_outcome_prints_the_id_for_a_retry(served: Served) -> None:
     served.node.node.lost_answers = 100
     lost = served.run("--timeout", "0.5", "msg", "send", "alice", "bob", "hello")
     assert lost.exit_code == 4

@@ -97,9 +97,7 @@ def test_roles_are_imported_once_the_cluster_has_them(served: Served, tmp_path: 
     assert ("needs feature level 4" in result.stderr) == (level == 3)
 
 
-def test_everybody_is_registered_and_gets_messages_in_the_order_of_the_file(
-    served: Served, tmp_path: Path
-) -> None:
+def test_import_registers_users_and_sends_in_file_order(served: Served, tmp_path: Path) -> None:
     file = write(
         tmp_path / "f", *(line(number, to="bob" if number % 3 else "carol") for number in range(200))
     )
@@ -109,14 +107,14 @@ def test_everybody_is_registered_and_gets_messages_in_the_order_of_the_file(
     assert received(served, "carol") == [f"m{number}" for number in range(0, 200, 3)]
 
 
-def test_a_user_with_devices_gets_no_other(served: Served, tmp_path: Path) -> None:
+def test_import_adds_no_device_to_an_existing_user(served: Served, tmp_path: Path) -> None:
     for user_id in ("alice", "bob"):
         served.run("device", "add", user_id, "phone")
     assert imported(served, write(tmp_path / "f", line(1)))["users"] == 0
     assert json.loads(served.run("-o", "json", "msg", "queues", "bob").stdout)["device_id"] == "phone"
 
 
-def test_again_nothing_is_sent_twice(served: Served, tmp_path: Path) -> None:
+def test_repeated_import_sends_no_duplicates(served: Served, tmp_path: Path) -> None:
     file = write(tmp_path / "f", line(1), line(2))
     imported(served, file)
 
@@ -125,7 +123,7 @@ def test_again_nothing_is_sent_twice(served: Served, tmp_path: Path) -> None:
     assert received(served) == ["m1", "m2"]
 
 
-def test_packed_lines_and_those_of_stdin(served: Served, tmp_path: Path) -> None:
+def test_import_reads_gzip_files_and_stdin(served: Served, tmp_path: Path) -> None:
     packed = tmp_path / "f.jsonl.gz"
     packed.write_bytes(gzip.compress(json.dumps(line(1)).encode()))
     assert imported(served, str(packed))["sent"] == 1
@@ -138,7 +136,7 @@ def test_packed_lines_and_those_of_stdin(served: Served, tmp_path: Path) -> None
     assert json.loads(mark.value)["lines"] == 4
 
 
-def test_a_file_that_is_cut_off(served: Served, tmp_path: Path) -> None:
+def test_import_rejects_a_truncated_gzip_file(served: Served, tmp_path: Path) -> None:
     packed = tmp_path / "f.jsonl.gz"
     packed.write_bytes(gzip.compress(json.dumps(line(1)).encode() + b"\n")[:-9])
     result = served.run("msg", "import", str(packed))
@@ -146,7 +144,7 @@ def test_a_file_that_is_cut_off(served: Served, tmp_path: Path) -> None:
     assert "f.jsonl.gz: damaged gzip data after" in result.stderr
 
 
-def test_a_bad_line_stops_it_and_the_next_run_resumes_there(served: Served, tmp_path: Path) -> None:
+def test_import_stops_at_a_bad_line_and_resumes_there(served: Served, tmp_path: Path) -> None:
     file = write(tmp_path / "f", line(1), '{"id": "m2"', line(3))
     result = served.run("msg", "import", file)
 
@@ -157,7 +155,7 @@ def test_a_bad_line_stops_it_and_the_next_run_resumes_there(served: Served, tmp_
     assert received(served) == ["m1", "m3"]
 
 
-def test_a_line_that_the_cluster_refuses_is_bad_too(served: Served, tmp_path: Path) -> None:
+def test_import_treats_a_refused_message_as_a_bad_line(served: Served, tmp_path: Path) -> None:
     refused = {**line(2), "group": "nobody"}
     del refused["to"]
     file = write(tmp_path / "f", line(1), refused, line(3, id="x" * 37))
@@ -175,7 +173,7 @@ def small_queues(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("small_queues")
-def test_a_full_queue_stops_it_or_is_skipped(served: Served, tmp_path: Path) -> None:
+def test_import_stops_at_a_full_queue_or_skips_it(served: Served, tmp_path: Path) -> None:
     file = write(tmp_path / "f", *map(line, range(1, 5)))
     result = served.run("-o", "json", "msg", "import", file)
 
@@ -186,7 +184,7 @@ def test_a_full_queue_stops_it_or_is_skipped(served: Served, tmp_path: Path) -> 
 
 
 @pytest.mark.usefixtures("small_queues")
-def test_a_full_queue_may_be_waited_for(served: Served, tmp_path: Path) -> None:
+def test_import_can_wait_for_a_full_queue(served: Served, tmp_path: Path) -> None:
     file = write(tmp_path / "f", *map(line, range(1, 6)))
     got: list[str] = []
     with served.process("-o", "json", "msg", "import", file, "--full-queues", "wait") as process:
@@ -198,7 +196,7 @@ def test_a_full_queue_may_be_waited_for(served: Served, tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("small_queues")
-def test_interrupted_it_leaves_a_mark(served: Served, tmp_path: Path) -> None:
+def test_interrupted_import_resumes_from_its_checkpoint(served: Served, tmp_path: Path) -> None:
     file = write(tmp_path / "f", *map(line, range(1, 5)))
     with served.process("msg", "import", file, "--full-queues", "wait") as process:
         while len(received(served)) < 2:
@@ -245,7 +243,7 @@ def test_interrupted_it_leaves_a_mark(served: Served, tmp_path: Path) -> None:
         ('{"to":"b","id":"1","from":"a","media":{"uri":"u","sha256":"x"}}', "`media`"),
     ],
 )
-def test_what_is_no_message(bad: str, why: str) -> None:
+def test_invalid_message_line_is_rejected_with_the_reason(bad: str, why: str) -> None:
     with pytest.raises(BadLineError) as raised:
         parse(Fields.parse(bad, FIELDS))
     assert why in str(raised.value)
@@ -264,7 +262,7 @@ def test_what_is_no_message(bad: str, why: str) -> None:
     ],
     ids=str,
 )
-def test_other_spellings_give_the_same_message(variant: dict[str, Any]) -> None:
+def test_alternative_field_spellings_import_the_same_message(variant: dict[str, Any]) -> None:
     clean = line(1, id="17", time="2024-04-03T05:13:32Z")
     expected, found = (parse(Fields.parse(json.dumps(each), FIELDS)) for each in (clean, clean | variant))
     assert found == expected
@@ -278,7 +276,7 @@ def test_a_pipe_given_as_a_file_is_read_once(served: Served) -> None:
     os.close(reader)
 
 
-def test_a_mark_does_not_skip_lines_of_another_input(served: Served, tmp_path: Path) -> None:
+def test_checkpoint_does_not_skip_lines_of_another_input(served: Served, tmp_path: Path) -> None:
     imported(served, write(tmp_path / "f", line(1), line(2)), "--name=daily")
     for other in ([line(3)], [line(3), line(4), line(5)]):
         result = served.run("msg", "import", write(tmp_path / "f", *other), "--name=daily")
@@ -287,7 +285,7 @@ def test_a_mark_does_not_skip_lines_of_another_input(served: Served, tmp_path: P
     assert received(served) == ["m1", "m2", "m3"]
 
 
-def test_whatever_is_not_imported_is_reported(served: Served, tmp_path: Path) -> None:
+def test_import_reports_everything_it_omits(served: Served, tmp_path: Path) -> None:
     served.run("device", "add", "carol", "main")
     served.run("contact", "block", "carol", "alice")
     lines = line(1, subject="a"), line(2, to="x" * 999), line(3, to="carol"), line(4, id="x" * 99), line(5)
@@ -305,7 +303,7 @@ def test_whatever_is_not_imported_is_reported(served: Served, tmp_path: Path) ->
 # --- exports --------------------------------------------------------------------------------------
 
 
-def test_what_is_exported_can_be_imported(served: Served, tmp_path: Path) -> None:
+def test_exported_messages_can_be_imported(served: Served, tmp_path: Path) -> None:
     lines = [
         line(1),
         line(2, to="carol", time=1_700_000_000.0, conversation="c", receipt=True, from_device="phone"),
@@ -329,7 +327,7 @@ def test_what_is_exported_can_be_imported(served: Served, tmp_path: Path) -> Non
     assert imported(served, str(packed)) == counts(lines=3, duplicates=3)
 
 
-def test_an_export_of_one_device(served: Served, tmp_path: Path) -> None:
+def test_export_can_select_one_device(served: Served, tmp_path: Path) -> None:
     served.run("device", "add", "bob", "phone")
     served.run("device", "add", "bob", "laptop")
     imported(served, write(tmp_path / "f", *map(line, range(300)), line(300, to="carol")))

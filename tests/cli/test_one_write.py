@@ -18,7 +18,7 @@ from tests.cli.served import Served
         ["device", "add", "ann", "phone"],
     ],
 )
-def test_one_revision(served: Served, arguments: list[str]) -> None:
+def test_single_write_command_uses_one_revision(served: Served, arguments: list[str]) -> None:
     with served.client() as client:
         client.kv.put(b"there", b"v")
         before = client.kv.get(b"there").header.revision

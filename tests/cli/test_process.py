@@ -38,37 +38,37 @@ def test_values_are_utf_8_whatever_the_locale(server: FakeServer) -> None:
     assert (got.returncode, got.stdout, got.stderr) == (0, b"\xc3\xbc\n", b"")
 
 
-def test_exit_code_and_a_silent_grpc() -> None:
+def test_connection_failure_exits_3_without_grpc_log_noise() -> None:
     result = kvctl(None, "get", "k", "--timeout", "0.1")
     assert (result.returncode, result.stdout) == (3, b"")
     assert result.stderr.startswith(b"kvctl: Get at ")
     assert result.stderr.endswith(b"\nRetried for 0.1 s.\n")
 
 
-def test_version() -> None:
+def test_version_flag_prints_the_version() -> None:
     assert kvctl(None, "--version").stdout == f"kvctl {__version__}\n".encode()
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_completion_is_a_script(shell: str) -> None:
+def test_completion_command_prints_a_shell_script(shell: str) -> None:
     result = kvctl(None, "completion", shell)
     assert result.returncode == 0
     assert b"_KVCTL_COMPLETE" in result.stdout
 
 
-def test_completion_completes() -> None:
+def test_shell_completion_suggests_matches() -> None:
     asked = {"_KVCTL_COMPLETE": "bash_complete", "COMP_WORDS": "kvctl st", "COMP_CWORD": "1"}
     result = subprocess.run(KVCTL, env={**os.environ, **asked}, capture_output=True, timeout=30, check=True)
     assert result.stdout == b"plain,status\n"
 
 
-def test_help_does_not_wait_for_grpc_or_rich() -> None:
+def test_help_imports_neither_grpc_nor_rich() -> None:
     look = "import sys, kvctl.__main__; print(sorted({'grpc', 'rich', 'google.protobuf'} & set(sys.modules)))"
     result = subprocess.run([sys.executable, "-c", look], capture_output=True, timeout=30, check=True)
     assert result.stdout == b"[]\n"
 
 
-def test_a_reader_that_leaves_is_met_quietly(server: FakeServer, node: FakeNode) -> None:
+def test_closed_stdout_pipe_exits_141_silently(server: FakeServer, node: FakeNode) -> None:
     for number in range(3000):
         node.put(b"%04d" % number, bytes(100))
     process = subprocess.Popen(
@@ -83,7 +83,7 @@ def test_a_reader_that_leaves_is_met_quietly(server: FakeServer, node: FakeNode)
     assert process.wait(30) == 141
 
 
-def test_interrupted_it_leaves_quietly(server: FakeServer, node: FakeNode) -> None:
+def test_sigint_exits_silently(server: FakeServer, node: FakeNode) -> None:
     node.hanging.add("Put")
     process = subprocess.Popen(
         [*KVCTL, "--endpoints", server.endpoint, "put", "k", "v"],

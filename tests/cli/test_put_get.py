@@ -18,7 +18,7 @@ def test_put_prints_the_revision_and_get_the_value_alone(run: Run) -> None:
     assert (got.exit_code, got.stdout, got.stderr) == (0, "v\n", "")
 
 
-def test_put_and_get_as_json(run: Run) -> None:
+def test_put_and_get_print_json(run: Run) -> None:
     assert json.loads(run("-o", "json", "put", "k", "v").stdout) == {"header": {**HEADER, "revision": 1}}
     again = json.loads(run("put", "k", "w", "--print-previous", "-o", "json").stdout)
     first = {"key": "k", "key_b64": "aw==", "value": "v", "value_b64": "dg=="}
@@ -29,7 +29,7 @@ def test_put_and_get_as_json(run: Run) -> None:
     assert json.loads(run("get", "k", "-o", "json").stdout) == answer
 
 
-def test_what_a_key_held_before(run: Run) -> None:
+def test_put_can_print_the_previous_value(run: Run) -> None:
     assert run("put", "k", "1", "--print-previous").stdout == "revision 1\nno previous value\n"
     assert run("put", "k", "2", "--print-previous").stdout == "revision 2\nprevious 1\n"
 
@@ -47,20 +47,20 @@ def test_values_from_stdin_and_files_are_taken_byte_for_byte(
         assert kv.value == data
 
 
-def test_two_values_are_one_too_many(run: Run, tmp_path: Path) -> None:
+def test_put_rejects_two_value_sources(run: Run, tmp_path: Path) -> None:
     (tmp_path / "value").touch()
     result = run("put", "k", "v", "--file", str(tmp_path / "value"))
     assert result.exit_code == 2
     assert "not both" in result.stderr
 
 
-def test_an_empty_value_is_a_value(run: Run, node: FakeNode) -> None:
+def test_put_accepts_an_empty_value(run: Run, node: FakeNode) -> None:
     assert run("put", "k", "").exit_code == 0
     assert node.keys[b"k"].value == b""
     assert run("get", "k").stdout == "\n"
 
 
-def test_hexadecimal_goes_in_and_out(run: Run, node: FakeNode) -> None:
+def test_put_and_get_support_hex(run: Run, node: FakeNode) -> None:
     assert run("--hex", "put", "00ff", "fe").exit_code == 0
     assert node.keys[b"\x00\xff"].value == b"\xfe"
     assert run("get", "00ff", "--hex").stdout == "fe\n"
@@ -78,7 +78,7 @@ def test_a_missing_key_is_exit_code_1(run: Run) -> None:
     assert json.loads(answer.stdout) == {"header": {**HEADER, "revision": 0}, "kv": None}
 
 
-def test_text_goes_into_a_pipe_as_it_is_and_the_rest_escaped_with_a_note(run: Run, node: FakeNode) -> None:
+def test_piped_get_prints_text_verbatim_and_escapes_binary(run: Run, node: FakeNode) -> None:
     node.put(b"text", b"a\r\nb\\\x1b")
     assert run("get", "text").stdout_bytes == b"a\r\nb\\\x1b\n"
     node.put(b"binary", b"\xff\n")
@@ -87,7 +87,7 @@ def test_text_goes_into_a_pipe_as_it_is_and_the_rest_escaped_with_a_note(run: Ru
     assert "--to-file" in binary.stderr
 
 
-def test_a_value_into_a_file(run: Run, node: FakeNode, tmp_path: Path) -> None:
+def test_get_writes_the_value_to_a_file(run: Run, node: FakeNode, tmp_path: Path) -> None:
     node.put(b"k", b"\xff\x00")
     result = run("get", "k", "--to-file", str(tmp_path / "value"))
     assert (result.exit_code, result.stdout) == (0, "")
@@ -95,14 +95,14 @@ def test_a_value_into_a_file(run: Run, node: FakeNode, tmp_path: Path) -> None:
     assert run("get", "k", "--to-file", str(tmp_path / "value"), "-o", "json").exit_code == 2
 
 
-def test_a_file_that_cannot_be_written(run: Run, node: FakeNode, tmp_path: Path) -> None:
+def test_get_to_an_unwritable_file_exits_2(run: Run, node: FakeNode, tmp_path: Path) -> None:
     node.put(b"k", b"v")
     result = run("get", "k", "--to-file", str(tmp_path / "none" / "value"))
     assert result.exit_code == 2
     assert "No such file or directory" in result.stderr
 
 
-def test_metadata(run: Run, node: FakeNode) -> None:
+def test_get_metadata_prints_revisions_and_version(run: Run, node: FakeNode) -> None:
     node.put(b"k", b"1")
     node.put(b"other", b"")
     node.put(b"k", b"2\n")
@@ -111,7 +111,7 @@ def test_metadata(run: Run, node: FakeNode) -> None:
     assert row == ["k", r"2\x0a", "1", "3", "2", "3"]
 
 
-def test_consistency(run: Run, node: FakeNode) -> None:
+def test_consistency_flags_reach_the_request(run: Run, node: FakeNode) -> None:
     run("get", "k")
     run("get", "k", "--consistency", "stale")
     run("ls", "--consistency", "at-least", "--min-revision", "7")
@@ -123,5 +123,5 @@ def test_consistency(run: Run, node: FakeNode) -> None:
     "arguments",
     [["--consistency", "at-least"], ["--min-revision", "7"], ["--min-revision", str(2**64)]],
 )
-def test_a_minimum_revision_and_at_least_go_together(run: Run, arguments: list[str]) -> None:
+def test_min_revision_and_at_least_require_each_other(run: Run, arguments: list[str]) -> None:
     assert run("get", "k", *arguments).exit_code == 2

@@ -57,7 +57,7 @@ def test_a_caller_overrides_the_selector_of_a_wrapper(run: Run) -> None:
     assert "only the last --prefix is used" in result.stderr
 
 
-def test_overrides_still_work(run: Run, server: FakeServer) -> None:
+def test_repeated_option_uses_its_last_value(run: Run, server: FakeServer) -> None:
     result = run("--endpoints", dead_endpoint(), "--endpoints", server.endpoint, "put", "k", "v")
     assert result.exit_code == 0
     assert "only the last --endpoints is used; separate several values with commas" in result.stderr
@@ -71,7 +71,7 @@ def test_overrides_still_work(run: Run, server: FakeServer) -> None:
         assert "warning" not in result.stderr
 
 
-def test_kvraft_checks_its_options_too() -> None:
+def test_kvraft_command_also_checks_repeated_options() -> None:
     refused = CliRunner().invoke(kvraft, ["restore", "b", "--take-shards=1", "--take-shards=2"])
     assert "--take-shards was given more than once" in refused.stderr
     warned = CliRunner().invoke(kvraft, ["config", "check", "--backup-keep=last=1", "--backup-keep=daily=1"])

@@ -74,7 +74,9 @@ def utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 @pytest.mark.usefixtures("utc")
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
-def test_script(path: Path, request: pytest.FixtureRequest, tmp_path: Path) -> None:
+def test_script_prints_its_recorded_transcript(
+    path: Path, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
     recorded = path.read_text()
     with _cluster(path, tmp_path) as endpoints:
         printed = "".join(_run(endpoints, command, stdin) for command, stdin in _commands(recorded))

@@ -33,7 +33,7 @@ def lines(served: Served, *arguments: str) -> list[list[str]]:
     return [line.split() for line in served.run(*arguments).stdout.splitlines()[1:]]
 
 
-def test_devices(served: Served) -> None:
+def test_device_commands_add_list_and_remove_devices(served: Served) -> None:
     assert served.run("device", "add", "alice", "phone", "--label", "Phone").stdout == "registered\n"
     assert served.run("device", "add", "alice", "phone", "--label", "Phone").stdout == "was there\n"
     served.run("device", "add", "alice", "laptop")
@@ -60,7 +60,7 @@ def test_devices(served: Served) -> None:
     assert served.run("device", "list", "bob").exit_code == 1
 
 
-def test_a_session_from_its_opening_to_its_end(served: Served) -> None:
+def test_session_commands_open_show_and_close_a_session(served: Served) -> None:
     served.run("device", "add", "alice", "phone")
     lease_id = lease(served)
     opening = ("session", "open", "alice", "phone", "--lease", lease_id, "--gateway", "10.0.0.7:443")
@@ -80,7 +80,7 @@ def test_a_session_from_its_opening_to_its_end(served: Served) -> None:
     assert served.run("session", "revoke", "alice").stdout == f"closed 1; tokens until {NOW}\n"
 
 
-def test_sessions_as_json(served: Served) -> None:
+def test_session_commands_print_json(served: Served) -> None:
     served.run("device", "add", "alice", "phone")
     lease_id = lease(served)
     opened = as_json(served, "session", "open", "alice", "phone", "--lease", lease_id, "--info", "x")
@@ -103,7 +103,7 @@ def test_sessions_as_json(served: Served) -> None:
     assert (revoked["closed_sessions"], revoked["revoke_time"]) == (0, NOW)
 
 
-def test_presence(served: Served) -> None:
+def test_presence_prints_online_state_and_last_seen_day(served: Served) -> None:
     for user_id in ("alice", "bob"):
         served.run("device", "add", user_id, "phone")
         served.run("session", "open", user_id, "phone", "--lease", lease(served))
@@ -120,7 +120,7 @@ def test_presence(served: Served) -> None:
     assert served.run("presence", "alice").exit_code == 2
 
 
-def test_a_watch_prints_what_happens(served: Served) -> None:
+def test_session_watch_prints_events(served: Served) -> None:
     served.run("device", "add", "alice", "phone")
     lease_id = lease(served)
     opening = ("session", "open", "alice", "phone", "--lease", lease_id, "--gateway", "here")
@@ -149,5 +149,7 @@ def test_a_watch_prints_what_happens(served: Served) -> None:
         ("session", "close", "alice", "phone", "0"),
     ],
 )
-def test_command_lines_that_say_too_much_or_too_little(served: Served, arguments: tuple[str, ...]) -> None:
+def test_session_commands_reject_missing_or_conflicting_arguments(
+    served: Served, arguments: tuple[str, ...]
+) -> None:
     assert served.run(*arguments).exit_code == 2

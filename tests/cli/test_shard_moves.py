@@ -109,7 +109,9 @@ def test_a_cell_is_not_removed_with_the_only_record_of_an_erasure(cells: FakeCel
 @pytest.mark.parametrize(
     "words", [("user", "erasure", "5"), ("audit", "export", "--since", "5"), ("backup", "create", "-")]
 )
-def test_what_is_ambiguous_on_a_sharded_cluster_is_refused(cells: FakeCells, words: tuple[str, ...]) -> None:
+def test_ambiguous_commands_are_refused_on_a_sharded_cluster(
+    cells: FakeCells, words: tuple[str, ...]
+) -> None:
     result = run_at(cells.endpoints, *words)
     assert (result.exit_code, result.stdout) == (2, "")
     assert "sharded" in result.stderr

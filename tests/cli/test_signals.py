@@ -29,7 +29,7 @@ while True:  # pause() would miss a signal that arrives just before it
 """
 
 
-def test_handlers_are_as_they_were_afterwards() -> None:
+def test_signal_handlers_are_restored_afterwards() -> None:
     before = [signal.getsignal(signum) for signum in ENDING]
     with signals.raised():
         assert [signal.getsignal(signum) for signum in ENDING] != before
@@ -44,7 +44,7 @@ def leases(client: SyncClient) -> int:
 
 
 @pytest.mark.parametrize("signum", ENDING)
-def test_a_leader_resigns(served: Served, signum: int) -> None:
+def test_elected_leader_resigns_on_a_signal(served: Served, signum: int) -> None:
     with served.client() as client, served.process("elect", "night", "host-1", "--ttl", "600") as process:
         assert process.stdout is not None
         assert process.stdout.readline().startswith("host-1\t")
@@ -55,7 +55,7 @@ def test_a_leader_resigns(served: Served, signum: int) -> None:
 
 
 @pytest.mark.parametrize("signum", ENDING)
-def test_a_waiting_caller_leaves_the_queue(served: Served, signum: int) -> None:
+def test_waiting_caller_leaves_the_queue_on_a_signal(served: Served, signum: int) -> None:
     with served.client() as client:
         other = client.lease.grant(600).lease_id
         client.kv.put(b"kvraft/lock/night\0%016x" % other, b"", lease_id=other)
@@ -99,7 +99,7 @@ def test_a_command_of_a_watch_gets_the_signal(served: Served, signum: int, tmp_p
 
 @pytest.mark.parametrize("signum", ENDING)
 @pytest.mark.parametrize("kind", ["watch", "session watch"])
-def test_a_watch_ends_quietly(served: Served, kind: str, signum: int) -> None:
+def test_watch_exits_quietly_on_a_signal(served: Served, kind: str, signum: int) -> None:
     with served.client() as client:
         client.sessions.register_device("ann", "phone")
         lease_id = client.lease.grant(600).lease_id

@@ -136,7 +136,7 @@ def test_forbidden_keys_and_other_databases_are_reported(served: Served, redis: 
 
 
 @pytest.mark.needs("redis")
-def test_redis_with_mutual_tls_and_a_prefix(served: Served, tmp_path: Path) -> None:
+def test_redis_import_supports_mtls_and_a_prefix(served: Served, tmp_path: Path) -> None:
     (server, flags), (port,) = _certificates(tmp_path), free_ports(1)
     tls = ["--tls-port", port, "--tls-ca-cert-file", server / "client-ca.pem"]
     tls += ["--tls-cert-file", server / "server.pem", "--tls-key-file", server / "server-key.pem"]
@@ -148,7 +148,7 @@ def test_redis_with_mutual_tls_and_a_prefix(served: Served, tmp_path: Path) -> N
 
 
 @pytest.mark.needs("redis")
-def test_redis_gives_its_strings_and_names_the_rest(served: Served, redis: RedisServer) -> None:
+def test_redis_import_copies_strings_and_reports_other_types(served: Served, redis: RedisServer) -> None:
     url = redis.url() + "/0"
     redis.lpush("list", "x")
     stopped = served.run("import", url)
@@ -166,7 +166,7 @@ def test_redis_gives_its_strings_and_names_the_rest(served: Served, redis: Redis
     _assert_taken(served)
 
 
-def test_who_does_not_answer_is_named(served: Served) -> None:
+def test_unreachable_import_source_is_reported(served: Served) -> None:
     (port,) = free_ports(1)
     for scheme in ("redis", "etcd"):
         refused = served.run("import", f"{scheme}://127.0.0.1:{port}")
@@ -174,7 +174,7 @@ def test_who_does_not_answer_is_named(served: Served) -> None:
         assert "refused" in refused.stderr.lower()
 
 
-def test_what_is_no_source_is_named(served: Served) -> None:
+def test_invalid_import_source_is_reported(served: Served) -> None:
     for url, told in (
         (
             f"etcd://{served.node.endpoints}",
@@ -222,7 +222,7 @@ def test_etcd_is_read_at_one_revision(
 
 @pytest.mark.parametrize("mutual", [False, True], ids=["tls", "mtls"])
 @pytest.mark.needs("etcd")
-def test_a_secured_etcd_whose_tokens_become_invalid(
+def test_etcd_import_survives_token_invalidation(
     served: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mutual: bool
 ) -> None:
     server, flags = _certificates(tmp_path)

@@ -14,7 +14,7 @@ from tests.cli.conftest import Run
 from tests.fakes.kv_server import Failure, FakeNode, FakeServer, dead_endpoint
 
 
-def test_every_endpoint_has_a_row_also_one_that_does_not_answer(run: Run, server: FakeServer) -> None:
+def test_status_has_a_row_for_every_endpoint_even_if_unreachable(run: Run, server: FakeServer) -> None:
     dead = dead_endpoint()
     with FakeServer(FakeNode(member_id=2)) as other:
         result = run("--endpoints", f"{server.endpoint},{dead},{other.endpoint}", "status")
@@ -29,7 +29,7 @@ def test_every_endpoint_has_a_row_also_one_that_does_not_answer(run: Run, server
     assert second.split()[:3] == [other.endpoint, "2", "follower"]
 
 
-def test_alarms_are_told_in_full(run: Run, server: FakeServer, node: FakeNode) -> None:
+def test_status_prints_alarms_in_full(run: Run, server: FakeServer, node: FakeNode) -> None:
     node.alarms.append(
         cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_DIVERGED, member_id=3, message="re-seed it")
     )
@@ -62,7 +62,7 @@ def test_an_advisory_alarm_fails_the_check_but_permits_a_restart(
     assert rolling_restart._wrong(alone, alone) is None
 
 
-def test_as_json(run: Run, server: FakeServer) -> None:
+def test_status_prints_json(run: Run, server: FakeServer) -> None:
     dead = dead_endpoint()
     result = run("--endpoints", f"{server.endpoint},{dead}", "-o", "json", "status")
     assert result.exit_code == 0
@@ -74,7 +74,7 @@ def test_as_json(run: Run, server: FakeServer) -> None:
     assert missing["reason"] == "CONNECT_FAILED"
 
 
-def test_no_endpoint_at_all_is_exit_code_3(run: Run) -> None:
+def test_status_exits_3_if_no_endpoint_responds(run: Run) -> None:
     dead = dead_endpoint()
     result = run("--endpoints", dead, "status")
     assert result.exit_code == 3

@@ -40,7 +40,9 @@ def shell(server: FakeServer, line: str) -> subprocess.CompletedProcess[str]:
         ("$K get absent -o json >/dev/full", ExitCode.USAGE, "No space left"),
     ],
 )
-def test_streams(server: FakeServer, node: FakeNode, line: str, code: int, told: str) -> None:
+def test_unusable_standard_streams_cause_no_traceback(
+    server: FakeServer, node: FakeNode, line: str, code: int, told: str
+) -> None:
     node.put(b"k", b"v")
     result = shell(server, line)
     assert result.returncode == code, result.stderr
@@ -49,7 +51,7 @@ def test_streams(server: FakeServer, node: FakeNode, line: str, code: int, told:
     assert "Exception" not in result.stderr
 
 
-def test_what_nobody_expected_is_exit_code_6_and_says_how_to_see_more(server: FakeServer) -> None:
+def test_unexpected_error_exits_6_with_a_debugging_hint(server: FakeServer) -> None:
     broken = (
         "import kvctl.commands.get as g; g.connect = lambda _: 1 / 0; from kvctl.__main__ import main; main()"
     )
@@ -61,7 +63,7 @@ def test_what_nobody_expected_is_exit_code_6_and_says_how_to_see_more(server: Fa
     assert "Traceback" in shell(server, f"KVRAFT_DEBUG=1 {line}").stderr
 
 
-def test_bytes_that_are_no_utf_8_are_values_but_no_ids(server: FakeServer, node: FakeNode) -> None:
+def test_non_utf_8_bytes_are_valid_in_values_but_not_ids(server: FakeServer, node: FakeNode) -> None:
     assert shell(server, "$K put \"$(printf 'k\\366')\" \"$(printf 'v\\366')\"").returncode == 0
     assert node.keys[b"k\xf6"].value == b"v\xf6"
     result = shell(server, "$K device add \"$(printf 'bj\\366rn')\" phone")

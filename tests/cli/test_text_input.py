@@ -11,7 +11,7 @@ import pytest
 from tests.cli.served import Served
 
 
-def test_a_transaction_in_utf_16(served: Served) -> None:
+def test_txn_accepts_utf_16_input(served: Served) -> None:
     result = served.run("txn", stdin='missing("k")\r\n\r\nput k "é\r!"\r\n'.encode("utf-16"))
     assert (result.exit_code, result.stderr) == (0, "")
     with served.client() as client:
@@ -28,7 +28,7 @@ def test_a_repeated_field_of_a_transaction_is_rejected(served: Served) -> None:
     assert (result.exit_code, "`compare` occurs twice" in result.stderr) == (2, True)
 
 
-def test_an_audit_export_with_blank_lines(served: Served, tmp_path: Path) -> None:
+def test_audit_verify_tolerates_blank_lines(served: Served, tmp_path: Path) -> None:
     served.run("device", "add", "ann", "phone")
     served.run("user", "erase", "ann", "--yes")
     exported, file = served.run("audit", "export").stdout, tmp_path / "audit.jsonl"

@@ -51,7 +51,7 @@ get lock
 """
 
 
-def test_a_lock_is_taken_once(run: Run) -> None:
+def test_txn_acquires_a_lock_key_only_once(run: Run) -> None:
     taken = run("txn", stdin=LOCK)
     assert (taken.exit_code, taken.stderr) == (0, "")
     first, *table = lines(taken)
@@ -63,7 +63,7 @@ def test_a_lock_is_taken_once(run: Run) -> None:
     assert lines(held)[1:] == ["# REQUEST KEY RESULT", "1 get lock me, myself"]
 
 
-def test_every_request_and_comparison(run: Run) -> None:
+def test_txn_supports_every_operation_and_comparison(run: Run) -> None:
     run("put", "jobs/1", "one")
     run("put", "jobs/2", "two")
     result = run(
@@ -101,13 +101,13 @@ del jobs/ --prefix
     assert run("ls", "--count").stdout == "0\n"
 
 
-def test_without_comparisons_and_in_hexadecimal(run: Run) -> None:
+def test_txn_accepts_hex_and_no_comparisons(run: Run) -> None:
     assert run("txn", "--hex", stdin="\nput 00ff '6869'\n").exit_code == 0
     got = run("txn", "--hex", stdin='value("00ff") = "6869"\n\nget 00ff')
     assert lines(got)[2:] == ["1 get 00ff 6869"]
 
 
-def test_as_json(run: Run) -> None:
+def test_txn_prints_results_as_json(run: Run) -> None:
     run("txn", stdin=LOCK)
     result = run("txn", "-o", "json", stdin="missing(lock)\n\n\nget lock\nget none\ndel lock\nput x y\n")
     answer = json.loads(result.stdout)
@@ -121,7 +121,7 @@ def test_as_json(run: Run) -> None:
     assert put == {"put": {"previous": None}}
 
 
-def test_a_json_document(run: Run) -> None:
+def test_txn_accepts_a_json_document(run: Run) -> None:
     document = {
         "compare": [
             {"key": "a", "version": 0},
@@ -202,13 +202,13 @@ MISTAKES = {
 
 
 @pytest.mark.parametrize(("text", "message"), MISTAKES.values(), ids=MISTAKES.keys())
-def test_a_mistake_in_text_is_told_with_its_place(run: Run, text: str, message: str) -> None:
+def test_txn_text_error_reports_its_position(run: Run, text: str, message: str) -> None:
     result = run("txn", stdin=text)
     assert (result.exit_code, result.stdout) == (2, "")
     assert message in result.stderr
 
 
-def test_what_is_not_hexadecimal_is_told_with_its_place(run: Run) -> None:
+def test_invalid_hex_reports_its_position(run: Run) -> None:
     result = run("txn", "--hex", stdin="\nput 00 xyz")
     assert result.exit_code == 2
     assert "line 2, column 8: 'xyz' is not hexadecimal" in result.stderr
@@ -253,13 +253,13 @@ DOCUMENT_MISTAKES: dict[str, tuple[Any, str]] = {
 
 
 @pytest.mark.parametrize(("document", "message"), DOCUMENT_MISTAKES.values(), ids=DOCUMENT_MISTAKES.keys())
-def test_a_mistake_in_json_is_told_with_its_place(run: Run, document: Any, message: str) -> None:
+def test_txn_json_error_reports_its_location(run: Run, document: Any, message: str) -> None:
     result = run("txn", "--json", stdin=json.dumps(document))
     assert (result.exit_code, result.stdout) == (2, "")
     assert message in result.stderr
 
 
-def test_what_is_not_json_is_told_with_line_and_column(run: Run) -> None:
+def test_malformed_json_reports_line_and_column(run: Run) -> None:
     result = run("txn", "--json", stdin='{"success":\n [}')
     assert result.exit_code == 2
     assert "line 2, column 3" in result.stderr
@@ -274,13 +274,13 @@ def test_what_is_not_json_is_told_with_line_and_column(run: Run) -> None:
     ],
     ids=["digits", "transactions", "arrays"],
 )
-def test_what_is_beyond_all_bounds_is_a_mistake_too(run: Run, document: str, message: str) -> None:
+def test_txn_json_beyond_limits_is_a_usage_error(run: Run, document: str, message: str) -> None:
     result = run("txn", "--json", stdin=document)
     assert result.exit_code == 2
     assert message in result.stderr
 
 
-def test_what_the_cluster_refuses_names_the_field(run: Run) -> None:
+def test_txn_refused_by_the_cluster_names_the_field(run: Run) -> None:
     result = run("txn", "-o", "json", stdin=f"\nput a b\nput {'k' * 481} v\n")
     assert result.exit_code == 2
     (violation,) = json.loads(result.stderr)["error"]["violations"]

@@ -35,7 +35,7 @@ DURATION = Duration()
         (TIME, "2030-01-31T14:00:00+02:00", datetime(2030, 1, 31, 12, tzinfo=UTC)),
     ],
 )
-def test_accepted(kind: click.ParamType[object], text: str, value: object) -> None:
+def test_values_with_units_are_parsed(kind: click.ParamType[object], text: str, value: object) -> None:
     assert kind.convert(text, None, None) == value
 
 
@@ -56,12 +56,14 @@ def test_accepted(kind: click.ParamType[object], text: str, value: object) -> No
         (TIME, "2030-01-31", "write 2030-01-31T00:00:00Z"),
     ],
 )
-def test_refused(kind: click.ParamType[object], text: str, problem: str) -> None:
+def test_invalid_values_with_units_are_rejected(
+    kind: click.ParamType[object], text: str, problem: str
+) -> None:
     with pytest.raises(click.BadParameter, match=problem):
         kind.convert(text, None, None)
 
 
-def test_printed() -> None:
+def test_durations_and_sizes_are_formatted_with_units() -> None:
     assert [duration_text(each) for each in (1.5, 90, 5_400, 129_600, 604_800)] == [
         "1.5s",
         "90s",

@@ -30,7 +30,7 @@ def served() -> Iterator[Served]:
         yield served
 
 
-def test_an_export_to_the_screen_and_to_a_private_file(served: Served, tmp_path: Path) -> None:
+def test_user_export_writes_to_stdout_or_a_private_file(served: Served, tmp_path: Path) -> None:
     shown = served.run("user", "export", "alice").stdout.splitlines()
     assert [json.loads(line)["kind"] for line in shown] == ["user", "device", "end"]
 
@@ -44,7 +44,7 @@ def test_an_export_to_the_screen_and_to_a_private_file(served: Served, tmp_path:
     assert list(tmp_path.iterdir()) == [file]
 
 
-def test_an_erasure_asks_before(served: Served) -> None:
+def test_user_erase_asks_for_confirmation(served: Served) -> None:
     result = CliRunner().invoke(kvctl, ("user", "erase", "alice"), input="n\n", env=served.environment)
     assert result.exit_code == 2
     assert served.run("device", "list", "alice").exit_code == 0
@@ -87,7 +87,7 @@ def test_wait_shows_when_the_rewrite_is_due_and_now_forces_it(
     assert rewrites.forced(node.state)[0]
 
 
-def test_how_far_an_erasure_is(served: Served) -> None:
+def test_user_erasure_shows_progress_per_node(served: Served) -> None:
     served.node.node.erasures = {5: DIRTY}
     result = served.run("user", "erasure", "5")
     assert result.exit_code == 1
@@ -98,7 +98,7 @@ def test_how_far_an_erasure_is(served: Served) -> None:
     assert shown["clean_time"] == "2030-03-17T17:46:40+00:00"
 
 
-def test_what_was_done_is_listed(served: Served) -> None:
+def test_audit_list_shows_exports_and_erasures(served: Served) -> None:
     served.run("user", "export", "alice", "--note", "request 17")
     served.run("user", "erase", "alice", "--yes", "--note", "request 18")
     lines = served.run("audit", "list").stdout.splitlines()
@@ -110,7 +110,7 @@ def test_what_was_done_is_listed(served: Served) -> None:
     assert len(served.run("audit", "list", "--user", "bob").stdout.splitlines()) == 1
 
 
-def test_a_check_says_what_is_wrong_and_fails(served: Served) -> None:
+def test_failed_check_prints_its_findings(served: Served) -> None:
     sound = served.run("check")
     assert sound.exit_code == 0
     assert sound.stdout.endswith("no violations\n")

@@ -37,7 +37,7 @@ def changes(node: FakeNode, last: Response) -> None:
     node.watches.append([CREATED, Response(header=HEADER, watch_id=1, events=[put, delete]), last])
 
 
-def test_a_line_for_each_change(run: Run, node: FakeNode) -> None:
+def test_watch_prints_one_line_per_change(run: Run, node: FakeNode) -> None:
     changes(node, end())
     result = run("watch", "a")
     assert result.stdout == "8\tPUT\ta\tnew\n9\tDELETE\tb\\xff\t\n"
@@ -45,7 +45,7 @@ def test_a_line_for_each_change(run: Run, node: FakeNode) -> None:
     assert run("watch", "a", "--previous").stdout == "8\tPUT\ta\tnew\told\\x0a\n9\tDELETE\tb\\xff\t\tx\n"
 
 
-def test_json_has_an_object_a_line(run: Run, node: FakeNode) -> None:
+def test_watch_prints_one_json_object_per_line(run: Run, node: FakeNode) -> None:
     changes(node, end())
     put, delete = map(json.loads, run("watch", "a", "--previous", "-o", "json").stdout.splitlines())
     assert (put["revision"], put["kind"], put["kv"]["value"], put["kv"]["version"]) == (8, "PUT", "new", 3)
@@ -62,7 +62,9 @@ def test_json_has_an_object_a_line(run: Run, node: FakeNode) -> None:
         (["6b", "--hex"], b"k", b"k\0"),
     ],
 )
-def test_which_keys(run: Run, node: FakeNode, arguments: list[str], start: bytes, stop: bytes) -> None:
+def test_watch_arguments_select_the_key_range(
+    run: Run, node: FakeNode, arguments: list[str], start: bytes, stop: bytes
+) -> None:
     node.watches.append([end()])
     assert run("watch", *arguments, "--start-revision", "42").exit_code == 2
     [(_, request)] = node.calls
@@ -72,12 +74,12 @@ def test_which_keys(run: Run, node: FakeNode, arguments: list[str], start: bytes
 @pytest.mark.parametrize(
     "arguments", [[""], ["k", "--exec", ""], ["k", "--exec", "'"], ["k", "--start-revision", "0"]]
 )
-def test_what_makes_no_sense_is_refused(run: Run, node: FakeNode, arguments: list[str]) -> None:
+def test_invalid_watch_options_are_rejected(run: Run, node: FakeNode, arguments: list[str]) -> None:
     assert run("watch", *arguments).exit_code == 2
     assert node.calls == []
 
 
-def test_changes_that_are_no_longer_kept(run: Run, node: FakeNode) -> None:
+def test_compacted_watch_exits_5_with_the_oldest_revision(run: Run, node: FakeNode) -> None:
     node.watches.append([end("COMPACTED", oldest_revision=77)])
     result = run("watch", "k", "--start-revision", "3", "-o", "json")
     assert result.exit_code == 5
@@ -116,7 +118,7 @@ def test_a_command_that_fails_ends_the_watch(run: Run, node: FakeNode) -> None:
     assert "--start-revision 8" in result.stderr
 
 
-def test_ctrl_c_ends_it_quietly(server: FakeServer, node: FakeNode) -> None:
+def test_ctrl_c_ends_a_watch_quietly(server: FakeServer, node: FakeNode) -> None:
     changes(node, Response(header=HEADER, watch_id=1))
     with subprocess.Popen(
         [sys.executable, "-m", "kvctl", "watch", "a"],

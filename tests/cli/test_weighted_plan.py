@@ -69,7 +69,7 @@ def test_one_plan_spreads_a_hot_cell_with_few_moves() -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_noise_moves_nothing_after_the_first_plan(seed: int) -> None:
+def test_load_noise_causes_no_moves_after_the_first_plan(seed: int) -> None:
     rng = random.Random(seed)
     rates = [rate * rng.lognormvariate(0, 1) for rate in HOT]
     shard_map = applied(FOUR, planned(FOUR, rates)[0].plan)

@@ -42,16 +42,16 @@ def play(language: Language, script: Callable[..., Awaitable[None]], *arguments:
     asyncio.run(play())
 
 
-@pytest.mark.release(covered_by="test_a_library_repeats_what_was_not_answered")
-def test_a_library_outlives_its_leaders(language: Language, cluster: LocalCluster) -> None:
+@pytest.mark.release(covered_by="test_library_retries_unanswered_calls")
+def test_library_survives_leader_failures(language: Language, cluster: LocalCluster) -> None:
     play(language, scripts.outlives(FAULTS), cluster)
 
 
-def test_a_library_repeats_what_was_not_answered(language: Language, cluster: LocalCluster) -> None:
+def test_library_retries_unanswered_calls(language: Language, cluster: LocalCluster) -> None:
     play(language, scripts.repeats_what_was_not_answered, cluster)
 
 
-def test_a_device_is_taken_over(language: Language, cluster: LocalCluster) -> None:
+def test_library_handles_a_device_takeover(language: Language, cluster: LocalCluster) -> None:
     play(language, scripts.is_taken_over, cluster)
 
 
@@ -63,11 +63,11 @@ def test_an_error_says_whether_it_was_applied(language: Language, cluster: Local
     play(language, scripts.says_whether_it_was_applied, cluster)
 
 
-def test_what_was_told_to_be_not_applied_is_not(language: Language, cluster: LocalCluster) -> None:
+def test_write_reported_as_not_applied_is_not_applied(language: Language, cluster: LocalCluster) -> None:
     play(language, scripts.keeps_its_word, cluster)
 
 
-def test_a_library_has_its_permissions_and_no_more(language: Language, cluster: LocalCluster) -> None:
+def test_library_is_limited_to_its_permissions(language: Language, cluster: LocalCluster) -> None:
     play(language, scripts.has_its_rights_and_no_more, cluster)
 
 

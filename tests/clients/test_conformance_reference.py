@@ -107,7 +107,7 @@ def package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_the_client_passes(name: str) -> None:
+def test_reference_client_passes_each_conformance_scenario(name: str) -> None:
     SCENARIOS[name](Run(InProcess(reference.__name__)))
 
 
@@ -122,7 +122,7 @@ def test_the_kit_catches_a_bug(package: Path, bug: str) -> None:
         SCENARIOS[name](Run(InProcess(package.name)))
 
 
-def test_the_client_runs_as_a_driver(
+def test_reference_client_runs_as_a_conformance_driver(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(SOURCES.parents[2])

@@ -35,7 +35,7 @@ for (const useBinaryFormat of [true, false]) {
 """
 
 
-def test_a_client_of_connect_reads_writes_and_is_refused() -> None:
+def test_connect_client_reads_writes_and_receives_errors() -> None:
     typescript = LANGUAGES["typescript"]
     typescript.make()
     with LocalCluster(1) as cluster, front(cluster.endpoints) as gateway:

@@ -41,7 +41,7 @@ pytestmark = pytest.mark.parametrize(
 
 
 @pytest.mark.release(covered_by="clients/test_one_channel.py::test_a_generated_client_fails_over")
-def test_each_message_comes_once_and_in_order(language: str) -> None:
+def test_example_delivers_each_message_once_and_in_order(language: str) -> None:
     with LocalCluster() as cluster:
         command = shlex.split(EXAMPLES[language].format(endpoints=cluster.endpoints.replace(",", " ")))
         folder = ROOT / "examples" / language

@@ -79,7 +79,7 @@ def install(library: str) -> None:
 
 @pytest.mark.nightly(covered_by="clients/test_sources.py::test_a_library_passes_its_own_checks")
 @pytest.mark.needs("go", "tar")
-def test_go(cluster: LocalCluster) -> None:
+def test_go_package_installs_and_runs_its_sample(cluster: LocalCluster) -> None:
     run("go", "mod", "init", "example.org/app")
     Path("main.go").write_text(GO.replace("SAMPLE", sample("go", "go", cluster.endpoints)))
     install("go")
@@ -90,7 +90,7 @@ def test_go(cluster: LocalCluster) -> None:
 
 @pytest.mark.nightly(covered_by="clients/test_sources.py::test_a_library_passes_its_own_checks")
 @pytest.mark.needs("java", "tar")
-def test_java(cluster: LocalCluster) -> None:
+def test_java_package_installs_and_runs_its_sample(cluster: LocalCluster) -> None:
     install("java")
     Path("pom.xml").write_text(POM.replace("SAMPLE", sample("java", "xml")))
     Path("App.java").write_text(JAVA)
@@ -104,7 +104,7 @@ def test_java(cluster: LocalCluster) -> None:
 
 @pytest.mark.nightly(covered_by="clients/test_sources.py::test_a_library_passes_its_own_checks")
 @pytest.mark.needs("node")
-def test_typescript(cluster: LocalCluster) -> None:
+def test_typescript_package_installs_and_runs_its_sample(cluster: LocalCluster) -> None:
     run("npm", "init", "--yes")
     install("ts")
     Path("hello.mjs").write_text(sample("ts", "js", cluster.endpoints))

@@ -75,7 +75,7 @@ async def outlives_moves(driver: Driver, cluster: LocalCluster) -> None:
 
 
 @pytest.mark.sampled
-def test_a_library_outlives_moves_and_leaders(language: Language, cluster: LocalCluster) -> None:
+def test_library_survives_shard_moves_and_leader_failures(language: Language, cluster: LocalCluster) -> None:
     play(language, outlives_moves, cluster)
 
 

@@ -122,7 +122,9 @@ def site(project: Path) -> Iterator[UploadProject]:
     ],
 )
 @pytest.mark.release(covered_by="test_the_guides_recipe_outlasts_a_token_and_the_limit_on_concurrent_uploads")
-def test_20_mb_arrive_over_a_link_that_is_cut(site: UploadProject, client: str, link: dict[str, int]) -> None:
+def test_20_mb_upload_survives_a_cut_connection(
+    site: UploadProject, client: str, link: dict[str, int]
+) -> None:
     """At 1 Mbit/s, 10 s carry 1.25 MB."""
     outcome = site.upload(client, content(20_000_000), **link)
     assert outcome["cuts"] >= 15

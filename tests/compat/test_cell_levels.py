@@ -27,7 +27,9 @@ async def reaches(cell: Cluster, level: int) -> None:
 
 
 @pytest.mark.parametrize("old", since("0.3.0"))
-def test_cells_are_raised_together(tmp_path: Path, releases: dict[str, Tree], old: str) -> None:
+def test_feature_level_is_raised_in_all_cells_together(
+    tmp_path: Path, releases: dict[str, Tree], old: str
+) -> None:
     level = releases[old].level
     cells = Cells(tmp_path, cells=3, auth=True)
     for cell in (cells[0], cells[1]):

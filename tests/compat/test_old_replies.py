@@ -26,7 +26,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChatCells]:
 @pytest.mark.parametrize("busy_cell", [0, 1])
 @pytest.mark.parametrize("is_held", [False, True], ids=["flowing", "held"])
 @pytest.mark.parametrize("old", since("0.3.0"))
-def test_a_reply_follows_its_question(
+def test_old_clients_reply_is_ordered_after_its_question(
     site: ChatCells, releases: dict[str, Tree], old: str, is_held: bool, busy_cell: int
 ) -> None:
     home, ann, bob = site.cells[0], site.user(0), site.user(1)

@@ -185,7 +185,9 @@ async def _story(upgrade: Upgrade) -> None:
 
 
 @pytest.mark.parametrize("old", since("0.2.0"))
-def test_upgrade_rollback_and_finalize(tmp_path: Path, releases: dict[str, Tree], old: str) -> None:
+def test_rolling_upgrade_can_be_rolled_back_and_finalized(
+    tmp_path: Path, releases: dict[str, Tree], old: str
+) -> None:
     asyncio.run(_story(Upgrade(Cluster(tmp_path, auth=True), old, releases[old])))
 
 

@@ -24,7 +24,7 @@ FILES = {
 }
 
 
-def test_calls_of_threads_are_put_together_in_the_order_they_began() -> None:
+def test_interleaved_syscalls_are_parsed_in_start_order() -> None:
     calls = parse(OUTPUT.splitlines(keepends=True)[:-1])
     assert [(call.thread_id, call.name) for call in calls] == [
         (11, "pwrite64"),
@@ -36,7 +36,7 @@ def test_calls_of_threads_are_put_together_in_the_order_they_began() -> None:
     assert calls[2].path == Path("/data/log/spare.tmp")
 
 
-def test_a_point_is_counted_for_each_thread_call_and_file() -> None:
+def test_crash_points_are_counted_per_thread_syscall_and_file() -> None:
     assert points_of(parse(OUTPUT.splitlines()[:-1]), FILES, 11) == {
         Point("segment", "pwrite64", 1, in_loop=True),
         Point("segment", "pwrite64", 2, in_loop=True),
@@ -45,12 +45,12 @@ def test_a_point_is_counted_for_each_thread_call_and_file() -> None:
     }
 
 
-def test_one_thread_alone_has_no_number() -> None:
+def test_strace_line_without_a_thread_id_is_parsed() -> None:
     (call,) = parse(['rmdir("/data/state/00000001") = -1 EIO (Input/output error) (INJECTED)\n'])
     assert (call.thread_id, call.name, call.was_made_to_fail) == (0, "rmdir", True)
 
 
-def test_threads_that_do_the_same_are_the_same_points() -> None:
+def test_identical_calls_of_worker_threads_share_crash_points() -> None:
     calls = [Call(thread_id, "fsync", "5</data/log/1.log>) = 0") for thread_id in (11, 12, 12)]
     assert points_of(calls, FILES, 10) == {
         Point("segment", "fsync", 1, in_loop=False),

@@ -48,7 +48,7 @@ def template(*words: str, release: str = "chat") -> subprocess.CompletedProcess[
 
 @pytest.mark.needs("helm")
 @pytest.mark.parametrize("values", VALUES, ids=lambda path: path.name)
-def test_what_lies_here_is_what_the_chart_makes(values: Path) -> None:
+def test_checked_in_manifests_match_the_chart(values: Path) -> None:
     rendered = template("--values", str(values))
     assert rendered.returncode == 0, rendered.stderr
     assert rendered.stdout == made_of(values).read_text(), "run make chart"
@@ -88,21 +88,21 @@ def test_what_lies_here_is_what_the_chart_makes(values: Path) -> None:
         ("replica=5", "additional properties 'replica' not allowed"),
     ],
 )
-def test_a_mistake_is_named(setting: str, problem: str) -> None:
+def test_invalid_chart_value_is_reported(setting: str, problem: str) -> None:
     rendered = template("--set", setting)
     assert rendered.returncode != 0
     assert problem in rendered.stderr
 
 
 @pytest.mark.parametrize("values", VALUES, ids=lambda path: path.name)
-def test_kubernetes_would_take_it(values: Path) -> None:
+def test_manifests_are_valid_kubernetes_objects(values: Path) -> None:
     for each in objects(values):
         if each["kind"] not in OF_OPERATORS:
             kubernetes_validate.validate(each, KUBERNETES, strict=True)
 
 
 @pytest.mark.parametrize("values", VALUES, ids=lambda path: path.name)
-def test_every_node_takes_its_configuration(values: Path, tmp_path: Path) -> None:
+def test_every_node_accepts_its_rendered_configuration(values: Path, tmp_path: Path) -> None:
     found = {(each["kind"], each["metadata"]["name"]): each for each in objects(values)}
     nodes, files = found["StatefulSet", "chat"]["spec"], found["Secret", "chat-config"]["stringData"]
     (container,) = nodes["template"]["spec"]["containers"]
@@ -149,7 +149,7 @@ def _loaded(text: str, node_id: int, directory: Path) -> ServerConfig:
 
 
 @pytest.mark.parametrize("values", VALUES, ids=lambda path: path.name)
-def test_nodes_can_meet_and_one_stops_at_a_time(values: Path) -> None:
+def test_chart_configures_peer_discovery_probes_and_a_disruption_budget(values: Path) -> None:
     found = {(each["kind"], each["metadata"]["name"]): each for each in objects(values)}
     nodes = found["StatefulSet", "chat"]["spec"]
     names = found["Service", nodes["serviceName"]]["spec"]

@@ -20,12 +20,12 @@ def headings(path: Path) -> list[str]:
 
 
 @pytest.mark.parametrize(("path", "page"), [(GRPC_PATH, grpc_page), (HTTP_PATH, http_page)])
-def test_the_page_is_current(path: Path, page: Callable[[], str]) -> None:
+def test_api_reference_page_is_current(path: Path, page: Callable[[], str]) -> None:
     assert path.read_text(encoding="utf-8").splitlines() == page().splitlines(), "run make docs"
 
 
 @pytest.mark.parametrize("path", [GRPC_PATH, HTTP_PATH])
-def test_anchors_are_unique(path: Path) -> None:
+def test_api_reference_anchors_are_unique(path: Path) -> None:
     anchors = [each.lower().replace(".", "") for each in headings(path)]
     assert sorted(anchors) == sorted(set(anchors))
 

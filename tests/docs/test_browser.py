@@ -141,7 +141,9 @@ def test_secured_chat_survives_failover_refresh_and_restore(tmp_path: Path, rele
 @pytest.mark.nightly(covered_by="clients/test_uploads.py::test_a_page_of_another_origin_uploads")
 @pytest.mark.parametrize(("auth", "host"), [(False, "localhost"), (True, "localhost"), (True, "127.0.0.1")])
 @BOTH_EXAMPLES
-def test_chat_from_another_origin(tmp_path: Path, auth: bool, host: str, release: str | None) -> None:
+def test_browser_chat_works_from_another_origin(
+    tmp_path: Path, auth: bool, host: str, release: str | None
+) -> None:
     async def story() -> None:
         async with Cluster(tmp_path / "cluster", nodes=1, auth=auth) as cluster, AsyncExitStack() as stack:
             site = WebApp(cluster, tmp_path, stack, release)
@@ -178,7 +180,7 @@ def test_chat_without_auth_survives_a_restore(tmp_path: Path, release: str | Non
     asyncio.run(story())
 
 
-def test_the_example_of_the_device_protocol(tmp_path: Path) -> None:
+def test_device_protocol_example_runs_in_a_browser(tmp_path: Path) -> None:
     block, *_ = blocks_of(ROOT / "docs" / "clients" / "devices.md")
 
     async def story() -> None:

@@ -24,7 +24,7 @@ def table(heading: str) -> list[list[str]]:
     return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
 
 
-def test_the_examples_follow_from_the_formula() -> None:
+def test_capacity_examples_follow_from_the_formula() -> None:
     names: dict[str, Any] = {}
     exec(FORMULA, names)
     rows = [[cell.replace(",", "") for cell in row] for row in table("Examples")]

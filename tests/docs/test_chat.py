@@ -55,7 +55,7 @@ def hear(browser: ClientConnection, what: str) -> dict[str, Any]:
             return heard
 
 
-def test_what_a_browser_did_not_show_is_redelivered(enter: Enter) -> None:
+def test_message_that_a_browser_did_not_show_is_redelivered(enter: Enter) -> None:
     with enter("ann") as ann:
         with enter("bob") as bob:
             say(bob, id="1", text="here I am")
@@ -79,7 +79,7 @@ def test_what_a_browser_did_not_show_is_redelivered(enter: Enter) -> None:
             assert hear(bob, "text")["text"] == "hello, Bob"
 
 
-def test_who_does_not_exist_gets_no_messages(enter: Enter) -> None:
+def test_unknown_user_gets_no_messages(enter: Enter) -> None:
     with enter("cyd") as cyd:
         say(cyd, id="1", text="hello?", to="nobody")
         assert "nobody" in hear(cyd, "refused")["why"]

@@ -12,7 +12,7 @@ from kvraft.config.values import KEYS
 from tools.codegen import configuration_page
 
 
-def test_the_page_is_up_to_date() -> None:
+def test_configuration_page_is_current() -> None:
     assert configuration_page.PATH.read_text() == configuration_page.page(), "run `make docs`"
 
 

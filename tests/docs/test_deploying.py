@@ -120,7 +120,7 @@ async def chat(reader: Reader, browser: Browser, workstation: Workstation, *, is
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8")
 @pytest.mark.parametrize("block", [THREE_MACHINES, ONE_MACHINE], ids=["three machines", "one machine"])
 @pytest.mark.needs("curl", "tar")
-def test_the_page_leads_to_the_tutorials_chat(block: str) -> None:
+def test_deployment_guide_leads_to_a_working_chat(block: str) -> None:
     async def story() -> None:
         async with AsyncExitStack() as stack:
             # `tmp_path` is too long for the paths of the nodes' sockets.

@@ -21,18 +21,18 @@ MARKS = dict.fromkeys(("README.md", "quickstart.md"), ())
     [pytest.param(each, marks=MARKS.get(each.name, pytest.mark.acceptance)) for each in PAGES],
     ids=lambda page: page.name,
 )
-def test_every_block_of_a_page_works(page: Path, tmp_path: Path) -> None:
+def test_every_code_block_of_a_page_runs(page: Path, tmp_path: Path) -> None:
     blocks = [block for block in blocks_of(page) if block.language not in PROSE and not block.not_run]
     if blocks:
         with LocalCluster() as cluster:
             asyncio.run(Page(cluster, tmp_path).run(blocks))
 
 
-def test_a_block_names_its_language() -> None:
+def test_every_code_block_names_its_language() -> None:
     assert [str(block) for page in PAGES for block in blocks_of(page) if not block.language] == []
 
 
-def test_no_more_blocks_are_skipped_than_these() -> None:
+def test_only_the_listed_code_blocks_are_skipped() -> None:
     """What only another program, or a whole network, can run. Each says so above itself."""
     passed_over = {f"{block.page.name}: {block.not_run}" for page in PAGES for block in blocks_of(page)}
     passed_over = {each for each in passed_over if not each.endswith(": ")}
@@ -103,7 +103,7 @@ NOT_RUN = {
 }
 
 
-def test_a_comment_above_a_block_is_understood(tmp_path: Path) -> None:
+def test_directive_comment_above_a_code_block_is_parsed(tmp_path: Path) -> None:
     page = tmp_path / "page.md"
     page.write_text("# Page\n\n<!-- given\na = 1\n-->\n```python\nassert a == 1\n```\n\n```text\nx\n```\n")
     first, second = blocks_of(page)
@@ -114,7 +114,7 @@ def test_a_comment_above_a_block_is_understood(tmp_path: Path) -> None:
         blocks_of(page)
 
 
-def test_commands_have_their_output() -> None:
+def test_console_block_is_split_into_commands_and_output() -> None:
     code = "$ one \\\n    more\nprinted\nagain\n$ two <<'END'\n> line\nEND\n$ three\n"
     assert commands_of(code) == [
         ("one \\\n    more", "printed\nagain\n"),
@@ -134,7 +134,7 @@ def test_commands_have_their_output() -> None:
         ("1.5", "1x5", False),
     ],
 )
-def test_output_looks_like_what_is_shown(shown: str, printed: str, is_like: bool) -> None:
+def test_output_is_matched_against_the_documented_sample(shown: str, printed: str, is_like: bool) -> None:
     assert looks_like(shown, printed) is is_like
 
 
@@ -143,7 +143,7 @@ HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
-def test_links_lead_somewhere(page: Path) -> None:
+def test_documentation_links_resolve(page: Path) -> None:
     broken = []
     for path, anchor in LINK.findall(re.sub(r"(?ms)^```.*?^```", "", page.read_text())):
         target = (page.parent / path).resolve() if path else page

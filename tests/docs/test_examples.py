@@ -128,7 +128,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_the_example_of_a_group_needs_no_preparation(folder: Path) -> None:
-    """`test_examples_work` prepares users and devices, which a reader who starts here does not have."""
+    """`test_help_examples_work` prepares users and devices, which a reader who starts here does not have."""
     failed = []
     with LocalCluster(nodes=1) as cluster:
         environment = {
@@ -175,7 +175,7 @@ def test_the_examples_of_kvraft_certs_work(folder: Path) -> None:
 
 
 @pytest.mark.needs("jq")
-def test_examples_work(folder: Path) -> None:
+def test_help_examples_work(folder: Path) -> None:
     with LocalCluster() as cluster, SyncClient(cluster.endpoints) as client:
         environment = {
             **os.environ,

@@ -233,7 +233,7 @@ async def only_web_addresses_are_links(scene: Scene) -> None:
         assert await text.evaluate(read) == [[url, url, "noreferrer"] for url in expected]
 
 
-def test_users_text_stays_text(tmp_path: Path) -> None:
+def test_user_text_is_not_rendered_as_html(tmp_path: Path) -> None:
     play(tmp_path, markup_stays_text, only_web_addresses_are_links)
 
 
@@ -341,7 +341,7 @@ async def messages_disappear_for_both(scene: Scene) -> None:
 @pytest.mark.nightly(
     covered_by="docs/test_messenger_size.py::test_scrolling_reaches_every_message_and_keeps_the_position"
 )
-def test_the_unread_divider_paging_mute_and_disappearing_messages(tmp_path: Path) -> None:
+def test_unread_divider_paging_mute_and_disappearing_messages_work(tmp_path: Path) -> None:
     play(
         tmp_path,
         the_divider_precedes_the_first_unread_message,
@@ -428,7 +428,7 @@ async def a_touch_screen_opens_a_conversation_without_its_keyboard(scene: Scene)
 
 
 @pytest.mark.release(covered_by="test_a_message_typed_offline_survives_a_reload_and_arrives_once")
-def test_a_suspension_a_touch_screen_and_a_removed_device(tmp_path: Path) -> None:
+def test_messenger_handles_a_suspension_and_a_touch_screen(tmp_path: Path) -> None:
     play(
         tmp_path,
         a_suspension_is_named_and_a_failed_edit_keeps_its_text,

@@ -9,11 +9,11 @@ import kvraft.testing
 from tools.codegen import python_api
 
 
-def test_the_stub_is_up_to_date() -> None:
+def test_python_api_stub_is_current() -> None:
     assert python_api.STUB.read_text() == python_api.stub(), "run `make docs`"
 
 
-def test_the_reference_is_up_to_date() -> None:
+def test_python_api_reference_is_current() -> None:
     assert python_api.PAGE.read_text().splitlines() == python_api.page().splitlines(), "run `make docs`"
 
 

@@ -74,7 +74,7 @@ def without(auth: dict[str, Any], tag: str) -> dict[str, Any]:
         if kind == kind_of(archive)
     ],
 )
-def test_an_archive_restores_what_it_did_in_the_release(archive: Path, name: str, tmp_path: Path) -> None:
+def test_released_archive_restores_the_same_data(archive: Path, name: str, tmp_path: Path) -> None:
     facts, recording = facts_of(archive), tmp_path / "recording"
     target, expected = Target(*facts["restores"][name]["target"]), facts["restores"][name]["contents"]
     unpack(archive, recording, "")

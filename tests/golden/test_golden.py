@@ -17,7 +17,7 @@ VERSIONS = sorted(file.parent for file in GOLDEN.glob("*/node.tar.xz"))
 
 
 @pytest.mark.parametrize("kept", VERSIONS, ids=lambda path: path.name)
-def test_a_node_continues_from_its_data_directory(kept: Path, tmp_path: Path) -> None:
+def test_node_starts_from_a_golden_data_directory(kept: Path, tmp_path: Path) -> None:
     async def story() -> None:
         cluster = Cluster(tmp_path, nodes=1, flags=FLAGS)
         with tarfile.open(kept / "node.tar.xz") as archive:
@@ -36,7 +36,7 @@ def test_a_node_continues_from_its_data_directory(kept: Path, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("kept", VERSIONS, ids=lambda path: path.name)
-def test_what_nodes_said_is_understood_and_said_in_the_same_way(kept: Path) -> None:
+def test_golden_peer_frames_round_trip(kept: Path) -> None:
     said = frames.read((kept / "frames.json").read_text())
     assert {type(frame) for frame in said} == frames.AGAIN.keys()
     assert [frames.AGAIN[type(frame)](frame) for frame in said] == said

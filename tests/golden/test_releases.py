@@ -100,7 +100,7 @@ def test_an_uncommitted_tail_that_wins_is_on_all_nodes(version: str, tmp_path: P
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("line", ["convert rows", "verify", "fetch state", "migration finished"])
-def test_a_cluster_that_is_killed_while_it_migrates_to_mtls(line: str, tmp_path: Path) -> None:
+def test_migration_to_mtls_survives_a_cluster_kill(line: str, tmp_path: Path) -> None:
     async def scenario() -> None:
         Recorded("0.1.0").unpack(tmp_path)
         cluster = Cluster(tmp_path, auth=True)
@@ -177,7 +177,7 @@ def test_time_and_erasure_act_on_migrated_data(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("backup", BACKUPS, ids=lambda file: f"{file.parent.name}-{file.stem}")
-def test_a_backup_is_restored(backup: Path, tmp_path: Path) -> None:
+def test_backup_of_a_release_is_restored(backup: Path, tmp_path: Path) -> None:
     """A restore revokes leases, sessions and tokens, and renumbers revisions and queues, by design."""
     kept = {
         "Contact.ListBlockedUsers",

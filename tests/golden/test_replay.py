@@ -42,7 +42,7 @@ def commands_of(entry: logs.Entry) -> list[Command]:
     [pytest.param(each, marks=[] if each in SHARDED else unless_last(each.parent.name)) for each in ARCHIVES],
     ids=name_of,
 )
-def test_each_entry_does_what_it_did_in_the_release(archive: Path) -> None:
+def test_released_log_entries_replay_with_the_same_results(archive: Path) -> None:
     digests = {}
     for name, log in logs.in_archive(archive).items():
         state = logs.DigestedState(log.rows)
@@ -94,6 +94,6 @@ def test_every_kind_of_effect_was_delivered_and_is_waiting(archive: Path) -> Non
 
 if __name__ == "__main__":
     for each in ARCHIVES:
-        test_each_entry_does_what_it_did_in_the_release(each)
+        test_released_log_entries_replay_with_the_same_results(each)
         assert_a_follower_has_the_same_rows(each)
         print(name_of(each))

@@ -41,7 +41,9 @@ def cluster(
 
 
 @pytest.mark.parametrize("name", FLOODS)
-def test_it_is_bounded_and_others_are_served(runner: asyncio.Runner, cluster: Cluster, name: str) -> None:
+def test_flood_keeps_memory_bounded_and_other_clients_served(
+    runner: asyncio.Runner, cluster: Cluster, name: str
+) -> None:
     measured = runner.run(measure(cluster, FLOODS[name], calls=CALLS, settle_s=0))
     assert measured.failures == []
     assert measured.most_mib < MEMORY_MIB_MAX

@@ -45,8 +45,8 @@ def client(tmp_path_factory):
 
 @pytest.mark.parametrize("tls", [False, True], ids=["plaintext", "tls"])
 @pytest.mark.parametrize("case", CASES)
-@pytest.mark.release(covered_by="interop/test_grpcio.py::test_case")
-def test_case(client, case, tls, tmp_path):
+@pytest.mark.release(covered_by="interop/test_grpcio.py::test_grpcio_interop_case_passes")
+def test_grpc_go_interop_case_passes(client, case, tls, tmp_path):
     (tmp_path / "ca.pem").write_bytes(CA.pem)
     flags = [f"--test_case={case}", "--server_host=127.0.0.1", "--server_host_override=127.0.0.1"]
     if tls:

@@ -253,13 +253,13 @@ def run(case, client: str, server: str, *, tls: bool) -> None:
 @with_and_without_tls
 @pytest.mark.parametrize(("client", "server"), LINKS)
 @pytest.mark.parametrize("case", CASES)
-def test_case(case, client, server, tls):
+def test_grpcio_interop_case_passes(case, client, server, tls):
     run(case, client, server, tls=tls)
 
 
 @with_and_without_tls
 @pytest.mark.parametrize("case", [client_compressed_unary, client_compressed_streaming])
-def test_compressed_requests(case, tls):
+def test_compressed_requests_interoperate_with_grpcio(case, tls):
     """A `Channel` does not compress requests."""
     run(case, "grpcio", "nghttp2", tls=tls)
 
@@ -268,5 +268,5 @@ def test_compressed_requests(case, tls):
 @pytest.mark.acceptance
 @with_and_without_tls
 @pytest.mark.parametrize(("client", "server"), LINKS)
-def test_concurrent_large_unary_at_the_specified_size(client, server, tls):
+def test_concurrent_large_unary_calls_succeed_at_the_specified_size(client, server, tls):
     run(lambda link: concurrent_large_unary(link, 1_000), client, server, tls=tls)

@@ -38,15 +38,15 @@ def _contents(*events: Event) -> set[bytes | None]:
     return {dict(image)["file"] for image in _possible(_disk(*CREATED, *events))}
 
 
-def test_what_was_not_synced_may_be_missing_and_so_may_its_size() -> None:
+def test_unsynced_data_and_file_size_may_be_lost() -> None:
     assert _contents(_write(10, 0, b"new")) == {b"", b"\0\0\0", b"new"}
 
 
-def test_what_was_synced_is_there() -> None:
+def test_synced_data_is_durable() -> None:
     assert _contents(_write(10, 0, b"new"), Sync(moment=21, began=20, inode=FILE)) == {b"new"}
 
 
-def test_a_sync_covers_only_what_had_ended_before_it_began() -> None:
+def test_sync_covers_only_writes_completed_before_it_began() -> None:
     late = _write(10, 0, b"new", ended=22)
     assert _contents(late, Sync(moment=25, began=20, inode=FILE)) == {b"", b"\0\0\0", b"new"}
 
@@ -60,7 +60,7 @@ def test_a_write_with_dsync_is_durable_and_others_are_not() -> None:
     }
 
 
-def test_pages_are_independent() -> None:
+def test_unsynced_pages_persist_independently() -> None:
     grown = (_write(10, 0, bytes(2 * PAGE_BYTES)), Sync(moment=13, began=12, inode=FILE))
     contents = _contents(*grown, _write(20, PAGE_BYTES - 1, b"xy"))
     assert {(each[PAGE_BYTES - 1 : PAGE_BYTES + 1]) for each in contents if each is not None} == {
@@ -71,12 +71,12 @@ def test_pages_are_independent() -> None:
     }
 
 
-def test_a_later_write_to_a_page_does_not_come_without_an_earlier_one() -> None:
+def test_writes_to_one_page_persist_in_order() -> None:
     grown = (_write(10, 0, b"--"), Sync(moment=13, began=12, inode=FILE))
     assert _contents(*grown, _write(20, 0, b"1"), _write(22, 1, b"2")) == {b"--", b"1-", b"12"}
 
 
-def test_what_was_cut_off_does_not_come_back() -> None:
+def test_truncated_data_does_not_reappear() -> None:
     grown = (_write(10, 0, b"abc"), Sync(moment=13, began=12, inode=FILE))
     cut = (
         Resize(moment=20, ended=21, file=FILE, size=1),
@@ -97,7 +97,7 @@ def test_a_torn_page_has_whole_sectors_of_two_versions() -> None:
     assert contents == b"".join(each * SECTOR_BYTES for each in (b"b", b"a", b"b", b"aaaaa"))
 
 
-def test_a_name_needs_an_fsync_of_its_directory() -> None:
+def test_directory_entry_needs_an_fsync_of_its_directory() -> None:
     created = Link(moment=0, ended=1, directory=ROOT, name="file", inode=FILE, is_directory=False)
     disk = _disk(created, Sync(moment=3, began=2, inode=FILE))
     assert _possible(disk) == {(), (("file", b""),)}
@@ -135,7 +135,7 @@ def test_names_of_two_directories_change_in_order_or_independently() -> None:
     }
 
 
-def test_in_order_what_came_before_a_durable_name_is_durable() -> None:
+def test_ordered_mode_persists_directory_entries_before_a_durable_one() -> None:
     disk = _disk(
         Link(moment=0, ended=1, directory=ROOT, name="a", inode=1, is_directory=True),
         Link(moment=2, ended=3, directory=1, name="x", inode=2, is_directory=False),

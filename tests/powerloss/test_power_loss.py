@@ -79,9 +79,7 @@ def test_an_absent_device_loses_nothing(
 @pytest.mark.parametrize(
     "mutant", [each for each in MUTANTS if each.recording in NAMES], ids=lambda m: m.name
 )
-def test_a_careless_node_is_found_out(
-    recordings: dict[str, Recording], scratch: Path, mutant: Mutant
-) -> None:
+def test_durability_mutant_is_caught(recordings: dict[str, Recording], scratch: Path, mutant: Mutant) -> None:
     assert mutant.verdict in BAD
     careless = mutated(recordings[mutant.recording], mutant)
     report = check(careless, scratch, seed=SEED, effort=QUICK, stop_at=frozenset({mutant.verdict}))

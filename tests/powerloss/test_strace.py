@@ -70,7 +70,7 @@ def test_a_file_keeps_its_identity_through_a_rename() -> None:
     assert events[1] == Write(moment=8, ended=9, file=2, offset=4, data=b"x")
 
 
-def test_what_failed_did_nothing() -> None:
+def test_failed_syscalls_are_ignored() -> None:
     assert _events(f"7 fsync({FILE}) = -1 EIO (Input/output error)") == []
 
 
@@ -84,12 +84,12 @@ def test_what_failed_did_nothing() -> None:
         "7 something that strace never said",
     ],
 )
-def test_what_is_not_known_is_refused(line: str) -> None:
+def test_unknown_syscall_fails_the_recording(line: str) -> None:
     with pytest.raises(RecordingError):
         _events(line)
 
 
-def test_answers_are_found_in_http2_frames_however_they_are_cut() -> None:
+def test_responses_are_found_in_arbitrarily_split_http2_frames() -> None:
     message = kv_pb2.PutResponse(
         header=common_pb2.ResponseHeader(leader_id=2, term=3, revision=9)
     ).SerializeToString()

@@ -16,7 +16,7 @@ from tests.property.rights_oracle import run
 Patch = pytest.MonkeyPatch
 
 
-def test_nothing_is_touched_that_is_not_granted() -> None:
+def test_requests_touch_only_granted_data() -> None:
     assert 1_000 < run(1, 5_000) < 4_900
 
 
@@ -86,7 +86,7 @@ def _batches_pass(patch: Patch) -> None:
         _batches_pass,
     ],
 )
-def test_a_mistake_is_found(apply: Callable[[Patch], None], monkeypatch: Patch) -> None:
+def test_authorization_mutant_is_caught(apply: Callable[[Patch], None], monkeypatch: Patch) -> None:
     apply(monkeypatch)
     with pytest.raises(AssertionError, match=r"touched|let in"):
         run(1, 5_000)

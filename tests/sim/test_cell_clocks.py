@@ -15,7 +15,7 @@ QUICK = {*CLOCK_MUTANTS.values(), "-8760h-live-live", "+2h-live-live"}
 @pytest.mark.parametrize(
     "name", [pytest.param(each, marks=() if each in QUICK else pytest.mark.nightly) for each in JUMPS]
 )
-def test_a_cell_heals(name: str) -> None:
+def test_cell_recovers_from_a_clock_jump(name: str) -> None:
     clocks.check(JUMPS[name])
 
 
@@ -25,7 +25,7 @@ def test_a_logout_under_a_slightly_slow_clock_holds(begins: str) -> None:
 
 
 @pytest.mark.parametrize("mutant", CLOCK_MUTANTS, ids=lambda each: each.name)
-def test_a_mutant_is_caught(monkeypatch: pytest.MonkeyPatch, mutant: Mutant) -> None:
+def test_clock_mutant_is_caught(monkeypatch: pytest.MonkeyPatch, mutant: Mutant) -> None:
     mutant.inject(monkeypatch)
     with pytest.raises(Violation):
         clocks.check(JUMPS[CLOCK_MUTANTS[mutant]])

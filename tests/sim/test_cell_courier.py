@@ -54,7 +54,7 @@ def test_one_effect_costs_one_scan_and_an_idle_courier_none(monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("limit", ["ENTRIES_MAX", "BYTES_MAX", "CHANNEL_ENTRIES_MAX"])
-def test_what_exceeds_a_batch_follows_without_a_new_effect(limit: str) -> None:
+def test_effects_beyond_one_batch_are_sent_without_a_new_trigger(limit: str) -> None:
     async def story(site: ThreeCells) -> None:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(courier, "ENTRIES_MAX", 1_000)
@@ -86,7 +86,7 @@ def test_an_effect_for_a_cell_that_hangs_is_found_again(event: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["deliver", "confirm"])
-def test_a_refused_part_of_a_batch_is_repeated(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_refused_part_of_an_effect_batch_is_retried(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     refused = []
 
     async def refuse_last(cells, cell_id: int, commands: list[CellCommand], **options: bool) -> list[Answer]:

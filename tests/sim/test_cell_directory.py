@@ -137,7 +137,7 @@ def play(story) -> None:
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda each: each.__name__)
-def test_story(story) -> None:
+def test_cross_cell_device_directory_scenario_passes(story) -> None:
     play(story)
 
 
@@ -161,7 +161,7 @@ MUTANTS = {
 
 
 @pytest.mark.parametrize("name", MUTANTS)
-def test_a_known_bug_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_device_directory_mutant_is_caught(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     inject, position = MUTANTS[name]
     inject(monkeypatch)
     with pytest.raises(AssertionError):

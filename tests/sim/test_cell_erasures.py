@@ -124,7 +124,7 @@ async def has_a_neighbor_who_moves(site: ThreeCells) -> None:
         (writes_to_a_group, {0, 1, 2}),
     ],
 )
-def test_the_cells_with_the_users_bytes_rewrite(
+def test_cells_that_hold_an_erased_users_data_rewrite_their_files(
     life: Callable[[ThreeCells], Awaitable[None]], expected: set
 ) -> None:
     async def story(site: ThreeCells) -> None:
@@ -139,7 +139,7 @@ def test_the_cells_with_the_users_bytes_rewrite(
 @pytest.mark.parametrize(
     "life", FINGERPRINT_MUTANTS, ids=[each.name for each in FINGERPRINT_MUTANTS.values()]
 )
-def test_a_known_bug_is_found(life: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cell_erasure_mutant_is_caught(life: str, monkeypatch: pytest.MonkeyPatch) -> None:
     async def story(site: ThreeCells) -> None:
         await globals()[life](site)
         assert await rewriters(site) != holders(site)
@@ -203,7 +203,7 @@ def test_the_notice_of_a_later_erasure_does_not_settle_an_earlier_one() -> None:
 
 
 @pytest.mark.acceptance
-def test_a_full_bucket_has_a_trace_of_everybody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_fingerprint_bucket_matches_every_user(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fingerprints, "BUCKET_BYTES_MAX", 0)
 
     async def story(site: ThreeCells) -> None:
@@ -214,7 +214,7 @@ def test_a_full_bucket_has_a_trace_of_everybody(monkeypatch: pytest.MonkeyPatch)
     on_three_cells(story)
 
 
-def test_a_user_from_before_sharding_may_be_wherever_the_rows_of_that_time_went() -> None:
+def test_erasing_a_user_from_before_sharding_rewrites_every_possible_holder() -> None:
     async def story(world: World, _: object) -> None:
         world.observers.clear()
         site = ThreeCells(world)

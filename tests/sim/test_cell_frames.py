@@ -100,7 +100,7 @@ async def test_a_reply_does_not_overtake_an_entry_that_has_failed(chat: Story) -
 
 
 @story
-async def test_calls_take_what_exceeds_the_window(chat: Story) -> None:
+async def test_writes_beyond_the_stream_window_fall_back_to_calls(chat: Story) -> None:
     await asyncio.sleep(2)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(frames, "WINDOW_ITEMS", 3)
@@ -207,7 +207,7 @@ async def test_the_receipt_of_a_former_owner_does_not_replace_that_of_the_new_on
 
 
 @pytest.mark.parametrize("mutant", FRAME_MUTANTS, ids=lambda each: each.name)
-def test_a_mutant_is_caught(monkeypatch: pytest.MonkeyPatch, mutant: Mutant) -> None:
+def test_cell_stream_mutant_is_caught(monkeypatch: pytest.MonkeyPatch, mutant: Mutant) -> None:
     mutant.inject(monkeypatch)
     with pytest.raises((AssertionError, TimeoutError, pytest.fail.Exception)):
         globals()[FRAME_MUTANTS[mutant]]()

@@ -25,7 +25,7 @@ async def in_team(chat: Chat, user: str) -> list[str]:
 
 
 @chatting
-async def test_an_edit_is_hidden_from_who_left_or_blocks_before_they_hear_of_it(chat: Chat) -> None:
+async def test_edit_is_hidden_from_a_user_whose_departure_or_block_is_in_flight(chat: Chat) -> None:
     async def edit(text: bytes) -> None:
         await asyncio.sleep(1)
         name = {"message_id": "m", "sender_id": ANN, "group_id": "team"}

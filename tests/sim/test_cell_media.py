@@ -57,11 +57,11 @@ async def _retain_briefly(chat: Chat) -> None:
     assert await _is_gone(chat)
 
 
-def test_a_file_goes_with_a_groups_retention_and_its_last_queued_copy_across_moves() -> None:
+def test_file_lifetime_follows_group_retention_and_queued_copies_across_moves() -> None:
     on_three_cells(lambda site: _retain_briefly(Chat(site)))
 
 
-def test_a_file_that_goes_before_its_queued_copy_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_file_deleted_before_its_queued_copy_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(media_holds, "_is_queued", lambda *_, **__: False)
     with pytest.raises(AssertionError, match="only the member who is offline"):
         on_three_cells(lambda site: _retain_briefly(Chat(site)))
@@ -98,7 +98,7 @@ async def test_a_forward_hides_the_uploader_and_can_be_forwarded_during_a_hold(c
 
 
 @chatting
-async def test_a_file_goes_although_the_sender_of_a_forward_was_erased_before_storing_it(chat: Chat) -> None:
+async def test_file_is_deleted_although_its_forwarder_was_erased_before_storing_it(chat: Chat) -> None:
     uri = await chat.upload(ANN)
     await chat.send(ANN, BOB, "first", uri)
     await chat.hold()

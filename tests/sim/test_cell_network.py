@@ -218,12 +218,12 @@ async def a_move_with_broken_connections(site: ThreeCells) -> None:
 
 
 @pytest.mark.parametrize("story", [*LINK_MUTANTS, "a_backlog"])
-def test_cells_make_progress(story: str) -> None:
+def test_cells_make_progress_under_network_faults(story: str) -> None:
     play(globals()[story])
 
 
 @pytest.mark.parametrize("story", LINK_MUTANTS)
-def test_a_known_bug_is_found(story: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cell_network_mutant_is_caught(story: str, monkeypatch: pytest.MonkeyPatch) -> None:
     LINK_MUTANTS[story].inject(monkeypatch)
     with pytest.raises((AssertionError, RequestError, TimeoutError)):
         play(globals()[story])
@@ -234,7 +234,7 @@ def test_sends_pass_a_partition_in_either_direction(source: int, is_one_way: boo
     play(sends_during_a_partition, source=source, is_one_way=is_one_way)
 
 
-@pytest.mark.release(covered_by="test_cells_make_progress")
+@pytest.mark.release(covered_by="test_cells_make_progress_under_network_faults")
 @pytest.mark.parametrize("is_bloated", [False, True])
 @pytest.mark.parametrize("rate", [MBIT // 4, MBIT])
 def test_2000_messages_drain_with_at_most_3_times_their_bytes(rate: int, is_bloated: bool) -> None:

@@ -71,7 +71,7 @@ def test_a_token_has_one_holder_through_moves_backups_and_races() -> None:
     chatting(follow_registrations)()
 
 
-def test_not_waiting_for_the_previous_holder_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_not_waiting_for_the_previous_token_holder_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     release = token_claims.release
     monkeypatch.setattr(
         token_claims, "release", lambda space, source, lost: source in USERS or release(space, source, lost)

@@ -611,7 +611,7 @@ def test_the_check_finds_a_cell_that_went_back_without_an_incarnation() -> None:
 @pytest.mark.sampled
 @pytest.mark.acceptance
 @pytest.mark.parametrize("seed", range(1, 31))
-def test_the_invariants_hold_under_faults(seed: int) -> None:
+def test_cell_restore_invariants_hold_under_faults(seed: int) -> None:
     result = run(seed, story=restoring.story)
     if result.failure is not None:
         raise result.failure
@@ -621,7 +621,7 @@ def test_the_invariants_hold_under_faults(seed: int) -> None:
 @pytest.mark.sampled
 @pytest.mark.acceptance
 @pytest.mark.parametrize("mutant", RESTORE_MUTANTS, ids=lambda each: each.name)
-def test_a_known_bug_is_found(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cell_restore_mutant_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant.inject(monkeypatch)
     failure = search(
         f"restoring: {mutant.name}", range(1, 31), lambda seed: run(seed, story=restoring.story).failure

@@ -58,7 +58,7 @@ def test_both_sides_converge_through_moves_backups_and_races() -> None:
     chatting(converge)()
 
 
-def test_forgetting_the_version_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dropping_the_settings_version_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(conversation_settings, "VERSION_KEPT_MS", 0)
     with pytest.raises(AssertionError, match="the sides differ"):
         chatting(converge)()

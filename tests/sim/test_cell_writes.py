@@ -119,7 +119,7 @@ def test_requests_without_an_id_and_empty_acknowledgements_store_nothing() -> No
 
 
 @pytest.mark.parametrize("second", ["a user of the same cell", "a user of another cell", "a send", "a put"])
-def test_a_key_cannot_be_used_for_another_request(second: str) -> None:
+def test_idempotency_key_cannot_be_reused_for_another_request(second: str) -> None:
     def register(user_id: str) -> Command:
         return Command(user_data={"register_device": {"user_id": user_id, "device_id": "tablet"}})
 

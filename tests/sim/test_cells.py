@@ -46,7 +46,7 @@ QUICK_MUTANTS = (
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_the_invariants_hold(seed: int) -> None:
+def test_multi_cell_simulation_keeps_its_invariants(seed: int) -> None:
     result = run(seed)
     if result.failure is not None:
         raise result.failure
@@ -55,7 +55,7 @@ def test_the_invariants_hold(seed: int) -> None:
 
 
 @pytest.mark.acceptance
-def test_the_command_runs_a_seed() -> None:
+def test_cell_simulator_command_runs_a_seed() -> None:
     """Unlike the tests, it uses the compiled modules if they were built."""
     done = subprocess.run(
         [sys.executable, "-m", "tests.sim.cells", "1..1"], capture_output=True, text=True, check=False
@@ -77,8 +77,8 @@ def test_a_background_call_that_is_canceled_at_once_is_closed() -> None:
 
 
 @pytest.mark.acceptance
-@pytest.mark.release(covered_by="sim/test_simulation.py::test_a_seed_is_a_run_whatever_the_hash_seed_is")
-def test_a_seed_repeats_exactly() -> None:
+@pytest.mark.release(covered_by="sim/test_simulation.py::test_simulation_is_deterministic_across_hash_seeds")
+def test_multi_cell_simulation_is_deterministic() -> None:
     assert run(2).digest == run(2).digest
 
 
@@ -203,7 +203,7 @@ async def until(condition: Callable[[], bool]) -> None:
         for each in MUTANTS
     ],
 )
-def test_a_known_bug_is_found(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_multi_cell_mutant_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant.inject(monkeypatch)
     # A Violation, or an assertion of the machine. In some runs a corrupted state crashes the machine first.
     assert search(

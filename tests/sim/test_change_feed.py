@@ -219,7 +219,7 @@ MUTANTS = (
     [MUTANTS[0], *(pytest.param(each, marks=pytest.mark.nightly) for each in MUTANTS[1:])],
     ids=lambda each: each.name,
 )
-def test_a_bug_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_change_feed_mutant_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant.inject(monkeypatch)
     assert any(run(seed, story=story).failure for seed in (1, 2, 3))
 

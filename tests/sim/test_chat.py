@@ -56,12 +56,12 @@ def test_history_unread_counts_and_push_entries_follow_the_model() -> None:
 
 @pytest.mark.nightly(covered_by="test_history_unread_counts_and_push_entries_follow_the_model")
 @pytest.mark.parametrize("seed", range(4, 200))
-def test_they_follow_it_for_more_seeds(seed: int) -> None:
+def test_chat_matches_the_model_with_more_seeds(seed: int) -> None:
     assert run(seed, 1_500)
 
 
 @pytest.mark.parametrize("name", MUTANTS)
-def test_a_known_bug_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_chat_mutant_is_caught(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     MUTANTS[name](monkeypatch)
     assert search(f"chat: {name}", range(4), raising(Violation, run))
 

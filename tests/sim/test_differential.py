@@ -65,17 +65,17 @@ def test_a_recreated_group_has_no_unread_messages() -> None:
 @pytest.mark.sampled
 @pytest.mark.acceptance
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda each: each.name)
-def test_a_known_bug_is_found(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_differential_run_catches_a_mutant(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant.inject(monkeypatch)
     assert search(f"differential: {mutant.name}", range(1, 201), lambda seed: run(seed).findings)
 
 
 @pytest.mark.acceptance
-@pytest.mark.release(covered_by="sim/test_simulation.py::test_a_seed_is_a_run_whatever_the_hash_seed_is")
-def test_a_seed_repeats_exactly() -> None:
+@pytest.mark.release(covered_by="sim/test_simulation.py::test_simulation_is_deterministic_across_hash_seeds")
+def test_differential_run_is_deterministic() -> None:
     assert run(2) == run(2)
 
 
-def test_the_command_traces_a_finding(capsys: pytest.CaptureFixture[str]) -> None:
+def test_differential_command_traces_a_finding(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["45", "2"]) == 1
     assert "! FILE_LOST" in capsys.readouterr().out

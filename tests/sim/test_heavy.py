@@ -39,7 +39,7 @@ def test_no_leader_is_lost_to_heavy_commands() -> None:
     assert elections(SEED) == 1
 
 
-def test_a_turn_that_does_all_the_work_is_found() -> None:
+def test_mutant_with_unbounded_work_per_turn_is_caught() -> None:
     mutant = next(each for each in MUTANTS if each.name == "an entry applied in one turn whatever its work")
     with pytest.MonkeyPatch.context() as patch:
         mutant.apply(patch)

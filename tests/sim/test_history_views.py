@@ -190,14 +190,16 @@ def test_views_follow_the_model_and_leave_no_rows(seed: int) -> None:
         (gaps, "lengths", ()),
     ],
 )
-def test_a_known_bug_is_found(module, name: str, result: object, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_history_view_mutant_is_caught(
+    module, name: str, result: object, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(module, name, lambda *_: result)
     with pytest.raises(Violation):
         list(map(run, range(2)))
 
 
 @pytest.mark.parametrize("name", PACKING_MUTANTS)
-def test_a_known_bug_of_packing_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_history_packing_mutant_is_caught(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     PACKING_MUTANTS[name](monkeypatch)
     with pytest.raises((Violation, AssertionError)):
         list(map(run, range(2)))

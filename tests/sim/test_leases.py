@@ -81,7 +81,7 @@ def granted(*keys: bytes) -> Run:
 # --- the log --------------------------------------------------------------------------------------
 
 
-def test_a_good_run() -> None:
+def test_lease_checker_accepts_a_valid_run() -> None:
     with small_limits():
         run = granted(b"a", b"b", b"c")
         run.ask(commands.grant(LEASE, TTL_MS))
@@ -113,7 +113,7 @@ def test_a_good_run() -> None:
     assert model.events["expiry of a lease that was renewed or gone"] == 2
 
 
-def test_a_numbered_command_is_done_once() -> None:
+def test_lease_checker_accepts_a_deduplicated_retry() -> None:
     run = Run()
     run.ask(commands.register())
     numbered = commands.grant(0, TTL_MS)
@@ -122,7 +122,7 @@ def test_a_numbered_command_is_done_once() -> None:
     assert len(run.check().leases) == 1
 
 
-def test_any_other_command_that_is_applied_twice() -> None:
+def test_lease_checker_detects_a_command_applied_twice() -> None:
     run = Run()
     run.repeat(run.ask(commands.grant(0, TTL_MS)))
     with pytest.raises(Violation, match="applied twice"):
@@ -138,7 +138,9 @@ def test_any_other_command_that_is_applied_twice() -> None:
         (commands.put(b"a", b"", LEASE), Failed(Reason.LEASE_NOT_FOUND, LEASE)),
     ],
 )
-def test_an_answer_that_does_not_fit(command: command_pb2.Command, answer: RenewLeasesResult) -> None:
+def test_lease_checker_detects_a_wrong_response(
+    command: command_pb2.Command, answer: RenewLeasesResult
+) -> None:
     run = granted()
     ask = run.ask(command)
     assert ask.answer is not None
@@ -147,21 +149,21 @@ def test_an_answer_that_does_not_fit(command: command_pb2.Command, answer: Renew
         run.check()
 
 
-def test_a_refused_command_that_was_applied_all_the_same() -> None:
+def test_lease_checker_detects_a_refused_command_that_was_applied() -> None:
     run = granted()
     run.ask(commands.revoke(LEASE)).outcome = Outcome.NOT_APPLIED
     with pytest.raises(Violation, match="all the same"):
         run.check()
 
 
-def test_a_row_that_leads_nowhere() -> None:
+def test_lease_checker_detects_a_dangling_row() -> None:
     run = granted(b"a")
     run.state.put(b"\x02\x02" + bytes(16), b"", None)
     with pytest.raises(Violation, match="lease rows"):
         run.check()
 
 
-def test_a_key_that_outlives_its_lease() -> None:
+def test_lease_checker_detects_a_key_that_outlives_its_lease() -> None:
     run = granted(b"a")
     row = run.state.get(b"\x01a")
     assert row is not None
@@ -199,7 +201,9 @@ def elections_of(*elections: tuple[int, int, int]) -> Elections:
         (5_200, [(4_000, 1, 300), (5_005, 2, -500), (5_100, 3, 300)]),  # the second one may have stamped it
     ],
 )
-def test_a_lease_that_may_have_ended(missed_ms: int, elections: list[tuple[int, int, int]]) -> None:
+def test_lease_checker_accepts_a_permitted_expiry(
+    missed_ms: int, elections: list[tuple[int, int, int]]
+) -> None:
     story, _ = story_of(5_000, missed_ms)
     check_lifetimes(story, elections_of(*elections))
 
@@ -215,7 +219,7 @@ def test_a_lease_that_may_have_ended(missed_ms: int, elections: list[tuple[int, 
         (4_900, [(4_000, 1, 0)]),  # and then it was renewed
     ],
 )
-def test_a_lease_that_ended_before_its_time(missed_ms: int, elections: list[tuple[int, int, int]]) -> None:
+def test_lease_checker_detects_an_early_expiry(missed_ms: int, elections: list[tuple[int, int, int]]) -> None:
     story, lifetime = story_of(5_000, missed_ms)
     with pytest.raises(Violation, match="gone at"):
         check_lifetimes(story, elections_of(*elections))
@@ -228,21 +232,21 @@ def check_all_ended(run: Run, lasting: Iterable[int] = ()) -> None:
     check_ended(Story(lasting=dict.fromkeys(lasting, b"a")), "n1", run.state)
 
 
-def test_a_lease_that_does_not_end() -> None:
+def test_lease_checker_detects_a_lease_that_never_expires() -> None:
     run = granted(b"a")
     check_all_ended(run, lasting=(LEASE,))
     with pytest.raises(Violation, match="does not end"):
         check_all_ended(run)
 
 
-def test_a_key_that_does_not_end() -> None:
+def test_lease_checker_detects_a_key_that_never_expires() -> None:
     run = granted(b"a")
     run.state.delete(b"\x02\x01" + LEASE.to_bytes(8, "big"), run.state.get(b"\x02\x01" + bytes(7) + b"d"))
     with pytest.raises(Violation, match="its key b'a' is not"):
         check_all_ended(run)
 
 
-def test_a_lasting_lease_that_is_gone() -> None:
+def test_lease_checker_detects_the_loss_of_a_renewed_lease() -> None:
     run = granted(b"a")
     lifetime = Lifetime(LEASE, TTL_MS, [Sighting(5 * SECOND_US, 5 * SECOND_US + 1)])
     story = Story(lifetimes={LEASE: lifetime}, lasting={LEASE: b"a"})

@@ -25,13 +25,13 @@ def check(story: Story, *log: Operation) -> None:
     Ledger(applied, {operation.number: operation for operation in story.operations}).check()
 
 
-def test_the_mark_is_no_part_of_the_command() -> None:
+def test_operation_number_does_not_alter_the_command() -> None:
     command = encode(Put(KEY, b"a"), 77)
     assert operation_number(command) == 77
     assert command_pb2.Command.FromString(command).put.value == b"a"
 
 
-def test_a_good_log() -> None:
+def test_ledger_accepts_a_valid_log() -> None:
     story = Story()
     first = story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     failed = story.write(
@@ -44,34 +44,34 @@ def test_a_good_log() -> None:
     check(story, first, failed, late)
 
 
-def test_an_acknowledged_write_that_is_lost() -> None:
+def test_ledger_detects_a_lost_acknowledged_write() -> None:
     story = Story()
     story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     with pytest.raises(Violation, match="lost"):
         check(story)
 
 
-def test_a_write_that_was_applied_all_the_same() -> None:
+def test_ledger_detects_a_refused_write_that_was_applied() -> None:
     story = Story()
     refused = story.not_applied(Put(KEY, b"a"), 1, 2)
     with pytest.raises(Violation, match="all the same"):
         check(story, refused)
 
 
-def test_a_write_that_was_applied_twice() -> None:
+def test_ledger_detects_a_write_applied_twice() -> None:
     story = Story()
     put = story.unknown(Put(KEY, b"a"), 1)
     with pytest.raises(Violation, match="twice"):
         check(story, put, put)
 
 
-def test_an_entry_that_is_missing() -> None:
+def test_ledger_detects_a_missing_entry() -> None:
     entry = Entry(Index(2), Term(1), EntryKind.NOOP, b"")
     with pytest.raises(Violation, match="never applied"):
         Ledger({Index(2): entry}, {})
 
 
-def test_an_answer_that_the_log_contradicts() -> None:
+def test_ledger_detects_a_response_that_contradicts_the_log() -> None:
     story = Story()
     first = story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     second = story.write(CompareAndSet(KEY, 0, None, b"b"), 3, 4, 2, CompareAndSetResult(True, None))
@@ -79,7 +79,7 @@ def test_an_answer_that_the_log_contradicts() -> None:
         check(story, first, second)
 
 
-def test_a_wrong_revision() -> None:
+def test_ledger_detects_a_wrong_revision() -> None:
     story = Story()
     put = story.write(Put(KEY, b"a"), 1, 2, 7, DONE)
     with pytest.raises(Violation, match="were due"):
@@ -87,7 +87,7 @@ def test_a_wrong_revision() -> None:
 
 
 @pytest.mark.parametrize("freshness", Freshness)
-def test_a_read_of_a_state_that_never_was(freshness: Freshness) -> None:
+def test_ledger_detects_a_read_of_a_state_that_never_existed(freshness: Freshness) -> None:
     story = Story()
     put = story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     story.read(3, 4, 1, {}, Read(KEY, b"k\x00", freshness))
@@ -95,14 +95,14 @@ def test_a_read_of_a_state_that_never_was(freshness: Freshness) -> None:
         check(story, put)
 
 
-def test_a_read_of_what_was_never_committed() -> None:
+def test_ledger_detects_an_uncommitted_read() -> None:
     story = Story()
     story.read(1, 2, 1, {}, Read(KEY, b"k\x00", Freshness.STALE))
     with pytest.raises(Violation, match="never committed"):
         check(story)
 
 
-def test_a_stale_read() -> None:
+def test_ledger_detects_a_stale_read() -> None:
     story = Story()
     first = story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     second = story.write(Put(KEY, b"b"), 3, 4, 2, DONE)
@@ -111,7 +111,7 @@ def test_a_stale_read() -> None:
         check(story, first, second)
 
 
-def test_a_read_from_the_future() -> None:
+def test_ledger_detects_a_read_from_the_future() -> None:
     story = Story()
     story.read(1, 2, 1, row(b"a", 1), Read(KEY, b"k\x00", Freshness.STALE))
     put = story.write(Put(KEY, b"a"), 3, 4, 1, DONE)
@@ -119,7 +119,7 @@ def test_a_read_from_the_future() -> None:
         check(story, put)
 
 
-def test_writes_against_their_order_in_time() -> None:
+def test_ledger_detects_writes_out_of_real_time_order() -> None:
     story = Story()
     first = story.write(Put(KEY, b"a"), 1, 2, 2, DONE)
     second = story.write(Put(KEY, b"b"), 3, 4, 1, DONE)
@@ -127,7 +127,7 @@ def test_writes_against_their_order_in_time() -> None:
         check(story, second, first)
 
 
-def test_a_write_against_a_read_in_time() -> None:
+def test_ledger_detects_a_write_ordered_before_an_earlier_read() -> None:
     story = Story()
     unknown = story.unknown(Put(KEY, b"a"), 1)
     story.read(2, 3, 1, row(b"a", 1))

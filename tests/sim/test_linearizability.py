@@ -41,14 +41,14 @@ from tests.sim.history import (
 DONE = PutResult(None)
 
 
-def test_a_read_sees_what_was_written() -> None:
+def test_read_of_the_latest_write_is_linearizable() -> None:
     story = Story()
     story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     story.read(3, 4, 1, row(b"a", 1))
     check_linearizable(story.operations)
 
 
-def test_a_stale_read() -> None:
+def test_stale_read_is_a_violation() -> None:
     story = Story()
     story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     story.write(Put(KEY, b"b"), 3, 4, 2, DONE)
@@ -57,7 +57,7 @@ def test_a_stale_read() -> None:
         check_linearizable(story.operations)
 
 
-def test_a_read_at_the_same_time_may_see_either() -> None:
+def test_concurrent_read_may_see_the_old_or_new_value() -> None:
     for value, revision in ((b"a", 1), (b"b", 2)):
         story = Story()
         story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
@@ -66,7 +66,7 @@ def test_a_read_at_the_same_time_may_see_either() -> None:
         check_linearizable(story.operations)
 
 
-def test_a_read_that_goes_back() -> None:
+def test_non_monotonic_read_is_a_violation() -> None:
     story = Story()
     story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     story.write(Put(KEY, b"b"), 3, 10, 2, DONE)
@@ -76,7 +76,7 @@ def test_a_read_that_goes_back() -> None:
         check_linearizable(story.operations)
 
 
-def test_a_lost_update() -> None:
+def test_lost_update_is_a_violation() -> None:
     story = Story()
     story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     story.write(CompareAndSet(KEY, 1, b"a", b"b"), 3, 6, 2, CompareAndSetResult(True, None))
@@ -85,7 +85,7 @@ def test_a_lost_update() -> None:
         check_linearizable(story.operations)
 
 
-def test_a_lost_write() -> None:
+def test_lost_write_is_a_violation() -> None:
     story = Story()
     story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     story.read(3, 4, 1, {})
@@ -93,7 +93,7 @@ def test_a_lost_write() -> None:
         check_linearizable(story.operations)
 
 
-def test_a_write_that_came_twice() -> None:
+def test_write_applied_twice_is_a_violation() -> None:
     story = Story()
     story.unknown(Put(KEY, b"a"), 1)
     story.read(2, 3, 1, row(b"a", 1))
@@ -103,7 +103,7 @@ def test_a_write_that_came_twice() -> None:
         check_linearizable(story.operations)
 
 
-def test_an_unknown_write_may_come_late_or_never() -> None:
+def test_write_of_unknown_outcome_may_apply_late_or_never() -> None:
     story = Story()
     story.unknown(Put(KEY, b"a"), 1)
     story.read(2, 3, 0, {})
@@ -114,7 +114,7 @@ def test_an_unknown_write_may_come_late_or_never() -> None:
     check_linearizable(story.operations)
 
 
-def test_an_unknown_write_does_not_come_before_its_call() -> None:
+def test_write_of_unknown_outcome_cannot_apply_before_its_call() -> None:
     story = Story()
     story.read(1, 2, 1, row(b"a", 1))
     story.unknown(Put(KEY, b"a"), 3)
@@ -122,7 +122,7 @@ def test_an_unknown_write_does_not_come_before_its_call() -> None:
         check_linearizable(story.operations)
 
 
-def test_an_unseen_write_explains_what_was_there() -> None:
+def test_write_of_unknown_outcome_explains_only_one_deletion() -> None:
     story = Story()
     story.unknown(Put(KEY, b"a"), 1)
     story.write(Delete(KEY), 2, 3, 2, DeleteResult(True, None))
@@ -132,7 +132,7 @@ def test_an_unseen_write_explains_what_was_there() -> None:
         check_linearizable(story.operations)
 
 
-def test_a_write_that_was_not_applied_is_not_seen() -> None:
+def test_reading_an_unapplied_write_is_a_violation() -> None:
     story = Story()
     story.not_applied(Put(KEY, b"a"), 1, 2)
     story.read(3, 4, 1, row(b"a", 1))
@@ -140,7 +140,7 @@ def test_a_write_that_was_not_applied_is_not_seen() -> None:
         check_linearizable(story.operations)
 
 
-def test_a_comparison_of_unknown_outcome_needs_what_it_compares_with() -> None:
+def test_cas_of_unknown_outcome_applies_only_if_its_comparison_holds() -> None:
     story = Story()
     story.unknown(Put(KEY, b"a"), 1)
     story.unknown(CompareAndSet(KEY, 1, b"a", b"b"), 2)
@@ -154,7 +154,7 @@ def test_a_comparison_of_unknown_outcome_needs_what_it_compares_with() -> None:
         check_linearizable(story.operations)
 
 
-def test_what_a_write_shows_of_the_row_before() -> None:
+def test_wrong_previous_value_is_a_violation() -> None:
     story = Story()
     story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     story.write(Put(KEY, b"b", return_previous=True), 3, 4, 2, PutResult(None))
@@ -162,7 +162,7 @@ def test_what_a_write_shows_of_the_row_before() -> None:
         check_linearizable(story.operations)
 
 
-def test_a_failed_comparison_is_a_read() -> None:
+def test_failed_cas_with_a_stale_value_is_a_violation() -> None:
     story = Story()
     story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     story.write(Put(KEY, b"b"), 3, 4, 2, DONE)
@@ -173,7 +173,7 @@ def test_a_failed_comparison_is_a_read() -> None:
 
 
 @pytest.mark.parametrize("existed", [True, False])
-def test_a_batch_tells_what_existed(existed: bool) -> None:
+def test_wrong_existed_flag_of_a_batch_is_a_violation(existed: bool) -> None:
     story = Story()
     story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     batch = Batch(((KEY, b"b"), (b"other", b"c")))
@@ -199,14 +199,14 @@ def test_a_range_is_deleted_whole_or_up_to_its_limit() -> None:
                 check_linearizable(story.operations)
 
 
-def test_stale_reads_are_not_judged_here() -> None:
+def test_linearizability_check_ignores_stale_consistency_reads() -> None:
     story = Story()
     story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     story.read(3, 4, 0, {}, Read(KEY, b"k\x00", Freshness.STALE))
     check_linearizable(story.operations)
 
 
-def test_a_search_that_takes_too_long_is_a_failure() -> None:
+def test_linearizability_search_fails_when_it_takes_too_long() -> None:
     story = Story()
     for number in range(40):
         story.write(Put(KEY, b"%d" % number), 1 + number, 1_000 + number, 1 + number, DONE)
@@ -259,7 +259,7 @@ def _any_operation(chance: random.Random, number: int) -> KeyOperation:
     )
 
 
-def test_the_search_agrees_with_trying_every_order() -> None:
+def test_linearizability_search_agrees_with_brute_force() -> None:
     chance = random.Random(1)
     verdicts = {True: 0, False: 0}
     for _ in range(2_500):

@@ -34,7 +34,7 @@ LONG = ("group given to a leader twice", "of many keys of a lease some are left"
 @pytest.mark.parametrize(
     "name", [pytest.param(each, marks=pytest.mark.nightly) if each in LONG else each for each in QUICK]
 )
-def test_a_known_bug_is_found(name: str) -> None:
+def test_simulation_catches_each_mutant(name: str) -> None:
     mutant = next(mutant for mutant in MUTANTS if mutant.name == name)
     catch = hunt(mutant, only_clients=False, seeds_max=30)
     assert catch is not None
@@ -47,7 +47,7 @@ def test_any_crash_of_the_node_counts_as_a_catch() -> None:
     assert checker_of(Result(1, failure=crash.value)) == "the node (membership.py)"
 
 
-def test_every_edit_of_a_function_still_fits() -> None:
+def test_every_mutant_patch_still_applies() -> None:
     """CI does not run most of these mutants, so a refactoring would disable them unnoticed."""
     for mutant in (
         *cell_mutants.MUTANTS,
@@ -76,7 +76,7 @@ def test_a_broken_mutant_does_not_hide_the_next(
     assert capsys.readouterr().out.count("BROKEN") == 2
 
 
-def test_a_run_that_fails_is_made_shorter(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failing_run_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     next(each for each in MUTANTS if each.name == "read served before its index is applied").apply(
         monkeypatch
     )

@@ -172,7 +172,7 @@ def test_the_phone_shows_exactly_the_unread_unmuted_chats(monkeypatch: pytest.Mo
 
 @pytest.mark.release(covered_by="test_the_phone_shows_exactly_the_unread_unmuted_chats")
 @pytest.mark.parametrize("seed", range(2, 20))
-def test_further_seeds_show_the_same(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+def test_notifications_match_the_model_with_more_seeds(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     run(monkeypatch, seed)
 
 

@@ -27,12 +27,12 @@ def test_the_state_machine_follows_the_model(model: str, cases: set[str]) -> Non
 
 @pytest.mark.nightly(covered_by="test_the_state_machine_follows_the_model")
 @pytest.mark.parametrize("model", MODELS)
-def test_it_follows_it_for_more_seeds(model: str) -> None:
+def test_state_machine_follows_the_model_with_more_seeds(model: str) -> None:
     assert all(map(MODELS[model].run, range(SEEDS.stop, 100)))
 
 
 @pytest.mark.parametrize(("model", "name"), [(key, name) for key in MODELS for name in MODELS[key].MUTANTS])
-def test_a_known_bug_is_found(model: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_phone_model_catches_a_mutant(model: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     MODELS[model].MUTANTS[name](monkeypatch)
     with pytest.raises(Violation):
         list(map(MODELS[model].run, SEEDS))

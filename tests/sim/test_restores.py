@@ -73,7 +73,7 @@ def test_an_old_cursor_reads_every_later_message_once(seed: int) -> None:
 
 
 @pytest.mark.parametrize("mutant", MUTANTS.values(), ids=MUTANTS)
-def test_a_known_bug_is_found(mutant: tuple[Any, ...], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restore_mutant_is_caught(mutant: tuple[Any, ...], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*mutant)
     with pytest.raises(Violation):
         run(0)

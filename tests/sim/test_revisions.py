@@ -12,7 +12,7 @@ from tests.sim.history import Delete, DeleteRange, Freshness, Put, Read, Violati
 DONE = PutResult(None)
 
 
-def test_a_good_history() -> None:
+def test_revision_checker_accepts_a_valid_history() -> None:
     story = Story()
     story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     story.unknown(Put(KEY, b"b"), 3)
@@ -110,14 +110,14 @@ def _a_range_that_was_not_deleted(story: Story) -> None:
     ],
     ids=lambda tell: tell.__name__.strip("_"),
 )
-def test_a_bad_history(tell: object) -> None:
+def test_revision_checker_rejects_an_invalid_history(tell: object) -> None:
     story = Story()
     tell(story)  # type: ignore[operator]
     with pytest.raises(Violation):
         check_revisions(story.operations)
 
 
-def test_a_delete_that_nobody_heard_of_explains_an_absent_key() -> None:
+def test_delete_of_unknown_outcome_explains_an_absent_key() -> None:
     story = Story()
     story.write(Put(KEY, b"a"), 1, 2, 1, DONE)
     story.unknown(Delete(KEY), 3)

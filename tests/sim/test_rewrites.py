@@ -39,7 +39,7 @@ class Rewriting(Simulation):
 
 
 @pytest.mark.acceptance
-def test_clusters_keep_their_promises_while_they_rewrite_their_files(
+def test_invariants_hold_during_file_rewrites(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(rewrite, "COPY_BYTES_PER_FLUSH", 4_000)

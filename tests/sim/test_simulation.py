@@ -16,7 +16,7 @@ SEEDS = (7, 8, 9, 10)
 
 
 @pytest.mark.acceptance
-def test_clusters_keep_their_promises() -> None:
+def test_simulated_clusters_keep_their_invariants() -> None:
     """The long form fails besides where something never went wrong."""
     happened: Counter[str] = Counter()
     for seed in SEEDS:
@@ -36,7 +36,7 @@ def test_clusters_keep_their_promises() -> None:
 
 
 @pytest.mark.acceptance
-def test_a_seed_is_a_run_whatever_the_hash_seed_is() -> None:
+def test_simulation_is_deterministic_across_hash_seeds() -> None:
     program = (
         "from tests.sim.simulation import run\n"
         "for seed in (8, 9, 10):\n"  # of leases, of keys, and of mail
@@ -57,6 +57,6 @@ def test_a_seed_is_a_run_whatever_the_hash_seed_is() -> None:
     assert len(traces.pop()) > 200
 
 
-def test_other_seeds_are_other_runs() -> None:
+def test_different_seeds_give_different_runs() -> None:
     fingerprints = {run(seed, duration_s=12, fingerprint=True).fingerprint for seed in (1, 2)}
     assert len(fingerprints) == 2

@@ -68,7 +68,7 @@ def _accepted(match_index: int) -> AppendEntriesAccepted:
     return AppendEntriesAccepted(sender=ONE, target=TWO, term=Term(2), match_index=Index(match_index))
 
 
-def test_what_is_on_disk_may_be_said() -> None:
+def test_checker_accepts_responses_backed_by_durable_state() -> None:
     log = _log(1, 2, hard_state=HardState(Term(2), TWO))
     for message in (_vote(2), _accepted(2), _accepted(0)):
         check_promise(message, _raft(log), log)
@@ -85,13 +85,13 @@ def test_what_is_on_disk_may_be_said() -> None:
     ],
     ids=["a term", "an entry", "a vote", "an own vote", "a leader's term"],
 )
-def test_what_is_not_on_disk_may_not_be_said(message: Message) -> None:
+def test_checker_detects_responses_not_backed_by_durable_state(message: Message) -> None:
     log = _log(1, 2, hard_state=HardState(Term(2), TWO))
     with pytest.raises(AssertionError, match=r"not on disk|without its own"):
         check_promise(message, _raft(log), log)
 
 
-def test_another_entry_on_disk_than_the_one_that_is_accepted() -> None:
+def test_checker_detects_an_accepted_entry_that_differs_on_disk() -> None:
     accepted = _raft(_log(1, 2, hard_state=HardState(Term(2), TWO)))
     on_disk = _log(1, 1, hard_state=HardState(Term(2), TWO))
     with pytest.raises(AssertionError, match="an entry of term 1 is on disk, not 2"):
@@ -99,13 +99,13 @@ def test_another_entry_on_disk_than_the_one_that_is_accepted() -> None:
 
 
 @pytest.mark.parametrize(("index", "term"), [(3, 2), (2, 1)])
-def test_a_state_ahead_of_its_log(index: int, term: int) -> None:
+def test_checker_detects_a_state_ahead_of_its_log(index: int, term: int) -> None:
     applied = Applied(index=Index(index), term=Term(term), configuration=Configuration.of((1,)), digest=0)
     with pytest.raises(AssertionError, match="the state is at"):
         check_state_behind_log(applied, _log(1, 2, hard_state=HardState(Term(2), TWO)))
 
 
-def test_an_entry_that_counts_as_durable_and_is_not() -> None:
+def test_checker_detects_an_entry_wrongly_counted_as_durable() -> None:
     hard_state = HardState(Term(2), TWO)
     believed = _raft(_log(1, 2, hard_state=hard_state))
     check_persisted(believed, _log(1, 2, hard_state=hard_state))
@@ -114,7 +114,7 @@ def test_an_entry_that_counts_as_durable_and_is_not() -> None:
             check_persisted(believed, on_disk)
 
 
-def test_states_that_differ() -> None:
+def test_checker_detects_diverged_state_digests() -> None:
     agreement = StateAgreement()
     agreement.check(ONE, Index(7), 0xAB)
     agreement.check(TWO, Index(7), 0xAB)

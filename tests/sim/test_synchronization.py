@@ -26,7 +26,7 @@ TEAM = "group_id", "team"
 
 
 @pytest.mark.parametrize(("cells", "seeds"), [(1, range(1, 4)), (3, [6])])
-def test_devices_converge(cells: int, seeds: range) -> None:
+def test_synchronizing_devices_converge(cells: int, seeds: range) -> None:
     seen = sum((run(seed, cells) for seed in seeds), Counter[str]())
     assert {each.name for each in history_pb2.ConversationChange.DESCRIPTOR.fields} | {
         "has_more",
@@ -34,7 +34,7 @@ def test_devices_converge(cells: int, seeds: range) -> None:
     } <= set(seen)
 
 
-@pytest.mark.nightly(covered_by="test_devices_converge")
+@pytest.mark.nightly(covered_by="test_synchronizing_devices_converge")
 @pytest.mark.parametrize("cells", [1, 3])
 @pytest.mark.parametrize("seed", range(1, 101))
 def test_devices_converge_with_more_seeds(seed: int, cells: int) -> None:
@@ -44,7 +44,9 @@ def test_devices_converge_with_more_seeds(seed: int, cells: int) -> None:
 @pytest.mark.sampled
 @pytest.mark.acceptance
 @pytest.mark.parametrize(("cells", "mutant"), MUTANTS, ids=[each.name for _, each in MUTANTS])
-def test_a_known_bug_is_found(cells: int, mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_synchronization_mutant_is_caught(
+    cells: int, mutant: Mutant, monkeypatch: pytest.MonkeyPatch
+) -> None:
     mutant.inject(monkeypatch)
     failing = raising(AssertionError, lambda seed: run(seed, cells))
     assert "has as" in str(search(f"synchronization: {mutant.name}", range(1, 301), failing))

@@ -65,7 +65,7 @@ def record(value: bytes, revision: int, created: int = 1, version: int = 1) -> K
     return KvRecord(value, created, revision, version)
 
 
-def test_the_command_says_what_was_asked() -> None:
+def test_model_txn_is_encoded_as_the_matching_command() -> None:
     request = Txn(
         (
             Compare(KEY, Operand.EXISTS, Relation.NOT_EQUAL, 1),
@@ -83,7 +83,7 @@ def test_the_command_says_what_was_asked() -> None:
     assert command.failure[0].get.key == KEY
 
 
-def test_each_operation_sees_those_before_it() -> None:
+def test_txn_operation_sees_earlier_operations() -> None:
     story = Story()
     request = Txn((), (Put(KEY, b"a"), Put(KEY, b"b", return_previous=True), Delete(KEY), Get(KEY)), ())
     told = (DONE, PutResult(record(b"a", 1)), DeleteResult(True, None), GetResult(None))
@@ -113,7 +113,7 @@ def test_each_operation_sees_those_before_it() -> None:
         (Compare(OTHER, Operand.VALUE, Relation.NOT_EQUAL, b"b"), False),
     ],
 )
-def test_which_branch_the_ledger_takes(compare: Compare, succeeded: bool) -> None:
+def test_ledger_detects_the_wrong_txn_branch(compare: Compare, succeeded: bool) -> None:
     story = Story()
     before = [put(story, b"a", 1), put(story, b"b", 2)]
     held = GetResult(record(b"b", 2, version=2))
@@ -128,7 +128,7 @@ def test_which_branch_the_ledger_takes(compare: Compare, succeeded: bool) -> Non
 # --- from what clients saw alone --------------------------------------------------------------
 
 
-def test_either_branch_of_an_unknown_one_may_have_been_done() -> None:
+def test_txn_of_unknown_outcome_may_take_either_branch() -> None:
     for seen in (b"s", b"f"):
         story = Story()
         put(story, b"a", 1)
@@ -138,7 +138,7 @@ def test_either_branch_of_an_unknown_one_may_have_been_done() -> None:
         check_linearizable(story.operations)
 
 
-def test_an_unknown_one_explains_an_absent_key() -> None:
+def test_txn_of_unknown_outcome_explains_an_absent_key() -> None:
     story = Story()
     put(story, b"a", 1)
     story.unknown(Txn((IF_A,), (Put(KEY, b"s"),), (Delete(KEY),)), 3)
@@ -187,14 +187,14 @@ def _a_read_of_what_was_overwritten(story: Story) -> None:
     ids=lambda tell: tell.__name__.strip("_"),
 )
 @pytest.mark.parametrize("check", [check_revisions, check_linearizable])
-def test_a_bad_history(tell: object, check: object) -> None:
+def test_checkers_reject_an_invalid_txn_history(tell: object, check: object) -> None:
     story = Story()
     tell(story)  # type: ignore[operator]
     with pytest.raises(Violation):
         check(story.operations)  # type: ignore[operator]
 
 
-def test_a_comparison_that_held_against_what_was_there() -> None:
+def test_successful_absence_comparison_on_an_existing_key_is_a_violation() -> None:
     story = Story()
     put(story, b"a", 1)
     request = Txn((IF_ABSENT,), (Put(KEY, b"s"), Get(KEY)), ())
@@ -203,7 +203,7 @@ def test_a_comparison_that_held_against_what_was_there() -> None:
         check_linearizable(story.operations)
 
 
-def test_a_comparison_with_a_value_that_was_gone() -> None:
+def test_successful_comparison_with_an_overwritten_value_is_a_violation() -> None:
     story = Story()
     put(story, b"a", 1)
     put(story, b"b", 2)

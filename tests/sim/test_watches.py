@@ -28,15 +28,15 @@ def check(*told: tuple[int, tuple[Change, ...]], first: int = 1, next_: int = 6)
     check_watch(WatchStory(1, EVERYTHING, first, next_, list(told)), LOG)
 
 
-def test_all_of_it() -> None:
+def test_watch_checker_accepts_a_complete_event_sequence() -> None:
     check((1, (A1,)), (2, (B2,)), (4, (A4, C4)), (5, (B5,)))
 
 
-def test_only_what_is_between_its_ends() -> None:
+def test_watch_checker_expects_only_the_watched_revisions() -> None:
     check((2, (B2,)), first=2, next_=4)
 
 
-def test_a_watch_that_was_owed_nothing() -> None:
+def test_watch_checker_accepts_no_events_when_none_are_due() -> None:
     check(first=6, next_=9)
     check(first=9, next_=9)
 
@@ -50,7 +50,9 @@ def test_a_watch_that_was_owed_nothing() -> None:
         (Watched(b"b", b"c", deletes=False), [(2, (B2,))]),
     ],
 )
-def test_only_what_it_wants(watched: Watched, told: list[tuple[int, tuple[Change, ...]]]) -> None:
+def test_watch_checker_expects_only_events_that_match_the_filter(
+    watched: Watched, told: list[tuple[int, tuple[Change, ...]]]
+) -> None:
     check_watch(WatchStory(1, watched, 1, 6, told), LOG)
 
 
@@ -91,17 +93,19 @@ def test_only_what_it_wants(watched: Watched, told: list[tuple[int, tuple[Change
         "a revision that never was",
     ],
 )
-def test_a_bad_story(told: list[tuple[int, tuple[Change, ...]]], what: str) -> None:
+def test_watch_checker_rejects_a_wrong_event_sequence(
+    told: list[tuple[int, tuple[Change, ...]]], what: str
+) -> None:
     with pytest.raises(Violation, match=what):
         check(*told)
 
 
-def test_a_change_from_before_its_first_revision() -> None:
+def test_watch_checker_detects_an_event_before_the_start_revision() -> None:
     with pytest.raises(Violation, match="after 1"):
         check((1, (A1,)), (2, (B2,)), first=2, next_=3)
 
 
-def test_a_change_that_it_did_not_want() -> None:
+def test_watch_checker_detects_an_event_outside_the_key_range() -> None:
     story = WatchStory(1, Watched(b"a", b"b"), 1, 3, [(1, (A1,)), (2, (B2,))])
     with pytest.raises(Violation, match="not owed"):
         check_watch(story, LOG)

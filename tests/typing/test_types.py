@@ -40,14 +40,14 @@ def checked(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 
 @pytest.mark.acceptance
-def test_what_applications_write_is_accepted(checked: str) -> None:
+def test_typical_application_code_passes_type_checking(checked: str) -> None:
     others = [
         line for line in checked.splitlines() if ": error:" in line and not line.startswith("rejected.py")
     ]
     assert others == []
 
 
-def test_mistakes_are_found_each_on_its_line(checked: str) -> None:
+def test_type_errors_are_reported_on_their_lines(checked: str) -> None:
     lines = (HERE / "rejected.py").read_text().splitlines()
     expected = {
         (number, match[1]) for number, line in enumerate(lines, start=1) if (match := EXPECTED.search(line))
@@ -57,7 +57,7 @@ def test_mistakes_are_found_each_on_its_line(checked: str) -> None:
     assert {(int(line), code) for line, code in ERROR.findall(checked)} == expected
 
 
-def test_the_wheel_says_that_it_has_types(tmp_path: Path) -> None:
+def test_wheel_includes_the_py_typed_marker(tmp_path: Path) -> None:
     """Without the marker (PEP 561) a type checker takes every name of the package as `Any`."""
     pytest.importorskip("hatchling", reason="hatchling is not installed: it comes with the extra `dev`")
     command = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", str(tmp_path)]

@@ -36,5 +36,5 @@ SERVER_OPTIONS = server_options(message_bytes_max=1, connections_max=1)
         }
     ),
 )
-def test_an_option_is_one_that_grpc_knows(library: bytes, name: str) -> None:
+def test_every_channel_option_is_known_to_grpc(library: bytes, name: str) -> None:
     assert name.encode() + b"\0" in library

@@ -22,7 +22,7 @@ OF_ONE_PLACE = {
 """Repeated where they can come, and not after every call."""
 
 
-def test_the_tables_are_current() -> None:
+def test_generated_client_tables_are_current() -> None:
     for path, text in client_tables.files().items():
         assert path.read_text() == text, "run `make docs`"
 
@@ -41,7 +41,7 @@ UNASKED = [reason for reason in Reason if reason is not Reason.CANCELED]
 
 
 @pytest.mark.parametrize("reason", UNASKED, ids=lambda reason: reason.name)
-def test_our_own_library_repeats_what_the_table_says(reason: Reason) -> None:
+def test_python_client_retries_match_the_table(reason: Reason) -> None:
     failed = pipeline_pb2.PipelineError(
         code=code_number(reason), reason=reason.name, maybe_applied=reason.applied == "unknown"
     )
@@ -50,7 +50,7 @@ def test_our_own_library_repeats_what_the_table_says(reason: Reason) -> None:
     assert is_retried(error) == expected
 
 
-def test_what_is_not_idempotent_takes_a_request_id() -> None:
+def test_non_idempotent_calls_take_a_request_id() -> None:
     """So whoever gives each write a number, or a key, may have gRPC repeat every unary call."""
     for method in client_tables.unary_methods():
         assert client_tables.is_repeatable(method) or "request_id" in method.input_type.fields_by_name

@@ -66,7 +66,7 @@ def test_a_wrong_configuration_is_refused(words: list[str], env: dict[str, str],
     assert result.stderr.startswith(problem)
 
 
-def test_the_demonstration_wants_an_empty_directory(tmp_path: Path) -> None:
+def test_demo_requires_an_empty_directory(tmp_path: Path) -> None:
     (tmp_path / "precious").touch()
     result = invoke("demo", "--data-dir", str(tmp_path))
     assert (result.exit_code, result.stdout) == (exit_codes.USAGE, "")
@@ -87,7 +87,7 @@ def test_dev_names_the_port_that_is_taken(tmp_path: Path) -> None:
     "where",
     ["~nosuchuser/data", "{file}", "{file}/data", "/proc/data", "{file}" + "a" * 300, ""],
 )
-def test_a_data_directory_that_cannot_be_one_is_refused_in_a_sentence(
+def test_unusable_data_directory_is_refused_with_a_short_message(
     command: str, where: str, tmp_path: Path
 ) -> None:
     file = tmp_path / "file"

@@ -26,7 +26,9 @@ FLAGS = {
         ("opentelemetry.exporter.otlp.proto.http", "opentelemetry-exporter-otlp-proto-http"),
     ],
 )
-def test_the_missing_package_is_named(module: str, package: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_tracing_package_is_reported(
+    module: str, package: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     load_config(file=None, environment={}, flags=FLAGS)
     for name in [name for name in sys.modules if name.startswith(f"{module}.")]:
         monkeypatch.delitem(sys.modules, name)

@@ -98,7 +98,7 @@ FAULTS = [
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_the_sdk_passes(sdk: Driver, name: str) -> None:
+def test_chat_sdk_passes_each_conformance_scenario(sdk: Driver, name: str) -> None:
     SCENARIOS[name](Run(sdk))
 
 
@@ -114,7 +114,9 @@ def test_a_json_client_needs_no_parts(sdk: Driver) -> None:
         SCENARIOS["hello.parts"](Run(AsJson(sdk)))
 
 
-def test_the_command_reports_its_result(command: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_conformance_command_reports_its_result(
+    command: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(["--only", "outbox.order", *command]) == 0
     assert capsys.readouterr().out == "ok       outbox.order\n1 passed, 0 failed, 0 skipped\n"
     assert main(["--only", "outbox.order", "true"]) == 1

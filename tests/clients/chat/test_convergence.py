@@ -14,7 +14,9 @@ pytestmark = [
 ]
 
 
-@pytest.mark.release(covered_by="clients/chat/test_conformance.py::test_the_sdk_passes")
+@pytest.mark.release(
+    covered_by="clients/chat/test_conformance.py::test_chat_sdk_passes_each_conformance_scenario"
+)
 def test_devices_converge_after_each_fault(tmp_path: Path) -> None:
     asyncio.run(story.run(1, tmp_path, overlap=False))
 

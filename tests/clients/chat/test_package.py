@@ -41,11 +41,11 @@ def test_lint_types_and_unit_tests_pass_and_the_bundle_is_current() -> None:
 
 
 @pytest.mark.release(covered_by="test_lint_types_and_unit_tests_pass_and_the_bundle_is_current")
-def test_metro_bundles_it_and_its_tests_pass_on_hermes() -> None:
+def test_metro_bundles_the_sdk_and_its_tests_pass_on_hermes() -> None:
     run(build.install(build.sdk() / "test" / "hermes"), "node", "run.js")
 
 
-def test_the_reference_is_current() -> None:
+def test_chat_sdk_reference_is_current() -> None:
     build.sdk()
     assert chat_api.PAGE.read_text() == chat_api.page(), "run make docs"
 

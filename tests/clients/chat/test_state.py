@@ -124,6 +124,6 @@ async def start_again(device: Device, revision: int) -> None:
             assert [each["title"] for each in await device.do("list")] == ["ann"]
 
 
-def test_a_device_follows_the_server(tmp_path: Path) -> None:
+def test_device_state_tracks_the_server(tmp_path: Path) -> None:
     with LocalCluster(1, gateway=True) as cluster:
         asyncio.run(play(cluster, tmp_path))

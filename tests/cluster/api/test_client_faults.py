@@ -12,7 +12,7 @@ PROGRAM = Path(__file__).parents[1] / "programs" / "client_faults.py"
 PATIENCE_S = 60.0
 
 
-def test_an_application_that_makes_every_mistake_continues() -> None:
+def test_application_survives_misusing_the_client() -> None:
     with LocalCluster(nodes=3) as cluster:
         command = [sys.executable, PROGRAM, cluster.endpoints]
         ended = subprocess.run(command, capture_output=True, timeout=PATIENCE_S, check=False)

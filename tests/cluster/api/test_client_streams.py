@@ -125,7 +125,9 @@ def test_transfers_continue_on_another_node(
     assert service.media.delete(media).deleted
 
 
-def test_sources_and_ranges(cluster: LocalCluster, service: SyncClient) -> None:
+def test_media_transfers_support_each_source_type_and_byte_ranges(
+    cluster: LocalCluster, service: SyncClient
+) -> None:
     data = content(MIB + 7)
     with connect(cluster, cluster.user_token("bob")) as bob:
         media = bob.media.upload("bob", data, media_id="same")

@@ -65,7 +65,7 @@ def _reflect(address: str) -> None:
             answers.cancel()
 
 
-def test_javascript_can_hold_every_number(tmp_path: Path) -> None:
+def test_status_and_client_ids_fit_in_javascript_numbers(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, nodes=1) as cluster:
             address = cluster.members[1].client_address

@@ -81,7 +81,7 @@ def balancer(
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", [HAPROXY, "envoy.yaml"])
-def test_no_call_fails_that_may_be_repeated(name: str, tmp_path: Path) -> None:
+def test_no_retryable_call_fails_behind_a_load_balancer(name: str, tmp_path: Path) -> None:
     ops = free_ports(3)
     grpc_port, http_port = free_ports(2)
 

@@ -24,7 +24,7 @@ async def _received(client: Client, count: int) -> list[str]:
     return texts
 
 
-def test_all_that_was_acknowledged_comes_back_and_nobody_continues_from_what_never_was(
+def test_restore_keeps_acknowledged_writes_and_refuses_lost_revisions(
     tmp_path: Path,
 ) -> None:
     saved, key, erasures = tmp_path / "monday.kvraft", tmp_path / "key", tmp_path / "erasures.jsonl"

@@ -65,13 +65,13 @@ async def assert_refuses(cluster: Cluster, user_id: str, cause: str) -> None:
 
 @pytest.mark.needs("node")
 @pytest.mark.release(covered_by="test_an_empty_cell_is_noticed_serves_nobody_and_can_be_restored_in_place")
-def test_the_drill_with_the_log_archive(tmp_path: Path) -> None:
+def test_lost_cell_rejoins_from_the_log_archive(tmp_path: Path) -> None:
     assert archive_drill(tmp_path, is_long=False).count("has rejoined") == 1 + 3
 
 
-@pytest.mark.nightly(covered_by="test_the_drill_with_the_log_archive")
+@pytest.mark.nightly(covered_by="test_lost_cell_rejoins_from_the_log_archive")
 @pytest.mark.parametrize("scenario", BACKUP_SCENARIOS)
-def test_the_drill_with_a_backup(tmp_path: Path, scenario: str) -> None:
+def test_lost_cell_rejoins_from_a_backup(tmp_path: Path, scenario: str) -> None:
     assert "has rejoined" in backup_drill(tmp_path, scenario)
 
 

@@ -13,7 +13,7 @@ from tests.cluster.support.harness import Cluster, eventually, run
 from tests.cluster.support.runbooks import follow
 
 
-def test_a_lost_majority_is_survived_by_a_new_cluster(tmp_path: Path) -> None:
+def test_new_cluster_recovers_from_quorum_loss(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path) as cluster:
             async with cluster.client() as client:
@@ -64,7 +64,7 @@ def test_a_lost_majority_is_survived_by_a_new_cluster(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_the_runbook_of_a_lost_majority_is_true_word_by_word(tmp_path: Path) -> None:
+def test_quorum_loss_runbook_works_verbatim(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path) as cluster:
             await cluster.kill(1, 3)

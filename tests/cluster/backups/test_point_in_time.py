@@ -152,7 +152,7 @@ def lost(tmp_path_factory: pytest.TempPathFactory) -> Lost:
     return asyncio.run(story())
 
 
-def test_latest_has_every_message_across_a_leader_change(lost: Lost, tmp_path: Path) -> None:
+def test_restore_to_latest_has_every_message_across_a_leader_change(lost: Lost, tmp_path: Path) -> None:
     new, result = lost.restore(tmp_path, "latest", "--delete-push-tokens")
     assert result.exit_code == 0, result.output
     (period,) = periods(lost.folder)
@@ -171,7 +171,7 @@ def test_latest_has_every_message_across_a_leader_change(lost: Lost, tmp_path: P
     asyncio.run(story())
 
 
-def test_a_time_before_a_mistake_has_the_group_but_undoes_no_erasure_or_logout(
+def test_restore_to_an_earlier_time_undoes_a_mistake_but_no_erasure_or_logout(
     lost: Lost, tmp_path: Path
 ) -> None:
     new, result = lost.restore(tmp_path, lost.before_mistake)
@@ -229,7 +229,9 @@ def test_a_gap_or_damage_names_the_last_reachable_time_and_changes_nothing(
         ("yesterday", "a time with a zone"),
     ],
 )
-def test_a_time_out_of_reach_is_refused(lost: Lost, tmp_path: Path, until: str, problem: str) -> None:
+def test_restore_to_an_unreachable_time_is_refused(
+    lost: Lost, tmp_path: Path, until: str, problem: str
+) -> None:
     _, result = lost.restore(tmp_path, until)
     assert result.exit_code
     assert problem in result.stderr
@@ -372,7 +374,7 @@ def test_a_rewrite_during_an_outage_leaves_no_gap_and_a_real_gap_ends_with_a_new
     asyncio.run(story())
 
 
-def test_times_are_the_operators_after_a_fast_clock(tmp_path: Path) -> None:
+def test_restore_times_are_wall_clock_times_after_a_fast_clock(tmp_path: Path) -> None:
     folder = tmp_path / "backups"
     folder.mkdir()
     store, lost = open_store(str(folder), "test"), Lost(folder, tmp_path / "key", "", None)

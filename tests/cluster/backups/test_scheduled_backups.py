@@ -16,7 +16,7 @@ def _files(folder: Path) -> list[Path]:
     return sorted(folder.glob("test-*Z.kvraft"))
 
 
-def test_one_node_makes_them_whichever_dies_and_they_can_be_restored(tmp_path: Path) -> None:
+def test_scheduled_backups_survive_node_failures_and_are_restorable(tmp_path: Path) -> None:
     folder, moved, key = tmp_path / "backups", tmp_path / "moved", tmp_path / "key"
     folder.mkdir()
     (folder / "test-20200101T000000Z.kvraft.part").touch()  # of a node that was killed

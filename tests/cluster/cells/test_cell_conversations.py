@@ -36,7 +36,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChatCells]:
 @pytest.mark.parametrize("count", [8, pytest.param(250, marks=pytest.mark.nightly)])
 @pytest.mark.parametrize("busy_cell", [pytest.param(0, marks=pytest.mark.nightly), 1])
 @with_and_without_hold
-def test_a_reply_follows_its_question(site: ChatCells, is_held: bool, busy_cell: int, count: int) -> None:
+def test_cross_cell_reply_is_ordered_after_its_question(
+    site: ChatCells, is_held: bool, busy_cell: int, count: int
+) -> None:
     """The users take turns to ask. The reply does not wait for the response to the question."""
     ann, bob = users = site.user(0), site.user(1)
     peers = {ann: bob, bob: ann}

@@ -32,7 +32,9 @@ async def has_streams(port: int, count: int) -> None:
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_it_needs_the_secret_and_returns_after_a_hang_and_a_restart(tmp_path: Path, transport: str) -> None:
+def test_cell_stream_needs_the_secret_and_reconnects_after_a_hang_or_restart(
+    tmp_path: Path, transport: str
+) -> None:
     ports = free_ports(2)
 
     async def story() -> None:
@@ -82,7 +84,7 @@ def test_it_needs_the_secret_and_returns_after_a_hang_and_a_restart(tmp_path: Pa
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
-def test_it_returns_after_the_certificates_are_renewed(tmp_path: Path, transport: str) -> None:
+def test_cell_stream_reconnects_after_certificate_renewal(tmp_path: Path, transport: str) -> None:
     (port,) = free_ports(1)
 
     def renew() -> None:

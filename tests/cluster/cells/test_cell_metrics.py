@@ -111,7 +111,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Monitored]:
             runner.run(stack.aclose())
 
 
-def test_an_unsharded_node_reports_none(site: Monitored) -> None:
+def test_unsharded_node_reports_no_cell_metrics(site: Monitored) -> None:
     assert site.unsharded == [{}, {}]
 
 

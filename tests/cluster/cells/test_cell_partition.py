@@ -15,7 +15,7 @@ from tests.cluster.support.wan import Wan
 from tests.fakes.servers import TRANSPORTS
 
 
-@pytest.mark.release(covered_by="sim/test_cell_network.py::test_cells_make_progress")
+@pytest.mark.release(covered_by="sim/test_cell_network.py::test_cells_make_progress_under_network_faults")
 @pytest.mark.parametrize("transport", TRANSPORTS)
 def test_sends_and_receivers_go_through_a_follower_and_raise_an_alarm(tmp_path: Path, transport: str) -> None:
     async def story(wan: Wan) -> None:

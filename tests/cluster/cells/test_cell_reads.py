@@ -197,7 +197,7 @@ async def test_the_owner_answers_under_the_header_of_the_contacted_node(site: Tw
 
 
 @on_site
-async def test_keys_and_leases_are_those_of_cell_0(site: TwoCells) -> None:
+async def test_keys_and_leases_are_served_from_cell_0(site: TwoCells) -> None:
     other = site.at(1, site.cells[0].admin_token)
     watch = other("Watch")
     await watch.write(kv_pb2.WatchRequest(create={"watch_id": 1, "range": {"prefix": b"k"}}))

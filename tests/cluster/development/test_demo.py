@@ -32,7 +32,7 @@ def processes_with(argument: str) -> list[str]:
     return found
 
 
-def test_the_whole_story_is_told_and_every_promise_holds(tmp_path: Path) -> None:
+def test_demo_completes_and_all_its_checks_pass(tmp_path: Path) -> None:
     with demo(tmp_path) as process:
         output, _ = process.communicate(timeout=PATIENCE_S)
     assert process.returncode == 0, output
@@ -56,7 +56,7 @@ def test_the_whole_story_is_told_and_every_promise_holds(tmp_path: Path) -> None
     assert numbers == {name: [count] * 3 + [0] * 4 for name, count in accepted.items()}
 
 
-def test_who_stops_it_stops_the_nodes_as_well(tmp_path: Path) -> None:
+def test_stopping_the_demo_stops_its_nodes(tmp_path: Path) -> None:
     with demo(tmp_path) as process:
         assert process.stdout is not None
         told = ""

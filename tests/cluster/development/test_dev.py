@@ -63,7 +63,7 @@ def read_until(process: subprocess.Popen[str], *patterns: str) -> list[str]:
     raise AssertionError(f"ended without {wanted}: {lines}")
 
 
-def test_a_cluster_lives_dies_in_part_and_stops(tmp_path: Path) -> None:
+def test_dev_cluster_survives_a_node_kill_stops_and_restarts(tmp_path: Path) -> None:
     with dev(tmp_path / "data") as process:
         lines = read_until(
             process,

@@ -14,7 +14,9 @@ from kvraft.testing import LocalCluster, LocalClusterError
 README = Path(__file__).parents[3] / "README.md"
 
 
-def test_a_cluster_for_a_test_of_an_application(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_local_cluster_restarts_nodes_and_removes_its_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     with LocalCluster(nodes=3) as cluster, SyncClient(cluster.endpoints) as client:
         client.kv.put(b"greeting", b"hello")
@@ -33,12 +35,12 @@ def test_a_cluster_for_a_test_of_an_application(tmp_path: Path, monkeypatch: pyt
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_leader_is_there_when_a_cluster_is_entered() -> None:
+def test_local_cluster_has_a_leader_on_entry() -> None:
     with LocalCluster(nodes=3) as cluster, SyncClient(cluster.endpoints) as client:
         assert client.cluster.status(cluster.endpoint(cluster.leader())).role is Role.LEADER
 
 
-def test_one_node_is_a_cluster_as_well() -> None:
+def test_local_cluster_works_with_one_node() -> None:
     with LocalCluster(nodes=1) as cluster, SyncClient(cluster.endpoints) as client:
         assert client.kv.put(b"k", b"v").header.member_id == 1
 
@@ -52,12 +54,12 @@ def test_a_cluster_may_have_a_gateway() -> None:
             assert client.kv.get(b"a").kv is not None
 
 
-def test_a_cluster_that_does_not_come_up_says_why(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_local_cluster_reports_why_it_failed_to_start(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvraft.testing.local_cluster._FLAGS", ("--no-such-flag",))
     with pytest.raises(LocalClusterError, match="No such option"), LocalCluster(nodes=1):
         pass
 
 
-def test_a_cluster_has_nodes() -> None:
+def test_local_cluster_requires_at_least_one_node() -> None:
     with pytest.raises(ValueError, match="at least one"):
         LocalCluster(nodes=0)

@@ -81,7 +81,7 @@ with TemporaryDirectory("kvraft-") as directory:
 """
 
 
-def test_what_was_forked_from_a_killed_process_keeps_none_of_its_children() -> None:
+def test_cluster_of_a_killed_process_is_cleaned_up_despite_a_surviving_fork() -> None:
     """As a worker of multiprocessing that nobody has told to end."""
     with running("-c", FORKING) as process:
         assert process.stdout is not None
@@ -97,7 +97,7 @@ def test_what_was_forked_from_a_killed_process_keeps_none_of_its_children() -> N
 @pytest.mark.parametrize(
     ("number", "code"), [(signal.SIGHUP, 0), (signal.SIGTERM, 0), (signal.SIGKILL, -signal.SIGKILL)]
 )
-def test_the_nodes_of_dev_end_with_it(number: signal.Signals, code: int, tmp_path: Path) -> None:
+def test_dev_nodes_exit_with_their_parent(number: signal.Signals, code: int, tmp_path: Path) -> None:
     data = tmp_path / "data"
     with running(
         "-m",
@@ -116,7 +116,7 @@ def test_the_nodes_of_dev_end_with_it(number: signal.Signals, code: int, tmp_pat
     assert "stopped" in (tmp_path / "data" / "node1.log").read_text().splitlines()[-1]
 
 
-def test_a_node_that_nobody_reads_serves_and_stops(tmp_path: Path) -> None:
+def test_node_with_a_blocked_stderr_serves_and_stops(tmp_path: Path) -> None:
     """Its stderr is a pipe that is full from the beginning."""
     reader, writer = os.pipe()
     os.set_blocking(writer, False)

@@ -36,7 +36,7 @@ def kill_leader(cluster: LocalCluster) -> None:
         client.kv.get(b"any")
 
 
-def test_gos_client_loses_nothing_while_leaders_die(cluster: LocalCluster) -> None:
+def test_etcd_go_client_loses_nothing_while_leaders_die(cluster: LocalCluster) -> None:
     proof = program("proof")
     with serving(cluster) as address:
         process = subprocess.Popen([proof, address], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)

@@ -13,7 +13,7 @@ from tests.cluster.support.harness import Cluster, Load
 WRITES = 400
 
 
-def test_the_leader_is_killed_under_load(tmp_path: Path) -> None:
+def test_leader_kill_under_load_loses_no_write(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, auth=True) as cluster:
             async with Load(cluster) as load:
@@ -31,7 +31,7 @@ def test_the_leader_is_killed_under_load(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("killed", [pytest.param(2, marks=pytest.mark.nightly), 3])
-def test_a_majority_is_killed_under_load(tmp_path: Path, killed: int) -> None:
+def test_majority_kill_under_load_loses_no_write(tmp_path: Path, killed: int) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, auth=True) as cluster:
             async with Load(cluster) as load:
@@ -47,7 +47,7 @@ def test_a_majority_is_killed_under_load(tmp_path: Path, killed: int) -> None:
 
 
 @pytest.mark.acceptance
-def test_the_leader_is_frozen_for_ten_seconds_under_load(tmp_path: Path) -> None:
+def test_leader_freeze_under_load_loses_no_write(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, auth=True) as cluster:
             async with Load(cluster) as load:

@@ -69,7 +69,7 @@ def test_increments_by_compare_and_set_are_exact_while_two_leaders_die(tmp_path:
 
 
 @pytest.mark.acceptance
-def test_numbered_puts_are_applied_once_while_two_leaders_die(tmp_path: Path) -> None:
+def test_puts_with_request_ids_are_applied_once_while_two_leaders_die(tmp_path: Path) -> None:
     """A put is not idempotent for the version: one applied twice shows."""
 
     async def story() -> None:
@@ -95,7 +95,7 @@ def test_numbered_puts_are_applied_once_while_two_leaders_die(tmp_path: Path) ->
     asyncio.run(story())
 
 
-def test_writes_with_keys_are_applied_once_while_two_leaders_die(tmp_path: Path) -> None:
+def test_writes_with_idempotency_keys_are_applied_once_while_two_leaders_die(tmp_path: Path) -> None:
     """As a generated client sends them: to any node, and once more after any failure."""
     callers, each = 16, 60
 

@@ -131,7 +131,7 @@ def test_a_flipped_byte_in_the_state_stops_the_node_that_reads_it(tmp_path: Path
 
 
 @pytest.mark.parametrize("is_leader", [False, True])
-def test_a_node_whose_state_differs_neither_leads_nor_answers(tmp_path: Path, *, is_leader: bool) -> None:
+def test_diverged_node_neither_leads_nor_serves(tmp_path: Path, *, is_leader: bool) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, flags=["--election-timeout-ms=1000"]) as cluster:
             async with cluster.client() as client:
@@ -245,7 +245,7 @@ def test_a_torn_last_write_is_cut_off_and_reported(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_a_node_whose_disk_forgot_what_it_acknowledged_says_so_and_counts_for_nothing(tmp_path: Path) -> None:
+def test_node_that_lost_acknowledged_entries_reports_the_loss(tmp_path: Path) -> None:
     """The last record is cut as if it had never been whole, though it was, and was acknowledged: no disk
     may do that, and no log alone can see it. The leader, which counted on it, can."""
 
@@ -310,7 +310,7 @@ def test_a_second_process_on_the_same_directory_is_refused(tmp_path: Path) -> No
     asyncio.run(story())
 
 
-def test_a_taken_port_is_named(tmp_path: Path) -> None:
+def test_port_in_use_is_reported(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path) as cluster:
             victim, other = await cluster.followers()
@@ -325,7 +325,7 @@ def test_a_taken_port_is_named(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_sigterm_hands_over_and_keeps_everything(tmp_path: Path) -> None:
+def test_sigterm_transfers_leadership_and_loses_no_data(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path) as cluster:
             async with cluster.client() as client:

@@ -14,7 +14,7 @@ WRONG = 3
 TTL_S = 600
 
 
-def test_a_wrong_clock_ends_nothing_and_tells_nothing_wrong(tmp_path: Path) -> None:
+def test_one_skewed_clock_expires_no_lease_and_raises_an_alarm(tmp_path: Path) -> None:
     async def story() -> None:
         cluster = Cluster(tmp_path)
         cluster.programs[WRONG] = ["wrong_clock.py", str(MONTH_S)]

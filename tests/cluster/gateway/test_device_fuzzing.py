@@ -86,7 +86,9 @@ def bystander(site: tuple[LocalCluster, Front, Path]) -> Iterator[None]:
 @rounds
 @pytest.mark.usefixtures("bystander")
 @pytest.mark.parametrize("transport", ["protobuf", pytest.param("JSON", marks=pytest.mark.nightly)])
-def test_frames_of_a_device(site: tuple[LocalCluster, Front, Path], transport: str, count: int) -> None:
+def test_fuzzed_device_frames_cause_no_internal_error(
+    site: tuple[LocalCluster, Front, Path], transport: str, count: int
+) -> None:
     rng, reasons = random.Random(count), set()
     valid = ConnectDeviceRequest(calls=_CALLS, watch_presence={"user_ids": ["ann"]}).SerializeToString()
     for _ in range(count):
@@ -109,7 +111,9 @@ def test_frames_of_a_device(site: tuple[LocalCluster, Front, Path], transport: s
 
 @rounds
 @pytest.mark.usefixtures("bystander")
-def test_requests_of_a_gateway(site: tuple[LocalCluster, Front, Path], count: int) -> None:
+def test_fuzzed_multiplex_requests_cause_no_internal_error(
+    site: tuple[LocalCluster, Front, Path], count: int
+) -> None:
     rng, codes = random.Random(count), set()
     opening = {"hello": {"user_id": "eve", "device_id": "phone"}, "may_register": True}
     first = MultiplexRequest(gateway_key=bytes(32), commands=[{"handle": 1, "open": opening}])

@@ -113,7 +113,7 @@ def test_a_chat_needs_only_one_connection(site: ChatCells, phone: Connect, trans
 
 
 @pytest.mark.parametrize(("route", "cells"), [("REST", (0, 1, 1, 0)), ("device", (0, 0, 1, 1))])
-def test_moderation_across_cells(site: ChatCells, route: str, cells: tuple[int, ...]) -> None:
+def test_moderation_works_across_cells(site: ChatCells, route: str, cells: tuple[int, ...]) -> None:
     cluster, ids = site.cells[0], [site.new_id(cell_id) for cell_id in cells]
     moderate(site.gateway, route, cluster.auth.admin_token, cluster.user_token, ids)
 
@@ -251,7 +251,7 @@ def test_a_logout_is_answered_and_closes_the_connection(
     assert phone(ann, transport, token=token, is_ready=False).closed().reason == "SESSION_REVOKED"
 
 
-def test_blocks_and_erasure_apply(site: ChatCells, phone: Connect) -> None:
+def test_blocks_and_erasure_apply_to_device_connections(site: ChatCells, phone: Connect) -> None:
     ann, bob, eve = site.new_id(0), site.new_id(1), site.new_id(0)
     anns, bobs, eves = phone(ann), phone(bob), phone(eve)
     eves.frame(watch_presence={"user_ids": [bob]})
@@ -372,7 +372,9 @@ def test_a_device_that_pauses_its_reading_costs_little_and_resumes(site: ChatCel
             assert noise < 200
 
 
-def test_the_policy_applies(site: ChatCells, phone: Connect, tmp_path: Path) -> None:
+def test_gateway_policy_applies_to_device_connections(
+    site: ChatCells, phone: Connect, tmp_path: Path
+) -> None:
     policy = tmp_path / "policy.toml"
     policy.write_text(
         'methods = ["ConnectDevice", "SendMessage", "Multiplex"]\n'
@@ -431,13 +433,13 @@ def test_a_gateways_own_credentials_give_its_devices_nothing(site: ChatCells) ->
         site.admin.sessions.list_devices(ann)
 
 
-def test_a_plain_request_is_told_to_upgrade(site: ChatCells) -> None:
+def test_plain_http_request_gets_upgrade_required(site: ChatCells) -> None:
     response = site.gateway.ask("GET", "/v1/device")
     assert (response.status, response.headers["Upgrade"]) == (426, "websocket")
     assert "WebSocket" in response.json["detail"]
 
 
-def test_a_foreign_page_cannot_connect(site: ChatCells) -> None:
+def test_foreign_origin_cannot_connect(site: ChatCells) -> None:
     origin: Any = "https://elsewhere.example"
     with pytest.raises(InvalidStatus, match="403"):
         connect(f"ws://{site.gateway.address}/v1/device", origin=origin, proxy=None)

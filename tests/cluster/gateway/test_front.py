@@ -103,7 +103,7 @@ def cluster() -> Iterator[LocalCluster]:
         yield cluster
 
 
-def test_a_call_is_answered_as_by_a_node(cluster: LocalCluster) -> None:
+def test_gateway_responds_to_grpc_calls_like_a_node(cluster: LocalCluster) -> None:
     async def story(address: str) -> list[list[Any]]:
         told = []
         node = grpc.aio.secure_channel(cluster.endpoint(1), CallerCredentials(cluster.tls).current)
@@ -136,18 +136,19 @@ SERVICES = [
     "users/sessions/test_session_watch",
 ]
 LEFT_OUT = [
-    "test_an_ephemeral_message_at_a_follower_says_who_leads",  # the gateway sends it to the leader
-    "test_a_node_that_does_not_lead_says_who_does",  # a poll of the shard map follows the hint to no node
+    "test_follower_refuses_an_ephemeral_message",  # the gateway sends it to the leader
+    "test_follower_names_the_leader",  # a poll of the shard map follows the hint to no node
     "test_a_node_watches_a_limited_number_of_users",  # looks at once at what a caller has left
     "test_a_stop_ends_streams_and_waiting_pulls",  # the gateway looks for another node, for seconds
     "test_an_unhealthy_node_ends_waiting_pulls",  # likewise
-    "test_a_stream_that_is_not_read",  # has a caller of its own, which reaches no gateway
-    "test_values_that_do_not_fit_are_to_be_asked_for_again",  # long, and about what a node counts
+    "test_slow_watch_reader",  # has a caller of its own, which reaches no gateway
+    "test_stalled_watch_reader",  # likewise
+    "test_values_beyond_the_response_limit",  # long, and about what a node counts
 ]
 """What is left out, as one could tell, or as there is nothing to tell."""
 
 
-def test_streams_are_what_their_services_make_of_them() -> None:
+def test_streaming_service_tests_pass_through_the_gateway() -> None:
     """The tests of the services once more, with the gateway in between."""
     (port,) = free_ports(1)
     files = [f"tests/unit/rpc/{name}.py" for name in SERVICES]
@@ -199,7 +200,7 @@ def test_streams_continue_when_the_leader_dies(cluster: LocalCluster) -> None:
         asyncio.run(story(f"127.0.0.1:{gateway.port}"))
 
 
-def test_a_node_that_hangs_is_left(cluster: LocalCluster) -> None:
+def test_gateway_fails_over_from_a_hung_node(cluster: LocalCluster) -> None:
     """It keeps its connections, so that only the gateway can tell."""
 
     async def story(address: str) -> None:
@@ -225,7 +226,7 @@ def test_a_node_that_hangs_is_left(cluster: LocalCluster) -> None:
         asyncio.run(story(f"127.0.0.1:{gateway.port}"))
 
 
-def test_a_compressed_request_is_taken(cluster: LocalCluster) -> None:
+def test_gateway_accepts_a_compressed_request(cluster: LocalCluster) -> None:
     async def story(address: str) -> None:
         for compression in (grpc.Compression.Gzip, grpc.Compression.Deflate):
             async with grpc.aio.insecure_channel(address, compression=compression) as channel:
@@ -239,7 +240,7 @@ def test_a_compressed_request_is_taken(cluster: LocalCluster) -> None:
         asyncio.run(story(f"127.0.0.1:{gateway.port}"))
 
 
-def test_a_gateway_that_stops_lets_its_callers_go(cluster: LocalCluster) -> None:
+def test_stopping_gateway_ends_streams_and_finishes_calls_in_flight(cluster: LocalCluster) -> None:
     """A watch hears that it has to come again, and an answer that is under way comes."""
 
     async def story(gateway: Front) -> None:
@@ -268,7 +269,7 @@ def test_a_gateway_that_stops_lets_its_callers_go(cluster: LocalCluster) -> None
         asyncio.run(story(gateway))
 
 
-def test_callers_that_go_leave_nothing_behind(
+def test_callers_that_time_out_or_disconnect_do_not_disturb_the_gateway(
     cluster: LocalCluster, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """They wait too short, cancel, or end their connection, while others go on."""

@@ -65,7 +65,7 @@ def test_keys_are_read_written_and_compared(gateway: Front) -> None:
     assert (missing.status, missing.headers["Content-Type"]) == (404, "application/problem+json")
 
 
-def test_a_condition_that_is_not_served_changes_nothing(gateway: Front) -> None:
+def test_unsupported_http_precondition_changes_nothing(gateway: Front) -> None:
     tag = gateway.ask("PUT", "/v1/keys/chat/conditions", "1").headers["ETag"]
     for verb, path, headers in (
         ("PUT", "/v1/keys/chat/conditions", {"If-None-Match": tag}),
@@ -82,7 +82,7 @@ def test_a_condition_that_is_not_served_changes_nothing(gateway: Front) -> None:
     assert gateway.ask("GET", "/v1/keys/chat/conditions", headers=gzipped).status == 304
 
 
-def test_numbers_that_nothing_had_are_refused(gateway: Front) -> None:
+def test_invalid_etags_and_event_ids_are_refused(gateway: Front) -> None:
     for number in ("18446744073709551616", "9" * 5_000, "-1", "many"):
         put = gateway.ask("PUT", "/v1/keys/chat/a", "1", {"If-Match": f'"{number}"'})
         assert (put.status, put.json["applied"]) == (400, "no")
@@ -91,9 +91,7 @@ def test_numbers_that_nothing_had_are_refused(gateway: Front) -> None:
     assert gateway.ask("HEAD", "/v1/keys/chat/a", headers=EVENTS).headers["Content-Type"] == EVENTS["Accept"]
 
 
-def test_messages_are_received_over_interruptions_of_everything(
-    cluster: LocalCluster, gateway: Front
-) -> None:
+def test_message_stream_resumes_after_interruptions(cluster: LocalCluster, gateway: Front) -> None:
     """A browser is connected while the leader dies, goes away, and comes back to another gateway."""
     inbox = "/v1/users/bob/devices/phone/messages"
     with secured_front(cluster) as other:
@@ -122,7 +120,7 @@ def test_messages_are_received_over_interruptions_of_everything(
         assert other.ask("GET", inbox).json["deliveries"] == []
 
 
-def test_changes_of_keys_are_events(gateway: Front) -> None:
+def test_key_changes_arrive_as_server_sent_events(gateway: Front) -> None:
     first = gateway.ask("PUT", "/v1/keys/chat/config/a", "1")
     last = str(int(first.headers["ETag"].strip('"')) - 1)
     with gateway.events("/v1/keys?range.prefix=chat/config/", last=last) as heard:
@@ -134,7 +132,7 @@ def test_changes_of_keys_are_events(gateway: Front) -> None:
     assert "keysOnly" in refused.json["detail"]
 
 
-def test_the_page_of_somebody_else_changes_nothing(gateway: Front) -> None:
+def test_cross_site_rest_write_is_refused(gateway: Front) -> None:
     """A browser sends simple requests of any page, also to a gateway on the same machine."""
     anonymous = Front(gateway.port, gateway.process)  # 401: the request reached the cluster
     batch = {"operations": [{"put": {"key": "YQ==", "value": "MQ=="}}]}
@@ -148,7 +146,7 @@ def test_the_page_of_somebody_else_changes_nothing(gateway: Front) -> None:
         assert anonymous.ask("POST", "/v1/keys:batchWrite", batch, headers).status == status, headers
 
 
-def test_callers_may_be_held_to_a_policy(cluster: LocalCluster, tmp_path: Path) -> None:
+def test_gateway_enforces_its_caller_policy(cluster: LocalCluster, tmp_path: Path) -> None:
     policy = tmp_path / "policy.toml"
     policy.write_text('methods = ["Put", "Range"]\nstreams_max = 1\nrequest_bytes_max = 10\n')
     with secured_front(cluster, f"--policy-file={policy}") as gateway:
@@ -160,7 +158,7 @@ def test_callers_may_be_held_to_a_policy(cluster: LocalCluster, tmp_path: Path) 
     assert (second.status, second.json["reason"]) == (429, "OVERLOADED")
 
 
-def test_a_caller_has_their_own_permissions_and_the_gateway_none(gateway: Front) -> None:
+def test_gateway_uses_only_the_callers_permissions(gateway: Front) -> None:
     nobody = Front(gateway.port, gateway.process).ask("GET", "/v1/keys/config/a")
     assert (nobody.status, nobody.headers["WWW-Authenticate"]) == (401, "Bearer")
     assert gateway.ask("GET", "/v1/keys/config/a").status == 404
@@ -169,7 +167,7 @@ def test_a_caller_has_their_own_permissions_and_the_gateway_none(gateway: Front)
     assert gateway.ask("GET", "/v1/keys/config/a", headers={"Authorization": "Basic x"}).status == 401
 
 
-def test_requests_are_counted_and_health_is_told(cluster: LocalCluster) -> None:
+def test_gateway_reports_request_metrics_and_health(cluster: LocalCluster) -> None:
     (port,) = free_ports(1)
     with secured_front(cluster, f"--metrics-address=127.0.0.1:{port}") as gateway:
         assert gateway.ask("GET", "/readyz").status == 200

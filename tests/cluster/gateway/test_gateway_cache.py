@@ -13,7 +13,7 @@ from tests.cluster.support.harness import until
 OLD = "consistency=CONSISTENCY_STALE"
 
 
-def test_reads_that_take_old_values_need_no_node() -> None:
+def test_stale_reads_are_served_from_the_gateway_cache() -> None:
     (port,) = free_ports(1)
 
     def reads(result: str) -> int:
@@ -51,7 +51,7 @@ def test_reads_that_take_old_values_need_no_node() -> None:
         assert reads("hit") == hits + 1
 
 
-def test_a_caller_finds_there_what_they_may_read_and_no_more() -> None:
+def test_gateway_cache_enforces_read_permissions() -> None:
     with LocalCluster(1) as cluster, SyncClient(cluster.endpoints) as client:
         client.kv.put(b"config/a", b"1")
         client.auth.update_role("reader", [Grant(Access.READ, KeyRange.prefix(b"config/"))])

@@ -22,7 +22,7 @@ def gateway() -> Iterator[Front]:
         yield gateway
 
 
-def test_a_message_travels_as_json_or_as_it_is(gateway: Front) -> None:
+def test_connect_accepts_json_and_binary_protobuf(gateway: Front) -> None:
     put = gateway.ask("POST", "/kvraft.v1.KvService/Put", {"key": "Y2hhdC9h", "value": "MQ=="}, JSON)
     assert (put.status, put.headers["Content-Type"]) == (200, "application/json")
     asked = kv_pb2.GetRequest(key=b"chat/a").SerializeToString()
@@ -42,7 +42,7 @@ def test_a_message_travels_as_json_or_as_it_is(gateway: Front) -> None:
         (PROTO, b"?", 400, "invalid_argument", "INVALID_ARGUMENT"),
     ],
 )
-def test_a_failure_has_the_details_of_grpc(
+def test_connect_error_has_the_grpc_details(
     gateway: Front, headers: dict[str, str], body: object, status: int, code: str, reason: str
 ) -> None:
     answer = gateway.ask("POST", "/kvraft.v1.KvService/Put", body, headers)
@@ -52,7 +52,7 @@ def test_a_failure_has_the_details_of_grpc(
     assert (info.reason, info.metadata["applied"]) == (reason, "no")
 
 
-def test_the_page_of_somebody_else_changes_nothing(gateway: Front) -> None:
+def test_cross_site_connect_write_is_refused(gateway: Front) -> None:
     foreign = {**JSON, "Origin": "https://elsewhere.example"}
     assert (
         Front(gateway.port, gateway.process)

@@ -125,7 +125,7 @@ def test_bad_credentials_get_401(site: FollowerGateway) -> None:
             assert close_code(socket) == 4401
 
 
-def test_failures_do_not_affect_other_users(site: FollowerGateway) -> None:
+def test_auth_failures_do_not_affect_other_users(site: FollowerGateway) -> None:
     expired = bearer(site.login("eve", issued_s=time.time() - 7_200))
     for number in range(50):
         assert site.gateway.ask("GET", "/v1/me", headers=expired).status in (401, 429)
@@ -209,7 +209,7 @@ def test_service_with_a_limited_role_receives(site: FollowerGateway) -> None:
         assert receive(socket, "delivery")["message"]["userId"] == "jan"
 
 
-def test_origin_behind_a_proxy(site: FollowerGateway) -> None:
+def test_websocket_origin_is_checked_behind_a_proxy(site: FollowerGateway) -> None:
     origin = "https://proxy.example.org"
     with pytest.raises(InvalidStatus) as refused:
         connect(site.socket_url, origin=origin, proxy=None)
@@ -245,7 +245,7 @@ def test_enabling_auth_applies_to_open_streams_at_once(site: FollowerGateway) ->
 @pytest.mark.release(
     covered_by="unit/proxy/test_backend.py::test_calls_of_distinct_tokens_fill_connections_and_free_them"
 )
-def test_more_tokens_than_one_connection_has_streams(site: FollowerGateway) -> None:
+def test_gateway_serves_more_users_than_one_connection_has_streams(site: FollowerGateway) -> None:
     descriptors.raise_limit()
     with ExitStack() as stack:
         users = [f"idle{number}" for number in range(STREAMS_MAX + 76)]
@@ -255,7 +255,7 @@ def test_more_tokens_than_one_connection_has_streams(site: FollowerGateway) -> N
             assert next_event(stream)["message"]["userId"] == user
 
 
-def test_calls_move_to_the_leader(site: FollowerGateway) -> None:
+def test_gateway_calls_move_to_the_leader(site: FollowerGateway) -> None:
     token, cluster = site.login("lea"), site.cluster
 
     def responder(gateway: Front) -> tuple[str, str]:

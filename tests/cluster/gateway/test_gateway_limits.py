@@ -82,7 +82,7 @@ def test_a_million_values_are_refused_cheaply(gateway: Front, path: str, kind: s
 
 
 @pytest.mark.parametrize("compression", [grpc.Compression.NoCompression, grpc.Compression.Gzip])
-def test_grpc_has_the_same_limit(gateway: Front, compression: grpc.Compression) -> None:
+def test_value_count_limit_applies_to_grpc(gateway: Front, compression: grpc.Compression) -> None:
     with (
         grpc.insecure_channel(gateway.address, compression=compression) as channel,
         pytest.raises(grpc.RpcError, match="more than 16,384 values"),
@@ -139,7 +139,9 @@ def test_unfinished_grpc_messages_share_the_budget(gateway: Front) -> None:
 @pytest.mark.sampled
 @pytest.mark.parametrize("encoding", ["identity", "gzip"])
 @pytest.mark.parametrize("is_valid", [False, True])
-def test_many_large_requests_at_once(gateway: Front, encoding: str, is_valid: bool) -> None:
+def test_concurrent_large_requests_are_processed_or_get_429(
+    gateway: Front, encoding: str, is_valid: bool
+) -> None:
     puts = [{"put": {"key": f"Y2hhdC9{letter}", "value": "A" * 1_300_000}} for letter in "hij"]
     body = json.dumps({"operations": puts}).encode() if is_valid else EMPTY_OBJECTS
     body = gzip.compress(body) if encoding == "gzip" else body

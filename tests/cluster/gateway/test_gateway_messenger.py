@@ -124,7 +124,7 @@ def test_end_users_have_access_to_their_own_data(cluster: LocalCluster, gateway:
 
 
 @pytest.mark.parametrize("route", ["REST", "device"])
-def test_moderation(cluster: LocalCluster, gateway: Front, route: str) -> None:
+def test_moderation_works_through_the_gateway(cluster: LocalCluster, gateway: Front, route: str) -> None:
     ids = [f"{name}-{route}" for name in ("owner", "reader", "spammer", "club")]
     moderate(gateway, route, cluster.admin_token, cluster.user_token, ids)
 

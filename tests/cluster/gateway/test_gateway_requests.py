@@ -161,7 +161,7 @@ def stranded() -> Iterator[tuple[Front, int]]:
 
 
 @pytest.mark.parametrize("route", REQUEST_ROUTES)
-def test_errors_name_no_node(gateway: Front, stranded: tuple[Front, int], route: str) -> None:
+def test_gateway_errors_name_no_node(gateway: Front, stranded: tuple[Front, int], route: str) -> None:
     for target, token in ((gateway, gateway.token), (gateway, "wrong"), (stranded[0], "")):
         with closing(Connection(route, target, token)) as connection:
             outcome = connection.call(lease_pb2.GrantLeaseRequest(ttl_ms=1))

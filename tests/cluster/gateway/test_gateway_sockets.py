@@ -84,7 +84,7 @@ def test_the_socket_and_event_streams_mask_silent_messages(cluster: LocalCluster
     assert [each["message"].get("payload", "") for each in found] == ["aGk=", "", ""]
 
 
-def test_a_phone_receives_over_interruptions(cluster: LocalCluster) -> None:
+def test_websocket_delivery_resumes_after_interruptions(cluster: LocalCluster) -> None:
     with front(cluster.endpoints) as gateway, ExitStack() as sockets:
         assert gateway.ask("PUT", DEVICE).status == 200
         phone = Phone(gateway, sockets)
@@ -116,7 +116,7 @@ def test_a_phone_receives_over_interruptions(cluster: LocalCluster) -> None:
         assert gateway.process.wait(PATIENCE_S) == 0
 
 
-def test_who_makes_no_sense_or_is_a_strange_page_is_refused(cluster: LocalCluster) -> None:
+def test_websocket_refuses_malformed_frames_and_foreign_origins(cluster: LocalCluster) -> None:
     with front(cluster.endpoints) as gateway:
         url = f"ws://127.0.0.1:{gateway.port}/v1/socket"
         for nonsense in ('{"commands": [{"sing": {}}]}', '{"commands": [{"attach": ""}]}', b"{}"):

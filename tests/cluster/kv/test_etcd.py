@@ -37,7 +37,7 @@ OF_THE_MOMENT = {
 
 @pytest.mark.needs("go")
 @pytest.mark.release(covered_by="test_a_watch_and_a_lease_outlive_the_leader")
-def test_etcdctl_prints_what_it_prints_for_etcd(tmp_path: Path, request: pytest.FixtureRequest) -> None:
+def test_etcdctl_output_matches_real_etcd(tmp_path: Path, request: pytest.FixtureRequest) -> None:
     etcdctl = program("etcdctl")
     recorded = SESSION.read_text()
     if request.config.getoption("--rewrite-scripts"):

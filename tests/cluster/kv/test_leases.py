@@ -15,7 +15,7 @@ from kvraft.client import Client, KeyRange, LeaseLost, LeaseNotFound
 from tests.cluster.support.harness import PATIENCE_S, Cluster, eventually
 
 
-@pytest.mark.release(covered_by="test_leases_that_nobody_keeps_alive_end_on_every_node")
+@pytest.mark.release(covered_by="test_unrenewed_leases_expire_on_every_node")
 def test_a_lease_that_is_kept_alive_outlives_three_leaders(tmp_path: Path) -> None:
     ttl_s = 10.0
 
@@ -61,7 +61,7 @@ async def _is_renewed(client: Client, lease_id: int) -> None:
     await eventually(has_more, "a renewal")
 
 
-def test_leases_that_nobody_keeps_alive_end_on_every_node(tmp_path: Path) -> None:
+def test_unrenewed_leases_expire_on_every_node(tmp_path: Path) -> None:
     ttl_s = 6.0
 
     async def scenario() -> None:

@@ -69,7 +69,7 @@ def check(found: list[EventBatch], writes: Writes) -> None:
     assert versions == list(range(versions[0], versions[0] + len(versions)))
 
 
-def test_a_watch_outlives_two_leaders_and_the_log(tmp_path: Path) -> None:
+def test_watch_survives_two_leader_failures_and_log_compaction(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, flags=SMALL_LOG) as cluster, cluster.client() as client:
             writes = Writes()

@@ -26,7 +26,7 @@ def flood(address: str) -> list[socket.socket]:
     return sockets
 
 
-def test_idle_connections_take_nothing_from_a_node_and_from_a_client_that_is_connected(
+def test_idle_connections_do_not_exhaust_file_descriptors(
     tmp_path: Path,
 ) -> None:
     async def scenario() -> None:

@@ -59,9 +59,7 @@ def flood(attacker: Device, victim: str) -> Counter[str]:
 @pytest.mark.release(
     covered_by="unit/machine/users/test_queue_quotas.py::test_a_flood_leaves_space_for_others"
 )
-def test_friends_get_through_and_the_state_stays_within_the_quota(
-    tmp_path: Path, attackers_cell: int
-) -> None:
+def test_flood_stays_within_the_quota_and_does_not_block_friends(tmp_path: Path, attackers_cell: int) -> None:
     with running(Cells(tmp_path, auth=True)) as site:
         site.run(site.cells.move_shards(0, 1, 64))
 

@@ -113,7 +113,7 @@ async def full_cluster(directory: Path) -> AsyncIterator[tuple[Cluster, Client, 
         yield cluster, client, await fill(client, b"first")
 
 
-def test_a_full_disk_takes_deletes_and_then_writes_again_with_no_operator(disks: Path) -> None:
+def test_full_disk_accepts_deletes_and_recovers_automatically(disks: Path) -> None:
     async def story() -> None:
         async with full_cluster(disks) as (cluster, client, written):
             keys = written
@@ -132,7 +132,7 @@ def test_a_full_disk_takes_deletes_and_then_writes_again_with_no_operator(disks:
     asyncio.run(story())
 
 
-def test_when_something_else_takes_the_rest_of_a_disk_its_node_lives_on(disks: Path) -> None:
+def test_node_survives_another_process_filling_its_disk(disks: Path) -> None:
     async def story() -> None:
         async with full_cluster(disks) as (cluster, client, keys):
             paths = [cluster.data_directory(each) for each in cluster.node_ids]
@@ -159,7 +159,7 @@ def test_when_something_else_takes_the_rest_of_a_disk_its_node_lives_on(disks: P
     asyncio.run(story())
 
 
-def test_a_follower_without_space_for_a_snapshot_lives_on_and_catches_up_when_there_is_some(
+def test_follower_without_space_for_a_snapshot_catches_up_once_space_is_freed(
     disks: Path,
 ) -> None:
     async def story() -> None:

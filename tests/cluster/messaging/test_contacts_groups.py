@@ -44,7 +44,7 @@ class Copy:
 
 
 @pytest.mark.acceptance
-def test_copies_at_every_node_follow_what_changes_while_a_leader_dies(tmp_path: Path) -> None:
+def test_contact_replicas_stay_in_sync_through_a_leader_failure(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with Cluster(tmp_path, auth=True) as cluster, cluster.client() as client:
             await register(cluster, "alice")
@@ -86,7 +86,7 @@ def test_copies_at_every_node_follow_what_changes_while_a_leader_dies(tmp_path: 
     asyncio.run(scenario())
 
 
-def test_one_of_those_who_edit_at_the_same_time_wins(tmp_path: Path) -> None:
+def test_exactly_one_concurrent_contact_edit_wins(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with Cluster(tmp_path, auth=True) as cluster:
             await register(cluster, "alice")

@@ -69,7 +69,7 @@ async def until_clean(client: Client, erasure_id: int) -> None:
     await eventually(all_clean, "the erasure on every node")
 
 
-def test_no_file_holds_what_was_erased(tmp_path: Path) -> None:
+def test_no_file_contains_erased_data(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with Cluster(tmp_path, flags=FLAGS) as cluster, cluster.client() as operator:
             async with cluster.client() as client:
@@ -106,7 +106,7 @@ def test_no_file_holds_what_was_erased(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_node_that_was_down_does_it_when_it_is_back(tmp_path: Path) -> None:
+def test_node_that_was_down_completes_the_erasure_on_restart(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with Cluster(tmp_path, flags=FLAGS) as cluster, cluster.client() as operator:
             async with cluster.client() as client:
@@ -130,7 +130,7 @@ def test_a_node_that_was_down_does_it_when_it_is_back(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_node_killed_at_any_point_of_it_finishes_the_job(tmp_path: Path) -> None:
+def test_erasure_completes_after_a_kill_at_any_step(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with Cluster(tmp_path, flags=FLAGS) as cluster, cluster.client() as operator:
             async with cluster.client() as client:

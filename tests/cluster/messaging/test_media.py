@@ -368,7 +368,7 @@ def test_a_message_shares_a_file_with_its_recipient_alone(site: MediaCluster) ->
     site.assert_empty("fay")
 
 
-def test_a_named_file_is_forwarded_anonymously_and_goes_with_its_last_message(site: MediaCluster) -> None:
+def test_named_file_is_forwarded_anonymously_and_deleted_with_its_last_message(site: MediaCluster) -> None:
     gateway, tokens = site.gateway, {each: site.user(each) for each in ("uploader", "fay", "gil")}
     for name in ("..", "a%2Fb", "a%0D%0Ab", "x%E2%80%AEgpj.exe", "x" * 256):
         refused = post(gateway, "uploader", b"memo", f"fileName={name}", tokens["uploader"])

@@ -138,7 +138,7 @@ def test_transfers_survive_the_failure_of_other_nodes(tmp_path: Path) -> None:
             assert received + response.read() == large
 
 
-def test_private_directories_are_reported(tmp_path: Path) -> None:
+def test_unshared_media_directories_are_reported(tmp_path: Path) -> None:
     async def story() -> None:
         cluster = Cluster(tmp_path)
         cluster.own_flags = {each: [f"--media-store={tmp_path / f'disk{each}'}"] for each in (1, 2)}

@@ -18,7 +18,7 @@ async def queue(client: Client, device_id: str = "phone") -> Queue:
     return (await client.messages.queue("bob", device_id)).queue
 
 
-def test_a_message_that_is_sent_through_every_node_at_once_is_one_message(tmp_path: Path) -> None:
+def test_concurrent_sends_through_every_node_are_deduplicated(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, auth=True) as cluster, AsyncExitStack() as stack:
             nodes = cluster.node_ids
@@ -39,7 +39,7 @@ def test_a_message_that_is_sent_through_every_node_at_once_is_one_message(tmp_pa
     asyncio.run(story())
 
 
-def test_time_passes_for_messages_through_the_leader(tmp_path: Path) -> None:
+def test_leader_expires_messages_and_delivers_scheduled_ones(tmp_path: Path) -> None:
     async def story() -> None:
         async with (
             Cluster(tmp_path, auth=True) as cluster,

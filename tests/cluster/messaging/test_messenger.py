@@ -141,7 +141,7 @@ def _check_history(site: MessengerCluster) -> None:
     assert not any(each.findings for each in site.admin.admin.check())
 
 
-def test_they_survive_a_leader_kill_and_a_restore_and_end_with_the_user(tmp_path: Path) -> None:
+def test_messenger_data_survives_failover_and_restore_until_erasure(tmp_path: Path) -> None:
     async def story() -> None:
         async with AsyncExitStack() as stack:
             cluster = await stack.enter_async_context(Cluster(tmp_path / "old", auth=True))

@@ -12,7 +12,7 @@ USERS = [f"user-{number}" for number in range(10)]
 OF_EACH = 100
 
 
-def test_a_thousand_callers_get_a_thousand_prekeys(tmp_path: Path) -> None:
+def test_each_prekey_is_issued_once_across_a_leader_kill(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, auth=True) as cluster:
             clients = [cluster.client(*_rotated(cluster.node_ids, first)) for first in range(3)]

@@ -94,7 +94,9 @@ def test_an_offline_user_gets_everything_in_order_on_each_device(tmp_path: Path)
 
 
 @either_way
-def test_a_leader_that_is_killed_costs_no_message_and_brings_none_back(tmp_path: Path, reach: Reach) -> None:
+def test_leader_kill_loses_no_message_and_redelivers_no_acknowledged_one(
+    tmp_path: Path, reach: Reach
+) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, auth=True) as cluster, AsyncExitStack() as stack:
             endpoints = stack.enter_context(reach(cluster.endpoints, *tls_flags(cluster.tls)))

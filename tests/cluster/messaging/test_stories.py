@@ -153,7 +153,7 @@ class WhatASenderIsTold:
         ]
 
 
-def test_who_is_blocked_is_not_heard_and_cannot_tell(tmp_path: Path) -> None:
+def test_blocked_senders_messages_are_dropped_undetectably(tmp_path: Path) -> None:
     async def story() -> None:
         async with (
             Cluster(tmp_path, auth=True) as cluster,
@@ -211,7 +211,7 @@ def test_who_is_blocked_is_not_heard_and_cannot_tell(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_everything_killed_at_once_costs_no_message_and_brings_no_acknowledged_one_back(
+def test_full_cluster_kill_loses_no_message_and_redelivers_no_acknowledged_one(
     tmp_path: Path,
 ) -> None:
     count, killed_at = 1_000, 450

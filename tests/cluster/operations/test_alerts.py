@@ -71,7 +71,7 @@ def firing(port: int) -> dict[str, str]:
     }
 
 
-def test_what_happens_is_told(tmp_path: Path) -> None:
+def test_real_faults_fire_their_prometheus_alerts(tmp_path: Path) -> None:
     authorities = Authorities.create(tmp_path / "certs", "test")
     ops = {node_id: f"127.0.0.1:{port}" for node_id, port in enumerate(free_ports(3), 1)}
     file = tmp_path / "kvraft.toml"

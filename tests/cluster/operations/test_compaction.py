@@ -13,7 +13,7 @@ VALUE = bytes(100_000)
 COUNT = 200
 
 
-def test_a_node_makes_its_file_smaller_when_it_is_asked(tmp_path: Path) -> None:
+def test_compaction_on_request_shrinks_the_state_file(tmp_path: Path) -> None:
     async def story() -> None:
         async with (
             Cluster(tmp_path, flags=["--flush-interval-ms=100"]) as cluster,

@@ -101,9 +101,7 @@ def test_the_node_page_shows_bytes_by_kind(visitor: Visitor) -> None:
     until(lambda: "Data: queues" in visitor.go("/node?id=1"), "the queued messages are flushed")
 
 
-def test_every_page_shows_what_there_is_and_nothing_that_was_written_to_somebody(
-    client: SyncClient, visitor: Visitor
-) -> None:
+def test_console_pages_render_without_message_content(client: SyncClient, visitor: Visitor) -> None:
     lease_id = client.lease.grant(600).lease_id
     client.kv.put(b"online/ann", b"", lease_id=lease_id)
     for url, wanted in {
@@ -134,7 +132,9 @@ def test_every_page_shows_what_there_is_and_nothing_that_was_written_to_somebody
 @pytest.mark.parametrize(
     ("user", "shown"), [("bob ", r"bob\x20"), (" bob", r"\x20bob"), ("bob\xa0", r"bob\xa0"), ("..", "..")]
 )
-def test_an_id_is_addressed_exactly(client: SyncClient, visitor: Visitor, user: str, shown: str) -> None:
+def test_console_addresses_any_id_exactly(
+    client: SyncClient, visitor: Visitor, user: str, shown: str
+) -> None:
     client.sessions.register_device(user, "phone")
     assert f"<h1>{shown}</h1>" in visitor.go("/user?" + urlencode({"user": user}))
     (erase,) = re.findall(r'href="(/do/erase_user.*?)"', visitor.page)
@@ -151,14 +151,14 @@ def test_a_form_keeps_the_bytes_of_a_key(client: SyncClient, visitor: Visitor) -
     client.kv.delete(b"raw\xff\n/a")
 
 
-def test_expensive_forms_are_refused(visitor: Visitor) -> None:
+def test_console_refuses_expensive_forms(visitor: Visitor) -> None:
     visitor.go("/login", {"token": "x" * (64 << 10)})
     assert visitor.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE
     form = {"as": "JSON", "value": "[" + "{}," * 20_000 + "{}]"}
     assert "too many values" in visitor.go("/do/put_key?key=large", form)
 
 
-def test_what_is_wrong_is_said(visitor: Visitor) -> None:
+def test_invalid_console_url_shows_an_error_with_its_status(visitor: Visitor) -> None:
     for url, status in {
         "/nothing": HTTPStatus.NOT_FOUND,
         "/do/nothing": HTTPStatus.NOT_FOUND,
@@ -187,7 +187,7 @@ def test_folders_are_listed_page_by_page_each_entry_once(client: SyncClient, vis
     assert found == [name.removeprefix("many/") for name in names]
 
 
-def test_a_value_is_saved_only_over_what_was_seen(client: SyncClient, visitor: Visitor) -> None:
+def test_console_save_fails_if_the_value_has_changed(client: SyncClient, visitor: Visitor) -> None:
     client.kv.put(b"edited", b'{"limit":1}')
     visitor.go("/key?key=edited")
     edit = visitor.hidden | {"value": '{\r\n  "limit": 2\r\n}'}
@@ -204,7 +204,7 @@ def test_a_value_is_saved_only_over_what_was_seen(client: SyncClient, visitor: V
     assert found.value == b'{"limit":2}'
 
 
-def test_what_is_typed_wrongly_is_not_lost(visitor: Visitor) -> None:
+def test_invalid_form_input_is_preserved(visitor: Visitor) -> None:
     typed = {"as": "JSON", "value": '{"limit": }'}
     assert "The value is not valid JSON" in visitor.go("/do/put_key?key=typed", typed)
     assert visitor.hidden["value"] == typed["value"]
@@ -212,7 +212,7 @@ def test_what_is_typed_wrongly_is_not_lost(visitor: Visitor) -> None:
     assert "Saved" in visitor.do("/do/put_key?key=typed", form=visitor.hidden | {"value": '{"limit": 1}'})
 
 
-def test_a_key_of_any_bytes_is_made_and_deleted(client: SyncClient, visitor: Visitor) -> None:
+def test_console_creates_and_deletes_binary_keys(client: SyncClient, visitor: Visitor) -> None:
     key = b"new/\xff\0&"
     url = "key=new/%FF%00%26"
     visitor.do(f"/do/put_key?{url}", form={"as": "hex", "value": "00 ff\r\n0a"})
@@ -223,7 +223,7 @@ def test_a_key_of_any_bytes_is_made_and_deleted(client: SyncClient, visitor: Vis
     assert client.kv.get(key).kv is None
 
 
-def test_a_range_is_deleted_but_for_what_was_written_meanwhile(client: SyncClient, visitor: Visitor) -> None:
+def test_console_range_delete_spares_keys_written_meanwhile(client: SyncClient, visitor: Visitor) -> None:
     keys = [b"old/%04d" % number for number in range(1_200)]
     for start in range(0, len(keys), 400):
         client.kv.batch_write([Put(key, b"") for key in keys[start : start + 400]])
@@ -235,7 +235,7 @@ def test_a_range_is_deleted_but_for_what_was_written_meanwhile(client: SyncClien
     assert "200 keys were deleted." in visitor.do("/do/delete_keys?prefix=old/", "old/")
 
 
-def test_what_is_a_users_is_seen_to(client: SyncClient, visitor: Visitor) -> None:
+def test_console_logs_out_and_erases_a_user_with_an_audit_entry(client: SyncClient, visitor: Visitor) -> None:
     lease_id = client.lease.grant(600).lease_id
     client.sessions.open("eve", "phone", lease_id)
     client.messages.send("bob", to="eve", text="hi")
@@ -357,14 +357,16 @@ def test_the_user_page_works_at_lower_feature_levels() -> None:
             assert ("need feature level 3" in page, "/do/suspend_user" in page) == (True, False)
 
 
-def test_a_lease_ends_with_its_keys(client: SyncClient, visitor: Visitor) -> None:
+def test_console_revokes_a_lease_with_its_keys(client: SyncClient, visitor: Visitor) -> None:
     lease_id = client.lease.grant(600).lease_id
     client.kv.put(b"held", b"", lease_id=lease_id)
     assert "1 keys" in visitor.do(f"/do/revoke_lease?id={lease_id}", str(lease_id))
     assert client.kv.get(b"held").kv is None
 
 
-def test_the_cluster_is_operated(client: SyncClient, cluster: LocalCluster, visitor: Visitor) -> None:
+def test_console_runs_and_audits_cluster_operations(
+    client: SyncClient, cluster: LocalCluster, visitor: Visitor
+) -> None:
     other = next(each for each in cluster.node_ids if each != cluster.leader())
     assert f"Node {other} is the leader" in visitor.do(f"/do/transfer_leadership?id={other}")
     addresses = {"clients": "127.0.0.1:9", "peers": "127.0.0.1:10", "standby": "yes"}
@@ -377,13 +379,13 @@ def test_the_cluster_is_operated(client: SyncClient, cluster: LocalCluster, visi
     assert any(subject.startswith("TransferLeadership") for subject in subjects)
 
 
-def test_a_backup_comes_whole(client: SyncClient, console: Front) -> None:
+def test_console_downloads_a_complete_backup(client: SyncClient, console: Front) -> None:
     answer = console.ask("POST", "/backup")
     assert answer.headers["Content-Disposition"].endswith(".kvraft")
     assert verify(BytesIO(answer.body), None).key_count > 0
 
 
-def test_pages_of_others_do_nothing_here(client: SyncClient, console: Front, visitor: Visitor) -> None:
+def test_console_rejects_cross_site_requests(client: SyncClient, console: Front, visitor: Visitor) -> None:
     url = "/do/delete_key?key=config/a"
     visitor.go(url)
     confirmed = visitor.hidden
@@ -406,7 +408,7 @@ def test_pages_of_others_do_nothing_here(client: SyncClient, console: Front, vis
     assert "frame-ancestors 'none'" in policy
 
 
-def test_everybody_has_their_own_permissions_and_the_console_none() -> None:
+def test_console_uses_only_the_visitors_permissions() -> None:
     with LocalCluster(1, secure=True) as cluster, SyncClient(cluster.endpoints, tls=cluster.tls) as client:
         assert cluster.tls is not None
         client.auth.update_principal("client", ["admin"])  # the console will have its certificate
@@ -461,7 +463,7 @@ def test_everybody_has_their_own_permissions_and_the_console_none() -> None:
             assert 'name="token"' in root.go("/")
 
 
-def test_a_cookie_is_for_nobody_but_the_console(console: Front) -> None:
+def test_console_cookie_is_http_only_and_same_site(console: Front) -> None:
     plain = console.ask("GET", "/").headers["Set-Cookie"]
     assert re.fullmatch(r"kvraft=\S+; HttpOnly; Path=/; SameSite=strict", plain)
     encrypted = console.ask("GET", "/", headers={"X-Forwarded-Proto": "https"}).headers["Set-Cookie"]

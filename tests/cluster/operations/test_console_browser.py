@@ -119,7 +119,9 @@ def page(browser: Any, console: Front, login: Any) -> Iterator[Any]:
     assert complaints == []
 
 
-def test_a_leader_dies_and_the_page_follows(cluster: LocalCluster, client: SyncClient, page: Any) -> None:
+def test_console_page_updates_after_a_leader_failure(
+    cluster: LocalCluster, client: SyncClient, page: Any
+) -> None:
     victim = client.cluster.status().header.leader_id
     page.goto("/")
     row = page.get_by_role("row").filter(has=page.get_by_role("rowheader", name=str(victim), exact=True))
@@ -133,7 +135,7 @@ def test_a_leader_dies_and_the_page_follows(cluster: LocalCluster, client: SyncC
     assert page.title() == "not loaded again"
 
 
-def test_two_edit_a_value_and_nobody_loses_theirs(client: SyncClient, page: Any) -> None:
+def test_concurrent_console_edit_shows_a_conflict_and_keeps_the_input(client: SyncClient, page: Any) -> None:
     page.goto("/key?key=config/limits")
     page.get_by_label("Value").fill('{"messages": 200}')
     client.kv.put(b"config/limits", b'{"messages":300}')

@@ -15,7 +15,7 @@ from tests.cluster.support.harness import Cluster, Load, run
 CANARY = "canary-7f3a"
 
 
-def test_a_bundle_tells_how_the_nodes_are_and_nothing_of_what_they_hold(tmp_path: Path) -> None:
+def test_diagnostic_bundle_has_node_status_and_no_user_data(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     file, ops = tmp_path / "bundle.tar.gz", f"127.0.0.1:{port}"
 
@@ -44,7 +44,7 @@ def test_a_bundle_tells_how_the_nodes_are_and_nothing_of_what_they_hold(tmp_path
     assert len(contents) == 3 + len(OPS_PATHS)
 
 
-def test_top_tells_what_each_node_does(tmp_path: Path) -> None:
+def test_top_shows_the_activity_of_each_node(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path) as cluster:
             async with Load(cluster, writers=8):

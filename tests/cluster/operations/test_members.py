@@ -83,7 +83,7 @@ def test_leadership_is_handed_to_the_named_node(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_all_nodes_are_restarted_one_by_one_and_a_sick_one_ends_that(tmp_path: Path) -> None:
+def test_rolling_restart_covers_all_nodes_and_aborts_on_an_unhealthy_one(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path) as cluster:
             (tmp_path / "asked").mkdir()

@@ -24,7 +24,7 @@ def get(address: str, path: str) -> str:
         return str(answer.read().decode())
 
 
-def test_a_node_is_scraped(tmp_path: Path) -> None:
+def test_node_serves_prometheus_metrics(tmp_path: Path) -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
 
     async def story() -> None:
@@ -54,7 +54,7 @@ def test_a_node_is_scraped(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_a_running_node_takes_what_may_change(tmp_path: Path) -> None:
+def test_sighup_applies_reloadable_settings(tmp_path: Path) -> None:
     file = tmp_path / "kvraft.toml"
     file.write_text("slow_call_ms = 3600000")
 

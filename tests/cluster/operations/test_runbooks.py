@@ -54,14 +54,14 @@ def assert_serves(machines: Machines, machine: int, *, voters: list[int]) -> Non
     assert "CREDENTIALS_MISSING" in machines.run(f"unset KVRAFT_TOKEN_FILE; ! {kvctl} get chat/greeting")
 
 
-def test_lost_tokens(secured: Machines) -> None:
+def test_lost_tokens_runbook_works(secured: Machines) -> None:
     token = secured.root / "root.token"
     token.unlink()  # KVRAFT_TOKEN_FILE still names it
     secured.follow(documented("recovery.md", "KVRAFT_LOCAL_SOCKET"))
     assert token.stat().st_mode & 0o777 == 0o600
 
 
-def test_replace_a_member(machines: Machines) -> None:
+def test_member_replacement_runbook_works(machines: Machines) -> None:
     machines.destroy(3)
     refusal = machines.run("! kvctl member update 2 --peer-address 10.0.0.4:7002")
     assert "MAJORITY_AT_RISK" in refusal
@@ -78,12 +78,12 @@ def test_a_wrong_address_for_the_leader_can_be_corrected(machines: Machines) -> 
     assert_serves(machines, 2, voters=[1, 2, 3])
 
 
-def test_reseed_a_member(machines: Machines) -> None:
+def test_member_reseed_runbook_works(machines: Machines) -> None:
     machines.follow(documented("recovery.md", "kvraft.diverged"), 2)
     assert_serves(machines, 2, voters=[1, 2, 3])
 
 
-def test_backup_and_restore(machines: Machines) -> None:
+def test_backup_and_restore_runbook_works(machines: Machines) -> None:
     machines.run("export KVRAFT_TOKEN_FILE=backup.token")
     machines.run("kvctl backup create monday.kvraft; kvctl audit export -f erasures.jsonl")
     machines.destroy(1, 2, 3)
@@ -97,7 +97,7 @@ def test_backup_and_restore(machines: Machines) -> None:
     assert_serves(machines, 3, voters=[1, 2, 3])
 
 
-def test_quorum_loss(machines: Machines) -> None:
+def test_quorum_loss_runbook_works(machines: Machines) -> None:
     machines.destroy(1, 3)
     command = machines.follow(documented("recovery.md", "--unsafe-new-cluster"), 2).splitlines()[-1]
     machines.run("kvraft certs node certs --id 4 --host 10.0.0.4")

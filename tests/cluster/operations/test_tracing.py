@@ -36,7 +36,7 @@ def traced_send(directory: Path) -> list[Span]:
         return collector.spans
 
 
-def test_a_send_is_followed_from_the_call_to_every_disk(tmp_path: Path) -> None:
+def test_send_is_traced_from_the_call_to_every_disk(tmp_path: Path) -> None:
     spans = traced_send(tmp_path)
     assert len({span.trace_id for span in spans}) == 1
     by_id = {span.span_id: span for span in spans}
@@ -60,7 +60,7 @@ def test_a_send_is_followed_from_the_call_to_every_disk(tmp_path: Path) -> None:
     assert all(span.began_ns <= span.ended_ns for span in spans)
 
 
-def test_a_trace_goes_through_a_gateway_whichever_way_its_call_takes(tmp_path: Path) -> None:
+def test_trace_propagates_through_the_gateway_on_every_route(tmp_path: Path) -> None:
     def traced(number: int, flags: str = "01") -> tuple[tuple[str, str]]:
         return (("traceparent", f"00-{number:032x}-{number:016x}-{flags}"),)
 

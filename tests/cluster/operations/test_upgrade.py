@@ -51,7 +51,7 @@ async def assert_no_way_back(cluster: Cluster, node_id: int) -> None:
     assert await reason_of_compare_and_set(cluster, node_id) == ""
 
 
-def test_a_node_is_upgraded_and_what_is_new_waits_for_the_end(tmp_path: Path) -> None:
+def test_new_features_wait_until_the_upgrade_is_finalized(tmp_path: Path) -> None:
     async def story() -> None:
         cluster = Cluster(tmp_path, nodes=1)
         cluster.programs[1] = ["version.py", "1"]

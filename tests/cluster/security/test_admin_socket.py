@@ -80,7 +80,7 @@ class Pods(ExitStack):
 
 @pytest.mark.needs("helm")
 @pytest.mark.parametrize(("tls", "cell_id"), [(True, 0), (False, 1)], ids=["TLS in cell 0", "RBAC in cell 1"])
-def test_commands_cover_all_cells(
+def test_admin_socket_commands_cover_all_cells(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tls: bool, cell_id: int
 ) -> None:
     async def stops_at_the_alarm() -> bool:

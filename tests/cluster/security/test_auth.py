@@ -50,7 +50,7 @@ async def _is_told_that_nothing_was_applied(client: Client) -> bool:
     return False
 
 
-def test_nobody_comes_in_without_credentials_and_nobody_stays_who_lost_them(tmp_path: Path) -> None:
+def test_missing_or_revoked_credentials_are_refused(tmp_path: Path) -> None:
     token_file = tmp_path / "root.token"
 
     async def story() -> None:
@@ -151,7 +151,7 @@ def test_nobody_comes_in_without_credentials_and_nobody_stays_who_lost_them(tmp_
     asyncio.run(story())
 
 
-def test_who_has_lost_all_tokens_comes_in_by_the_socket(tmp_path: Path) -> None:
+def test_admin_socket_restores_access_after_all_tokens_are_lost(tmp_path: Path) -> None:
     socket = tmp_path / "s"
 
     async def story() -> None:
@@ -174,7 +174,7 @@ def test_who_has_lost_all_tokens_comes_in_by_the_socket(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_a_user_comes_in_with_what_an_issuer_has_signed(tmp_path: Path) -> None:
+def test_end_user_authenticates_with_a_jwt(tmp_path: Path) -> None:
     secret = ed25519.Ed25519PrivateKey.generate()
     public = {**json.loads(OKPAlgorithm.to_jwk(secret.public_key())), "kid": "1"}
 

@@ -39,7 +39,7 @@ async def _names(cluster: Cluster, node_id: int, peer: int) -> None:
     await cluster.said(node_id, f"why='node {peer} ")
 
 
-def test_invented_terms_are_neither_followed_nor_stored(tmp_path: Path) -> None:
+def test_forged_terms_are_neither_adopted_nor_stored(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path) as cluster, cluster.client() as client:
             await client.kv.put(b"before", b"it")
@@ -66,7 +66,7 @@ def test_invented_terms_are_neither_followed_nor_stored(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_a_leaders_name_is_not_enough(tmp_path: Path) -> None:
+def test_invalid_messages_under_the_leaders_id_are_refused(tmp_path: Path) -> None:
     """A second leader in a term, a commit index beyond the log, entries that would overwrite what is
     committed, and states that are no successors."""
 
@@ -105,7 +105,7 @@ def test_a_leaders_name_is_not_enough(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_what_is_no_command_is_not_proposed(tmp_path: Path) -> None:
+def test_invalid_forwarded_command_is_not_proposed(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path) as cluster, cluster.client() as client:
             await client.kv.put(b"before", b"it")

@@ -56,7 +56,7 @@ class Deployment(ExitStack):
                 await asyncio.sleep(0.01)
 
 
-def test_at_the_first_start_after_a_crash_and_on_a_new_member(
+def test_initial_auth_holds_at_first_start_after_a_crash_and_on_a_new_member(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     async def story(cluster: Deployment) -> None:

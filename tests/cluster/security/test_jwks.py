@@ -38,7 +38,9 @@ def check(flags: list[str]) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize(("cell_count", "nodes"), [pytest.param(1, 3, marks=pytest.mark.release), (2, 1)])
-def test_a_slow_rotation_to_1000_keys_and_an_outage(tmp_path: Path, cell_count: int, nodes: int) -> None:
+def test_jwks_refresh_survives_a_slow_1000_key_rotation_and_an_outage(
+    tmp_path: Path, cell_count: int, nodes: int
+) -> None:
     async def story() -> None:
         cells = Cells(tmp_path, cells=cell_count, nodes=nodes, auth=True)
         last = cells[cell_count - 1]

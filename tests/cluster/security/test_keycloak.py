@@ -132,7 +132,7 @@ def connect(gateway: Front, tokens: Any) -> Device:
 @pytest.mark.release(
     covered_by="cluster/security/test_jwks.py::test_a_user_whose_id_is_not_the_subject_reaches_their_cell"
 )
-def test_two_realms_and_a_refresh_after_a_revocation(tmp_path: Path) -> None:
+def test_two_keycloak_realms_work_and_a_refresh_cannot_undo_a_revocation(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     own, partner = Realm(port, "own"), Realm(port, "partner")
 

@@ -212,7 +212,7 @@ def run_event(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunEvent]:
             runner.run(deployment.stack.aclose())
 
 
-def test_the_short_table_covers_every_pair() -> None:
+def test_pairwise_route_table_covers_every_pair() -> None:
     short, complete = ({p for case in table for p in combinations(case, 2)} for table in (PAIRWISE, COMPLETE))
     assert short == complete
 
@@ -226,13 +226,13 @@ def test_every_unary_admin_call_is_listed() -> None:
 
 
 @pytest.mark.parametrize("event", [each for each in EVENTS if each != "gateway restart"])
-def test_pairwise(run_event: RunEvent, event: str) -> None:
-    """A gateway restart is slow, so only `test_complete` has it."""
+def test_pairwise_route_combinations_survive_each_event(run_event: RunEvent, event: str) -> None:
+    """A gateway restart is slow, so only `test_all_route_combinations_survive_each_event` has it."""
     run_event(event, PAIRWISE)
 
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("event", EVENTS)
-@pytest.mark.release(covered_by="test_pairwise")
-def test_complete(run_event: RunEvent, event: str) -> None:
+@pytest.mark.release(covered_by="test_pairwise_route_combinations_survive_each_event")
+def test_all_route_combinations_survive_each_event(run_event: RunEvent, event: str) -> None:
     run_event(event, COMPLETE)

@@ -61,7 +61,7 @@ def test_a_peer_port_is_named_as_the_likely_cause(cluster: LocalCluster) -> None
         client.cluster.status(peer_address)
 
 
-def test_all_authorities_and_certificates_change_under_load(cluster: LocalCluster, tmp_path: Path) -> None:
+def test_all_cas_and_certificates_rotate_under_load(cluster: LocalCluster, tmp_path: Path) -> None:
     """As an operator does it: trust both authorities, show the new certificates, trust the new one alone."""
     directory = certificates(cluster)
     new = Authorities.create(tmp_path / "new", "local")
@@ -143,7 +143,7 @@ def test_a_bad_renewal_on_all_nodes_is_rejected_and_elections_still_work(cluster
     asyncio.run(story())
 
 
-def test_a_member_that_shows_the_certificate_of_another_host_is_refused(cluster: LocalCluster) -> None:
+def test_member_with_another_hosts_certificate_is_refused(cluster: LocalCluster) -> None:
     authorities = Authorities(certificates(cluster))
     others = [node_id for node_id in cluster.node_ids if node_id != 3]
     cluster.kill(3)  # a running node would reject the certificate itself

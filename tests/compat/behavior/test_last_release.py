@@ -42,28 +42,28 @@ def test_every_correction_is_in_a_group_that_runs() -> None:
 
 @pytest.mark.needs("etcd", "helm", "redis")
 @pytest.mark.parametrize("suite", python_tests.SUITES)
-def test_python_tests_pass(release: Path, suite: str) -> None:
+def test_python_tests_of_the_last_release_pass(release: Path, suite: str) -> None:
     corrected = CORRECTIONS.get(suite, {})
     assert_listed(suite, python_tests.differences(release, suite, "-m", "not nightly", corrected=corrected))
 
 
-@pytest.mark.nightly(covered_by="test_python_tests_pass")
+@pytest.mark.nightly(covered_by="test_python_tests_of_the_last_release_pass")
 @pytest.mark.needs("etcd", "helm", "redis")
 @pytest.mark.parametrize("suite", python_tests.SUITES)
-def test_nightly_python_tests_pass(release: Path, suite: str) -> None:
+def test_nightly_python_tests_of_the_last_release_pass(release: Path, suite: str) -> None:
     assert_listed(f"{suite}-nightly", python_tests.differences(release, suite, "-m", "nightly"))
 
 
 @pytest.mark.usefixtures("utc")
-def test_kvctl_prints_the_transcripts(release: Path, tmp_path: Path) -> None:
+def test_kvctl_matches_the_transcripts_of_the_last_release(release: Path, tmp_path: Path) -> None:
     assert_listed("transcripts", transcripts.differences(release, VERSION, tmp_path))
 
 
-def test_kvctl_imports_the_lines_that_it_imported(release: Path) -> None:
+def test_kvctl_accepts_the_import_fields_of_the_last_release(release: Path) -> None:
     assert_listed("imports", transcripts.refused_fields(Tree(release)))
 
 
 @pytest.mark.parametrize("language", [LANGUAGES[each].parameter for each in library_tests.RUNNERS])
-def test_the_tests_of_a_library_pass(language, tmp_path: Path) -> None:
+def test_library_tests_of_the_last_release_pass(language, tmp_path: Path) -> None:
     released = extract(VERSION, language.name, tmp_path / "release")
     assert_listed(language.name, library_tests.differences(language.name, released, tmp_path))

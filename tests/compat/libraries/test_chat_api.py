@@ -91,7 +91,7 @@ def test_the_api_of_a_release_is_kept(prepared: dict[str, Path], version: str) -
     assert failed_checks(prepared[version]) == {}
 
 
-def test_breaks_are_detected(prepared: dict[str, Path], tmp_path: Path) -> None:
+def test_breaking_chat_api_changes_are_detected(prepared: dict[str, Path], tmp_path: Path) -> None:
     directory = shutil.copytree(prepared["0.4.0"], tmp_path / "copy", symlinks=True)
     new = directory / "new"
     replace(new / "types.d.ts", "deviceLabel?:", "label?:")

@@ -36,19 +36,19 @@ def _documented(language: str) -> list[str]:
     return re.findall(rf"(?m)^\| [\w, ]*{language}[\w, ]* \| `(\w+)`", page)
 
 
-def test_python(releases: dict[str, Tree]) -> None:
+def test_old_python_client_decodes_events_as_documented(releases: dict[str, Tree]) -> None:
     assert releases["0.2.0"].python("-c", PYTHON).split() == _documented("Python")
 
 
 @pytest.mark.needs("go", "releases")
-def test_go(tmp_path: Path) -> None:
+def test_old_go_client_decodes_events_as_documented(tmp_path: Path) -> None:
     library = extract("0.2.0", "go", tmp_path)
     (library / "main.go").write_text(GO.replace("BYTES", BYTES))
     assert run("go", "run", ".", cwd=library).split() == _documented("Go")
 
 
 @pytest.mark.needs("node", "releases")
-def test_typescript(tmp_path: Path) -> None:
+def test_old_typescript_client_decodes_events_as_documented(tmp_path: Path) -> None:
     library = extract("0.2.0", "typescript", tmp_path)
     LANGUAGES["typescript"].make()
     (library / "node_modules").symlink_to(require("typescript") / "node_modules")

@@ -50,7 +50,9 @@ def test_the_api_of_a_release_is_kept(apidiff: Path, released: dict[str, Path], 
     assert _breaks(apidiff, released[version]) == []
 
 
-def test_breaks_are_detected(apidiff: Path, released: dict[str, Path], tmp_path: Path) -> None:
+def test_breaking_go_api_changes_are_detected(
+    apidiff: Path, released: dict[str, Path], tmp_path: Path
+) -> None:
     original = require("go") / "kvraft" / "errors.go"
     broken = Path(shutil.copy(original, tmp_path))
     replace(broken, "type Error struct {", "type Error struct {\n\tHints []string")

@@ -69,7 +69,7 @@ def test_the_api_of_a_release_is_kept(java: Toolchain, current: Path, version: s
     assert java.breaks(released, current) == []
 
 
-def test_breaks_are_detected(java: Toolchain, current: Path, tmp_path: Path) -> None:
+def test_breaking_java_api_changes_are_detected(java: Toolchain, current: Path, tmp_path: Path) -> None:
     sources = shutil.copytree(require("java") / "src", tmp_path / "src")
     lock = sources / "main/java/dev/kvraft/Lock.java"
     replace(lock, "public long fencingToken()", "public long token()")

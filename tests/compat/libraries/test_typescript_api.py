@@ -120,7 +120,7 @@ def test_the_api_of_a_release_is_kept(package: Path, version: str, tmp_path: Pat
     assert failed_checks(tmp_path) == {}
 
 
-def test_breaks_are_detected(package: Path, tmp_path: Path) -> None:
+def test_breaking_typescript_api_changes_are_detected(package: Path, tmp_path: Path) -> None:
     _prepare(package, "0.3.0", tmp_path)
     new = tmp_path / "new"
     replace(new / "client.d.ts", "timeoutMs?:", "deadlineMs?:")

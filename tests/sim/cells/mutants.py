@@ -500,7 +500,7 @@ FRAME_MUTANTS = {
     ): "test_writes_that_meet_a_handover_have_their_results",
     _mutant(
         "a stream has no window", _edit(Stream, "has_room", "< WINDOW_ITEMS", "< 1_000")
-    ): "test_calls_take_what_exceeds_the_window",
+    ): "test_writes_beyond_the_stream_window_fall_back_to_calls",
 }
 """Each with the story of `test_cell_frames` that shows it."""
 

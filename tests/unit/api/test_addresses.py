@@ -22,7 +22,7 @@ def test_a_socket_that_cannot_be_made_is_refused_with_the_reason(
         check_socket(tmp_path / name)
 
 
-def test_what_a_killed_process_has_left_is_in_nobodys_way(tmp_path: Path) -> None:
+def test_stale_unix_socket_is_removed(tmp_path: Path) -> None:
     path = tmp_path / "admin.sock"
     with socket.socket(socket.AF_UNIX) as left:
         left.bind(str(path))

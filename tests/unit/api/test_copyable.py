@@ -73,7 +73,7 @@ def made(kind: type[Exception]) -> Exception:
 
 @pytest.mark.parametrize("kind", exceptions(), ids=lambda kind: kind.__name__)
 @pytest.mark.parametrize("again", ROUNDS, ids=("pickle", "copy", "deepcopy"))
-def test_a_copy_of_an_exception_says_the_same(kind: type[Exception], again: Callable[[Any], Any]) -> None:
+def test_copied_exception_keeps_its_contents(kind: type[Exception], again: Callable[[Any], Any]) -> None:
     error = made(kind)
     copied = again(error)
     assert type(copied) is kind
@@ -82,5 +82,5 @@ def test_a_copy_of_an_exception_says_the_same(kind: type[Exception], again: Call
     assert vars(copied) == vars(error)
 
 
-def test_there_are_some() -> None:
+def test_exception_discovery_finds_the_error_classes() -> None:
     assert len(exceptions()) > 30

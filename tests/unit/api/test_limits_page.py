@@ -6,7 +6,7 @@ from kvraft.api import limits
 from tools.codegen import limits_page
 
 
-def test_the_page_is_current() -> None:
+def test_limits_page_is_current() -> None:
     assert limits_page.PATH.read_text() == limits_page.page(), "run `make docs`"
 
 

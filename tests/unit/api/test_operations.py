@@ -40,7 +40,7 @@ def choices() -> Iterator[OneofDescriptor]:
 
 
 @pytest.mark.parametrize("oneof", [*choices()], ids=lambda oneof: oneof.full_name)
-def test_where_a_command_is_chosen_each_has_a_row(oneof: OneofDescriptor) -> None:
+def test_every_command_variant_is_in_the_operation_table(oneof: OneofDescriptor) -> None:
     for field in oneof.fields:
         assert field.message_type is not None, f"{field.full_name} is no operation"
         is_operation = message_factory.GetMessageClass(field.message_type) in ROWS
@@ -48,7 +48,7 @@ def test_where_a_command_is_chosen_each_has_a_row(oneof: OneofDescriptor) -> Non
 
 
 @pytest.mark.parametrize(("message", "row"), [*ROWS.items()], ids=lambda each: getattr(each, "name", ""))
-def test_a_row_says_everything_once_and_nothing_that_is_not_so(
+def test_operation_table_rows_are_consistent_with_their_messages(
     message: type[Message], row: Operation
 ) -> None:
     for owner in row.owners:
@@ -69,7 +69,7 @@ def test_a_row_says_everything_once_and_nothing_that_is_not_so(
         assert row.changes_state == (row.access == operation_pb2.ACCESS_WRITE)
 
 
-def test_what_changes_the_data_of_clients_says_what_it_does_to_the_disk() -> None:
+def test_every_data_write_declares_its_effect_on_disk_space() -> None:
     for file in contract():
         for service in file.services_by_name.values():
             for method in service.methods:
@@ -79,7 +79,7 @@ def test_what_changes_the_data_of_clients_says_what_it_does_to_the_disk() -> Non
                 assert bool(said.space) == (is_of_data and row.changes_state), method.full_name
 
 
-def test_an_rpc_without_a_row_is_refused() -> None:
+def test_rpc_missing_from_the_operation_table_is_refused() -> None:
     file = descriptor_pb2.FileDescriptorProto(name="new.proto", package="kvraft.v1", syntax="proto3")
     file.message_type.add(name="NewRequest")
     file.service.add(name="NewService").method.add(

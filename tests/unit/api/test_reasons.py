@@ -80,7 +80,7 @@ NUMBERS = {
 """What stands on the disks of running clusters. New reasons are added; nothing is ever changed."""
 
 
-def test_the_numbers_on_disk_never_change() -> None:
+def test_stored_reason_codes_never_change() -> None:
     assert {reason.name: reason.number for reason in Reason if reason.number} == NUMBERS
     assert {name: stored_reason(number).name for name, number in NUMBERS.items()} == dict(
         zip(NUMBERS, NUMBERS, strict=True)
@@ -92,7 +92,7 @@ def test_every_failure_of_the_state_machine_can_be_stored() -> None:
     assert set(re.findall(r"\bReason\.([A-Z_]+)", sources)) <= set(NUMBERS)
 
 
-def test_each_reason_is_one_of_its_own() -> None:
+def test_no_error_reason_is_an_alias_of_another() -> None:
     assert len(Reason) == len(Reason.__members__), "two reasons have the same row, so they are one"
 
 
@@ -110,7 +110,7 @@ OTHERS = [page for page in PAGES if page != errors_page.PATH]
 
 
 @pytest.mark.parametrize("page", OTHERS, ids=lambda page: page.name)
-def test_a_table_of_errors_says_what_is_true(page: Path) -> None:
+def test_documented_error_tables_match_the_code(page: Path) -> None:
     for names, code, applied in ROW.findall(page.read_text()):
         for name in re.findall(r"[A-Z_]+", names):
             assert (name, code, applied) == (name, Reason[name].code, Reason[name].applied)
@@ -121,7 +121,7 @@ def test_the_row_pattern_matches_every_reason_in_the_reference() -> None:
 
 
 @pytest.mark.parametrize("path", sorted((ROOT / "protos").rglob("*.proto")), ids=lambda path: path.name)
-def test_the_contract_names_the_right_codes(path: Path) -> None:
+def test_proto_comments_name_the_right_status_codes(path: Path) -> None:
     text = re.sub(r"\s*\n\s*// ?", " ", path.read_text())
     for code, name in SAID.findall(text):
         assert (name, code) == (name, Reason[name].code)

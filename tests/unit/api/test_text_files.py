@@ -15,7 +15,7 @@ TEXT = "first é\n\n  third 😀\u2028same line\n"
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
 @pytest.mark.parametrize("bom", ["", "\ufeff"])
-def test_encodings_line_endings_and_gzip(tmp_path: Path, encoding: str, bom: str) -> None:
+def test_text_reader_handles_encodings_line_endings_and_gzip(tmp_path: Path, encoding: str, bom: str) -> None:
     file = tmp_path / "text"
     for newline in ("\n", "\r\n", "\r"):
         data = (bom + TEXT.replace("\n", newline)).encode(encoding)
@@ -27,7 +27,7 @@ def test_encodings_line_endings_and_gzip(tmp_path: Path, encoding: str, bom: str
 
 
 @pytest.mark.parametrize("text", ["", "a", "ab", "abc"])
-def test_files_shorter_than_a_bom(text: str) -> None:
+def test_files_shorter_than_a_bom_are_read(text: str) -> None:
     assert text_files.decode(text.encode(), "short") == text
 
 
@@ -54,7 +54,7 @@ def test_pem_is_normalized(tmp_path: Path) -> None:
     assert text_files.read_pem(tmp_path / "pem") == b"# caf?\n" + clean * 2
 
 
-def test_lists_and_keywords() -> None:
+def test_lists_and_keywords_are_parsed() -> None:
     assert text_files.split_list(" a:1, b:2,\r\nc:3,") == ["a:1", "b:2", "c:3"]
     assert text_files.keyword(" INFO\r", ["debug", "info"]) == "info"
     assert [text_files.boolean(each) for each in ("False", "YES", "0")] == [False, True, False]

@@ -37,14 +37,14 @@ def written(directory: Path, backups: dict[int, Backup]) -> CellSet:
     ],
     ids=["another cell", "unsharded", "another hold", "another state"],
 )
-def test_only_the_listed_file_is_accepted(tmp_path: Path, other: Backup) -> None:
+def test_backup_set_accepts_only_the_file_in_its_manifest(tmp_path: Path, other: Backup) -> None:
     cell_set = written(tmp_path, BACKUPS)
     cell_set.check(2, BACKUPS[2])
     with pytest.raises(BackupError, match="belongs to another backup"):
         cell_set.check(2, other)
 
 
-def test_a_missing_cell_is_noticed(tmp_path: Path) -> None:
+def test_cell_missing_from_a_backup_set_is_detected(tmp_path: Path) -> None:
     with pytest.raises(BackupError, match=r"cell-2\.kvraft is missing"):
         written(tmp_path, BACKUPS).file(2)
     with pytest.raises(BackupError, match="has no cell 1, only 0, 2"):

@@ -38,7 +38,7 @@ def backup(revision: int, clock: datetime = THEN) -> Backup:
     return Backup.of(manifest, backup_pb2.BackupSummary())
 
 
-def test_who_was_erased_in_an_earlier_cluster_of_that_name_may_live_in_this_one(tmp_path: Path) -> None:
+def test_restore_repeats_only_erasures_after_the_backup_across_clusters(tmp_path: Path) -> None:
     erasures = ErasureList(tmp_path / "list", 1)
     erasures.note([erasure("dora", 1_000)])
     erasures.note([erasure("eve", 30, THEN + timedelta(hours=2))])
@@ -47,7 +47,7 @@ def test_who_was_erased_in_an_earlier_cluster_of_that_name_may_live_in_this_one(
     assert users_erased(erasures.path, backup(1_000)) == {digest("eve")}
 
 
-def test_a_list_that_was_cut_off_is_mended(tmp_path: Path) -> None:
+def test_truncated_erasure_list_is_repaired(tmp_path: Path) -> None:
     file, entries = tmp_path / "list", [erasure("dora", 1), erasure("eve", 2)]
     erasures = ErasureList(file, 1)
     erasures.note(entries)
@@ -60,7 +60,7 @@ def test_a_list_that_was_cut_off_is_mended(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["list"]
 
 
-def test_two_nodes_keep_one_list(tmp_path: Path) -> None:
+def test_two_nodes_share_one_erasure_list(tmp_path: Path) -> None:
     one, other = (ErasureList(tmp_path / "list", node_id) for node_id in (1, 2))
     one.note([erasure("dora", 1)])
     version = one.version()
@@ -71,21 +71,21 @@ def test_two_nodes_keep_one_list(tmp_path: Path) -> None:
     assert users_erased(one.path, backup(0)) == {digest("dora"), digest("eve")}
 
 
-def test_a_clock_that_was_ahead_erases_nobody(tmp_path: Path) -> None:
+def test_erasure_with_a_future_timestamp_is_refused(tmp_path: Path) -> None:
     erasures = ErasureList(tmp_path / "list", 1)
     erasures.note([erasure("dora", 1, datetime.now(UTC) + timedelta(days=1_000))])
     with pytest.raises(BackupError, match=r"line 1 of .* has the future timestamp"):
         erased_after(erasures.path, backup(0))
 
 
-def test_what_is_no_text_is_refused(tmp_path: Path) -> None:
+def test_binary_erasure_list_is_refused(tmp_path: Path) -> None:
     (tmp_path / "list").write_bytes(b"\x80\xff\x00")
     with pytest.raises(BackupError, match="line 1: invalid byte"):
         erased_after(tmp_path / "list", backup(0))
 
 
 @pytest.mark.parametrize("kept", [(), (0,), (0, 1), (1, 2), (0, 2), (1, 0, 2)])
-def test_a_list_that_lacks_lines_is_refused(kept: tuple[int, ...], tmp_path: Path) -> None:
+def test_erasure_list_with_missing_lines_is_refused(kept: tuple[int, ...], tmp_path: Path) -> None:
     file = tmp_path / "chat.cell1-erasures.jsonl"
     ErasureList(file, 1).note([erasure("dora", 1), erasure("eve", 2), erasure("fay", 3)])
     lines = file.read_text().splitlines(keepends=True)
@@ -94,7 +94,7 @@ def test_a_list_that_lacks_lines_is_refused(kept: tuple[int, ...], tmp_path: Pat
         erased_after(file, replace(backup(0), feature_level=3))
 
 
-def test_an_edited_list_is_refused(tmp_path: Path) -> None:
+def test_edited_erasure_list_is_refused(tmp_path: Path) -> None:
     file = tmp_path / "list"
     ErasureList(file, 1).note([erasure("dora", 1)])
     file.write_text(file.read_text().replace(digest("dora").hex(), digest("eve").hex()))

@@ -56,7 +56,7 @@ def refusal(file: bytes, key: bytes | None = None) -> str:
 
 
 @pytest.mark.parametrize("key", [None, KEY])
-def test_what_was_written_is_read(key: bytes | None) -> None:
+def test_backup_file_round_trips(key: bytes | None) -> None:
     file = written(parts(), key)
     assert list(read_parts(io.BytesIO(file), key)) == list(parts())
     found = verify(io.BytesIO(file), key)
@@ -69,7 +69,7 @@ def test_no_two_files_are_encrypted_alike() -> None:
     assert frames_of(written(parts(), KEY))[0] != frames_of(written(parts(), KEY))[0]
 
 
-def test_every_cut_is_noticed() -> None:
+def test_every_truncation_of_a_backup_is_detected() -> None:
     file = written(parts())
     for length in range(0, len(file), 61):
         assert "truncated" in refusal(file[:length]) or length == 0
@@ -86,7 +86,7 @@ def test_every_flipped_byte_is_noticed() -> None:
         refusal(file[:position] + bytes((file[position] ^ 1,)) + file[position + 1 :])
 
 
-def test_frames_that_are_exchanged_left_out_or_of_another_file_are_noticed() -> None:
+def test_swapped_missing_or_foreign_frames_are_detected() -> None:
     file = written(parts())
     head, (first, second, third, *rest) = file[:HEAD_BYTES], frames_of(file)
     other = frames_of(written(parts()))
@@ -95,7 +95,7 @@ def test_frames_that_are_exchanged_left_out_or_of_another_file_are_noticed() -> 
     refusal(file + first)
 
 
-def test_the_key_must_be_the_right_one() -> None:
+def test_wrong_backup_key_is_refused() -> None:
     file = written(parts(), KEY)
     assert "specify its key file" in refusal(file)
     assert "another key" in refusal(file, KEY[::-1])
@@ -104,12 +104,12 @@ def test_the_key_must_be_the_right_one() -> None:
     assert refusal(file[:-40], KEY) == "the backup is truncated"
 
 
-def test_what_is_no_backup_is_refused() -> None:
+def test_non_backup_file_is_refused() -> None:
     assert "not a backup" in refusal(b'{"key": "a"}\n' * 10)
     assert "unsupported version" in refusal(b"kvraft backup 2\n" + written(parts())[16:])
 
 
-def test_parts_must_come_to_what_the_summary_says() -> None:
+def test_backup_parts_must_match_the_summary() -> None:
     assert "should have 1,000 with digest" in refusal(written(parts(digest=1)))
     manifest, *rows, summary = parts()
     assert "not in order" in refusal(written(iter([manifest, manifest, *rows, summary])))

@@ -22,13 +22,13 @@ def kept(retention: Retention, interval: timedelta, count: int) -> list[datetime
     return sorted(there, reverse=True)
 
 
-def test_the_newest_stay_and_the_last_of_each_day_and_week() -> None:
+def test_retention_keeps_the_newest_daily_and_weekly_backups() -> None:
     found = kept(Retention(last=3, daily=3, weekly=3), HOUR, 24 * 40)
     assert found[:3] == [NOW, NOW - HOUR, NOW - 2 * HOUR]
     assert [f"{time:%m-%d %H}" for time in found[3:]] == ["12-19 23", "12-18 23", "12-13 23", "12-06 23"]
 
 
-def test_where_there_is_no_newer_one_the_old_ones_stay() -> None:
+def test_old_backups_are_kept_without_newer_ones() -> None:
     times = [NOW - number * 400 * DAY for number in range(4)]
     assert Retention(last=1, daily=2, weekly=4).obsolete(times) == []
     assert Retention(last=0, daily=0, weekly=1).obsolete([NOW]) == []
@@ -38,12 +38,12 @@ def test_where_there_is_no_newer_one_the_old_ones_stay() -> None:
 @pytest.mark.parametrize(
     "retention", [Retention(), Retention(last=50, daily=0, weekly=0), Retention(0, 0, 4)]
 )
-def test_none_is_kept_longer_than_is_told(retention: Retention, interval: timedelta) -> None:
+def test_no_backup_outlives_the_reported_maximum_age(retention: Retention, interval: timedelta) -> None:
     oldest = kept(retention, interval, 300)[-1]
     assert NOW - oldest <= retention.longest(interval)
 
 
-def test_what_is_typed() -> None:
+def test_retention_policy_is_parsed_and_validated() -> None:
     assert Retention.parse("last=7, daily=1") == Retention(last=7, daily=1, weekly=0)
     assert Retention.parse(str(Retention())) == Retention()
     for wrong in ("", "last", "last=x", "last=1;daily=2", "monthly=3", "last=0"):
@@ -57,16 +57,16 @@ def outdated(*ages: timedelta, done: timedelta, last: int) -> list[timedelta]:
     return [NOW - time for time in times]
 
 
-def test_a_clock_that_was_ahead_pushes_nothing_out() -> None:
+def test_future_dated_backup_evicts_no_other() -> None:
     assert outdated(-1_000 * DAY, HOUR, DAY, done=HOUR / 2, last=1) == [DAY]
 
 
-def test_failed_attempts_push_nothing_out() -> None:
+def test_failed_attempts_evict_no_backup() -> None:
     ages = [HOUR, 2 * HOUR, 3 * HOUR, 2 * DAY, 3 * DAY]
     assert outdated(*ages, done=1.9 * DAY, last=3) == [3 * HOUR, 2 * HOUR]
 
 
-def test_the_oldest_is_overdue_where_one_is_seldom_made() -> None:
+def test_oldest_backup_is_overdue_when_backups_are_rare() -> None:
     times = [NOW - age * DAY for age in (1, 90, 100)]
     assert Retention(7, 0, 0).overdue(times, now=NOW, interval=DAY) == times[-1]
     assert Retention(7, 0, 0).overdue(times[:1], now=NOW, interval=DAY) is None

@@ -84,7 +84,7 @@ class Story:
         await self.node.write(command.SerializeToString(), grows_state=True)
 
 
-def test_the_one_just_made_stays_whatever_a_clock_has_left(tmp_path: Path) -> None:
+def test_new_backup_is_kept_despite_future_dated_files(tmp_path: Path) -> None:
     async def story() -> None:
         at = Story(tmp_path)
         (at.folder / "chat-20300101T000000Z.kvraft").touch()
@@ -135,7 +135,7 @@ def test_a_sharded_cluster_postpones_its_backup_during_a_move_but_keeps_the_eras
     asyncio.run(story())
 
 
-def test_another_cell_makes_none_and_leaves_the_files_of_cell_0_alone(tmp_path: Path) -> None:
+def test_other_cells_make_no_backup_and_keep_the_files_of_cell_0(tmp_path: Path) -> None:
     async def story() -> None:
         at = Story(tmp_path, cell=2)
         others = [f"chat-202612{day}T000000Z.kvraft" for day in (17, 18, 19)]
@@ -149,7 +149,7 @@ def test_another_cell_makes_none_and_leaves_the_files_of_cell_0_alone(tmp_path: 
     asyncio.run(story())
 
 
-def test_a_cluster_that_has_just_begun_deletes_nothing(tmp_path: Path) -> None:
+def test_new_cluster_deletes_no_backups(tmp_path: Path) -> None:
     async def story() -> None:
         at = Story(tmp_path)
         left = [f"chat-202612{day}T000000Z.kvraft" for day in (17, 18, 19)]
@@ -164,7 +164,7 @@ def test_a_cluster_that_has_just_begun_deletes_nothing(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_for_each_backup_that_is_made_somewhere_one_that_is_too_old_goes_here(tmp_path: Path) -> None:
+def test_each_backup_on_another_node_prunes_one_expired_local_backup(tmp_path: Path) -> None:
     async def story() -> None:
         at = Story(tmp_path, keep=Retention(last=3, daily=0, weekly=0))
         old = [f"chat-202601{day}T000000Z.kvraft" for day in (11, 12)]
@@ -182,7 +182,7 @@ def test_for_each_backup_that_is_made_somewhere_one_that_is_too_old_goes_here(tm
     asyncio.run(story())
 
 
-def test_what_another_cluster_makes_stays(tmp_path: Path) -> None:
+def test_backups_of_another_cluster_are_kept(tmp_path: Path) -> None:
     async def story() -> None:
         at = Story(tmp_path)
         for name in ("chat-eu", "chat"):
@@ -243,7 +243,7 @@ def test_a_backup_does_not_fill_the_disk_of_its_node(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_a_directory_that_is_not_there_is_told(tmp_path: Path) -> None:
+def test_missing_backup_directory_is_reported(tmp_path: Path) -> None:
     async def story() -> None:
         at = Story(tmp_path)
         at.folder.rmdir()

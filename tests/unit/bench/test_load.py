@@ -12,7 +12,7 @@ CALLERS = 5
 SECONDS = 0.2
 
 
-def test_each_caller_awaits_its_own_answer_before_the_next() -> None:
+def test_each_load_caller_awaits_its_response_before_the_next_call() -> None:
     numbers: list[int] = []
     under_way: set[int] = set()
     most = 0
@@ -43,6 +43,6 @@ def test_a_call_that_fails_fails_the_run() -> None:
         asyncio.run(drive(call, callers=CALLERS, seconds=SECONDS))
 
 
-def test_percentiles_of_journeys_are_milliseconds() -> None:
+def test_delivery_latency_percentiles_are_in_milliseconds() -> None:
     times = Times.of([number / 1_000 for number in range(1_000, 0, -1)])
     assert times == Times(p50_ms=501, p99_ms=991, p999_ms=1_000, most_ms=1_000)

@@ -33,11 +33,11 @@ def test_a_ratio_is_the_median_of_those_of_the_rounds() -> None:
     assert "| ours | 1,000 | 2.00 | 1.0 | 2.0 | 4 | 5 |  | 3 |" in ours
 
 
-def test_failures_are_named() -> None:
+def test_benchmark_failures_are_reported() -> None:
     assert "ours (7 FAILED)" in report.table([_comparison(ours=[_round(1), _round(1, failures=7)])])
 
 
-def test_what_is_measured_again_takes_the_place_of_the_earlier(tmp_path: Path) -> None:
+def test_new_measurement_replaces_the_earlier_one(tmp_path: Path) -> None:
     file = tmp_path / "new" / "peers.json"
     results.keep(file, _comparison(callers=64, ours=[_round(1)]))
     results.keep(file, _comparison(callers=1, ours=[_round(2)]))

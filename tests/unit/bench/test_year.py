@@ -12,7 +12,7 @@ from kvraft.restore.restoring import check_invariants
 from kvraft.storage.state import open_received
 
 
-def test_a_multiplied_village_is_consistent(tmp_path: Path) -> None:
+def test_multiplied_benchmark_state_keeps_its_invariants(tmp_path: Path) -> None:
     rows, _ = age(1, absent_after_s=43_200)
     path = copies.store(copies.multiplied(rows, 3), tmp_path / "state")
     with closing(open_received(path.parent, int(path.name))) as state:

@@ -11,7 +11,7 @@ from kvraft.client import Client, ClientClosed, KeyRange, KvraftError, OutcomeUn
 from tests.fakes.kv_server import FakeServer, dead_endpoint
 
 
-def test_a_client_is_closed_while_its_stream_breaks() -> None:
+def test_client_closes_cleanly_while_its_stream_breaks() -> None:
     endpoint = dead_endpoint()
     for number in range(200):
         # So short that closing meets the stream at ever another moment: gRPC takes some cancellations for the
@@ -23,7 +23,7 @@ def test_a_client_is_closed_while_its_stream_breaks() -> None:
             client.kv.put(b"k", b"v")
 
 
-def test_who_calls_again_while_the_client_is_closed_is_told_so(server: FakeServer) -> None:
+def test_call_during_close_raises_client_closed(server: FakeServer) -> None:
     """It began a new stream, which ended as a fault of the library and left its task behind."""
     server.node.hanging.add("Put")
 

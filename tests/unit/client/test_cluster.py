@@ -20,7 +20,7 @@ def alarm(kind: Any, member_id: int, message: str, since_s: int) -> cluster_pb2.
     )
 
 
-def test_the_status_of_a_node(server: FakeServer, node: FakeNode) -> None:
+def test_node_status_is_converted_with_members_and_alarms(server: FakeServer, node: FakeNode) -> None:
     node.alarms.append(alarm(cluster_pb2.ALARM_KIND_NO_SPACE, 2, "free some disk", 1))
     node.alarms.append(alarm(99, 3, "from the future", 2))
 
@@ -39,7 +39,7 @@ def test_the_status_of_a_node(server: FakeServer, node: FakeNode) -> None:
     )
 
 
-def test_a_named_endpoint_is_asked_itself(pair: Pair) -> None:
+def test_status_queries_the_named_endpoint_directly(pair: Pair) -> None:
     first, second = pair
     dead = dead_endpoint()
 
@@ -55,7 +55,7 @@ def test_a_named_endpoint_is_asked_itself(pair: Pair) -> None:
     asyncio.run(run())
 
 
-def test_all_endpoints_are_asked_and_the_dead_one_says_why(pair: Pair) -> None:
+def test_status_of_all_endpoints_includes_the_dead_ones_error(pair: Pair) -> None:
     first, second = pair
     dead = dead_endpoint()
 
@@ -72,7 +72,7 @@ def test_all_endpoints_are_asked_and_the_dead_one_says_why(pair: Pair) -> None:
     asyncio.run(run())
 
 
-def test_what_several_endpoints_know_is_one_list(pair: Pair) -> None:
+def test_alarms_of_several_endpoints_are_merged(pair: Pair) -> None:
     leader, follower = pair
     leader.node.alarms.extend(
         [
@@ -92,7 +92,7 @@ def test_what_several_endpoints_know_is_one_list(pair: Pair) -> None:
     ]
 
 
-def test_if_no_endpoint_answers_nobody_says_that_all_is_well() -> None:
+def test_alarm_query_fails_if_no_endpoint_responds() -> None:
     async def run() -> None:
         async with Client(dead_endpoint()) as client:
             with pytest.raises(Unavailable):

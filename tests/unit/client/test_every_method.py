@@ -191,7 +191,7 @@ def address() -> Iterator[str]:
         yield server.endpoint
 
 
-def test_there_are_many() -> None:
+def test_method_discovery_covers_all_services() -> None:
     assert len(ASYNC) > 60
     assert {"kv", "lease", "contacts", "groups", "sessions", "messages", "admin", "cluster"} <= {
         each.service for each in SYNC
@@ -211,7 +211,7 @@ def test_a_wrong_type_is_a_type_error_that_names_the_argument(method: Found, nam
 
 
 @pytest.mark.parametrize(("method", "name", "hint"), arguments(ASYNC))
-def test_what_no_message_can_hold_is_a_value_error_of_the_call(method: Found, name: str, hint: Any) -> None:
+def test_unencodable_argument_raises_value_error(method: Found, name: str, hint: Any) -> None:
     call = method.of(PLAIN)
     values: dict[Any, list[Any]] = {
         str: ["half \ud83d"],
@@ -226,7 +226,9 @@ def test_what_no_message_can_hold_is_a_value_error_of_the_call(method: Found, na
 
 
 @pytest.mark.parametrize(("method", "name", "hint"), arguments(SYNC))
-def test_a_blocking_call_raises_the_same(sync: SyncClient, method: Found, name: str, hint: Any) -> None:
+def test_sync_methods_raise_the_same_argument_errors(
+    sync: SyncClient, method: Found, name: str, hint: Any
+) -> None:
     needed = required(method.of(PLAIN))
     with pytest.raises(TypeError, match=rf"{method.name}\(\): {name}\b"):
         use_blocking(method.of(sync)(**(needed | {name: object()})))
@@ -252,7 +254,7 @@ async def attempt(method: Found, client: Client) -> BaseException | None:
     return None
 
 
-def test_in_another_loop_every_method_says_so(address: str) -> None:
+def test_every_method_raises_in_another_event_loop(address: str) -> None:
     client = Client(address)
     asyncio.run(client.kv.put(b"k", b"v"))
     for method in ASYNC:
@@ -262,7 +264,7 @@ def test_in_another_loop_every_method_says_so(address: str) -> None:
     asyncio.run(client.close())
 
 
-def test_after_the_end_every_method_says_so(address: str) -> None:
+def test_every_method_raises_after_close(address: str) -> None:
     async def run() -> None:
         client = Client(address)
         await client.kv.put(b"k", b"v")
@@ -314,7 +316,7 @@ def in_child(check: Callable[[], None]) -> None:
     assert os.waitstatus_to_exitcode(status) == 0
 
 
-def test_after_a_fork_every_method_says_so_and_the_parent_continues(address: str) -> None:
+def test_every_method_raises_after_a_fork_and_the_parent_continues(address: str) -> None:
     async def all_of(client: Client) -> None:
         for method in ASYNC:
             error = await attempt(method, client)

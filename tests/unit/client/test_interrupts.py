@@ -30,7 +30,7 @@ thread.stop()
 """
 
 
-def test_an_interrupted_call_is_interrupted_and_blocks_nothing() -> None:
+def test_interrupt_ends_a_sync_call_and_blocks_no_other() -> None:
     ran = subprocess.run(
         [sys.executable, "-c", INTERRUPTED], capture_output=True, text=True, timeout=PATIENCE_S, check=False
     )

@@ -17,7 +17,7 @@ class Owner:
         return object()
 
 
-def test_it_is_made_once_and_not_before_it_is_asked_for() -> None:
+def test_lazy_attribute_is_created_once_on_first_use() -> None:
     owner = Owner()
     assert owner.made == 0
     assert owner.part is owner.part
@@ -25,7 +25,7 @@ def test_it_is_made_once_and_not_before_it_is_asked_for() -> None:
     assert Owner().part is not owner.part
 
 
-def test_threads_that_ask_at_the_same_time_get_the_same() -> None:
+def test_concurrent_threads_get_the_same_lazy_value() -> None:
     owner, got = Owner(), []
 
     def ask() -> None:

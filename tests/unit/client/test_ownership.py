@@ -37,7 +37,7 @@ def stranger() -> Iterator[str]:
     server.stop(None).wait()
 
 
-def test_a_wrong_key_hurts_no_other_call(address: str) -> None:
+def test_invalid_key_fails_no_other_call(address: str) -> None:
     async def run() -> None:
         async with Client(address) as client:
             wrong: Any = "a"
@@ -55,7 +55,7 @@ def test_a_wrong_key_hurts_no_other_call(address: str) -> None:
     asyncio.run(run())
 
 
-def test_a_key_that_is_too_large_for_any_message_hurts_no_other_call(address: str) -> None:
+def test_oversized_key_fails_no_other_call(address: str) -> None:
     async def run() -> None:
         async with Client(address) as client:
             results = await asyncio.gather(
@@ -71,7 +71,7 @@ def test_a_key_that_is_too_large_for_any_message_hurts_no_other_call(address: st
 
 
 @pytest.mark.parametrize("name", ["kvraft-pipeline", "kvraft-register", ""])
-def test_who_cancels_a_task_of_the_library_does_not_stop_it(address: str, name: str) -> None:
+def test_client_survives_cancellation_of_its_internal_tasks(address: str, name: str) -> None:
     async def run() -> None:
         async with Client(address, timeout_s=5.0) as client:
             for _ in range(3):
@@ -99,7 +99,7 @@ def test_a_loop_that_was_blocked_for_longer_than_the_timeout_continues(address: 
     asyncio.run(run())
 
 
-def test_a_timeout_for_one_call(address: str, node: FakeNode) -> None:
+def test_with_timeout_overrides_the_client_timeout(address: str, node: FakeNode) -> None:
     node.hanging.update({"Get", "Range"})
 
     async def run() -> None:
@@ -129,7 +129,7 @@ def test_an_endpoint_that_serves_no_clients_is_skipped(address: str, stranger: s
     asyncio.run(run())
 
 
-def test_where_nothing_serves_clients_it_is_said_at_once(stranger: str) -> None:
+def test_call_fails_fast_if_no_endpoint_serves_clients(stranger: str) -> None:
     async def run() -> None:
         async with Client(stranger, timeout_s=60.0) as client, asyncio.timeout(30.0):
             for call in (client.kv.put(b"a", b"b"), client.kv.get(b"a"), client.kv.range()):
@@ -140,5 +140,5 @@ def test_where_nothing_serves_clients_it_is_said_at_once(stranger: str) -> None:
     asyncio.run(run())
 
 
-def test_names_are_looked_up_again_every_second() -> None:
+def test_dns_names_are_resolved_again_every_second() -> None:
     assert dict(CHANNEL_OPTIONS)["grpc.dns_min_time_between_resolutions_ms"] == 1_000

@@ -31,13 +31,13 @@ def test_the_exports_are_those_of_the_stub() -> None:
         assert getattr(kvraft.client, name) is getattr(sys.modules[module], name)
 
 
-def test_what_is_not_exported_is_no_attribute() -> None:
+def test_unexported_name_raises_attribute_error() -> None:
     with pytest.raises(AttributeError, match="nonsense"):
         _ = kvraft.client.nonsense
     assert dir(kvraft.client) == list(kvraft.client.__all__)
 
 
-def test_no_field_that_a_program_sees_is_of_the_wire() -> None:
+def test_public_fields_expose_no_wire_types() -> None:
     for exported in (getattr(kvraft.client, name) for name in kvraft.client.__all__):
         for field in dataclasses.fields(exported) if dataclasses.is_dataclass(exported) else ():
             kind = vars(sys.modules[exported.__module__]).get(str(field.type))
@@ -45,7 +45,7 @@ def test_no_field_that_a_program_sees_is_of_the_wire() -> None:
             assert not is_of_the_wire or field.name.startswith("_"), (exported, field.name)
 
 
-def test_an_import_of_the_client_waits_for_no_service_that_is_not_used() -> None:
+def test_importing_the_client_loads_no_unused_service() -> None:
     look = (
         "import sys; from kvraft.client import Client; Client('a:1').kv;"
         "print(sorted(name for name in sys.modules if name.startswith('kvraft.client.')))"

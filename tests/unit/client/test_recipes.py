@@ -28,7 +28,7 @@ def with_client(scenario: Callable[[OneNode, Client], Awaitable[None]]) -> None:
     asyncio.run(run())
 
 
-def test_the_key_of_a_lock_is_attached_to_its_lease_and_tells_its_token() -> None:
+def test_lock_key_has_its_lease_and_gives_the_fencing_token() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         async with client.lock("name") as lock:
             kv = (await client.kv.get(lock.key)).kv
@@ -45,7 +45,7 @@ async def until_places(client: Client, count: int) -> None:
     await eventually(are_taken, f"{count} places in queues")
 
 
-def test_a_lock_has_one_holder_at_a_time_in_the_order_of_asking() -> None:
+def test_lock_is_exclusive_and_granted_in_fifo_order() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         order: list[int] = []
         tokens: list[int] = []
@@ -72,7 +72,7 @@ def test_a_lock_has_one_holder_at_a_time_in_the_order_of_asking() -> None:
     with_client(scenario)
 
 
-def test_locks_of_other_names_are_other_locks() -> None:
+def test_locks_with_different_names_are_independent() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         async with client.lock("a"), client.lock("a/b"), client.lock("ab"), client.lock("é"):
             pass
@@ -81,7 +81,7 @@ def test_locks_of_other_names_are_other_locks() -> None:
 
 
 @pytest.mark.parametrize("name", ["", "a\x00b", "x" * 401])
-def test_not_everything_is_a_name(name: str) -> None:
+def test_invalid_lock_name_is_rejected(name: str) -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         for make in (client.lock, client.election, client.barrier):
             with pytest.raises(ValueError, match="invalid name"):
@@ -90,7 +90,7 @@ def test_not_everything_is_a_name(name: str) -> None:
     with_client(scenario)
 
 
-def test_a_lock_that_is_lost_is_told_and_passes_on() -> None:
+def test_lost_lock_is_reported_and_passes_to_the_next_waiter() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         async def lose() -> None:
             async with client.lock("name", ttl_s=1) as lock:
@@ -119,7 +119,7 @@ def test_an_error_of_the_block_is_not_hidden_by_the_loss_of_the_lock() -> None:
     with_client(scenario)
 
 
-def test_who_gives_up_waiting_leaves_the_queue() -> None:
+def test_canceled_waiter_leaves_the_lock_queue() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         async with client.lock("name"):
             with pytest.raises(TimeoutError):
@@ -130,7 +130,7 @@ def test_who_gives_up_waiting_leaves_the_queue() -> None:
     with_client(scenario)
 
 
-def test_who_loses_its_lease_while_it_waits_is_told() -> None:
+def test_waiter_that_loses_its_lease_gets_an_error() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         async with client.lock("name") as lock:
 
@@ -168,7 +168,7 @@ def test_a_leader_is_elected_and_resigns() -> None:
     with_client(scenario)
 
 
-def test_a_leadership_that_is_lost_is_told() -> None:
+def test_lost_leadership_is_reported() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         async def lose() -> None:
             async with await client.election("name").campaign(b"v", ttl_s=1) as leadership:
@@ -181,7 +181,7 @@ def test_a_leadership_that_is_lost_is_told() -> None:
     with_client(scenario)
 
 
-def test_leaders_are_observed() -> None:
+def test_observer_sees_each_elected_leader() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         election = client.election("name")
         seen = election.observe()

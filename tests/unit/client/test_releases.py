@@ -10,7 +10,7 @@ from kvraft.client.errors import ClientClosed
 from kvraft.client.releases import Releases
 
 
-def test_what_is_granted_while_the_client_closes_is_given_back_too() -> None:
+def test_resource_granted_during_close_is_released() -> None:
     async def story() -> list[str]:
         releases, may_end, given_back = Releases(30), asyncio.Event(), list[str]()
 
@@ -30,7 +30,7 @@ def test_what_is_granted_while_the_client_closes_is_given_back_too() -> None:
     assert asyncio.run(story()) == ["a", "b"]
 
 
-def test_what_nobody_waits_for_any_more_is_given_back_when_it_is_there() -> None:
+def test_resource_granted_after_cancellation_is_released() -> None:
     async def story() -> list[str]:
         releases, may_take, given_back = Releases(30), asyncio.Event(), list[str]()
 

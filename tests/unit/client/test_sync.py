@@ -26,7 +26,7 @@ from tests.fakes.kv_server import Failure, FakeNode, FakeServer
 from tests.fakes.one_node import one_node
 
 
-def test_calls_return_what_the_asyncio_client_returns(server: FakeServer, node: FakeNode) -> None:
+def test_sync_calls_return_the_same_results_as_async_calls(server: FakeServer, node: FakeNode) -> None:
     with SyncClient(server.endpoint) as client:
         assert client.endpoints == (server.endpoint,)
         assert client.kv.put(b"k", b"v").header.revision == 1
@@ -41,7 +41,7 @@ def test_calls_return_what_the_asyncio_client_returns(server: FakeServer, node: 
             client.kv.put(b"k", b"w")
 
 
-def test_it_has_every_method_with_signature_and_docstring() -> None:
+def test_sync_client_has_every_method_with_signature_and_docstring() -> None:
     with SyncClient("127.0.0.1:7001") as blocking:
         asyncio_client = Client("127.0.0.1:7001")
         for blocking_service, service in (
@@ -220,7 +220,7 @@ def no_garbage_collection() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("no_garbage_collection")
-def test_an_iteration_that_is_left_lets_go_at_once() -> None:
+def test_abandoned_iteration_is_released_immediately() -> None:
     """Also while what was iterated over is held."""
     with _served() as client:
         client.kv.put(b"k", b"v")
@@ -255,7 +255,7 @@ def test_closing_the_client_ends_a_wait_for_a_lock_or_a_message_with_client_clos
         assert lock.lost.is_set()
 
 
-def test_locks_elections_and_barriers_without_an_event_loop() -> None:
+def test_sync_client_supports_locks_elections_and_barriers() -> None:
     with _served() as client:
         with client.lock("l", ttl_s=5) as lock:
             assert client.kv.get(lock.key).kv is not None
@@ -280,7 +280,7 @@ def test_locks_elections_and_barriers_without_an_event_loop() -> None:
             next(iter(client.messages.receive("bob", "phone"))).nack(reason="x" * 257)
 
 
-def test_a_callback_that_calls_the_client_is_told_and_not_left_waiting(server: FakeServer) -> None:
+def test_client_call_from_a_callback_raises_instead_of_deadlocking(server: FakeServer) -> None:
     with SyncClient(server.endpoint) as client:
         told: list[object] = []
 

@@ -60,14 +60,14 @@ def _parameters(function: Callable[..., Any]) -> list[tuple[str, Any, Any]]:
     return [(each.name, each.kind, each.default) for each in found]
 
 
-def test_the_lists_are_not_empty() -> None:
+def test_parity_check_discovers_the_public_classes() -> None:
     names = {cls.__name__ for cls, _ in PAIRS}
     assert {"Client", "Kv", "Messages", "Lock", "Leadership", "Election", "Barrier", "HeldLease"} <= names
     assert {"Gateway", "Receiver", "ReceivedMessage", "Watch", "SessionWatch", "Admin"} <= names
 
 
 @pytest.mark.parametrize(("cls", "blocking"), PAIRS, ids=[cls.__name__ for cls, _ in PAIRS])
-def test_nothing_is_missing_and_takes_what_the_asyncio_one_takes(cls: type, blocking: type | None) -> None:
+def test_sync_classes_match_the_async_methods_and_parameters(cls: type, blocking: type | None) -> None:
     assert blocking is not None, f"Sync{cls.__name__} is missing"
     # A dataclass of the asyncio client shows what it was made of.
     fields = set(getattr(cls, "__dataclass_fields__", {}))
@@ -87,7 +87,7 @@ def test_nothing_is_missing_and_takes_what_the_asyncio_one_takes(cls: type, bloc
         assert hasattr(blocking, "close")
 
 
-def test_iterators_are_closed_by_anybody_and_by_a_block() -> None:
+def test_sync_iterator_is_closable_and_a_context_manager() -> None:
     for name in ("close", "__enter__", "__exit__", "__iter__", "__next__"):
         assert hasattr(SyncIterator, name)
 

@@ -381,7 +381,7 @@ def test_only_a_new_node_needs_the_initial_auth_file(tmp_path: Path) -> None:
     assert CliRunner().invoke(main, words).exit_code == 0
 
 
-def test_nothing_is_overwritten(tmp_path: Path) -> None:
+def test_init_overwrites_no_existing_file(tmp_path: Path) -> None:
     init(tmp_path / "chat", "localhost")
     before = contents(tmp_path)
     for target in ("chat", "chat/admin/token"):
@@ -421,7 +421,7 @@ def test_nothing_is_overwritten(tmp_path: Path) -> None:
         (f"a --issuer=i --jwks-file={__file__}", "invalid issuer"),
     ],
 )
-def test_bad_input_writes_nothing(tmp_path: Path, words: str, problem: str) -> None:
+def test_init_writes_nothing_on_bad_input(tmp_path: Path, words: str, problem: str) -> None:
     result = init(tmp_path / "chat", *words.split())
     assert (result.exit_code, problem in result.output) == (exit_codes.USAGE, True), result.output
     assert list(tmp_path.iterdir()) == []

@@ -52,7 +52,7 @@ def test_every_certificate_lasts_another_year(
         assert not list(validation.trust_defects(validation.chain_of(data, authorities), authorities, ""))
 
 
-def test_a_damaged_file_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_renewal_with_a_damaged_file_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     deploy(directory := tmp_path / "chat", monkeypatch, 360)
     (directory / "service/client.pem").write_text("")
     before, result = contents(directory), renew(directory)

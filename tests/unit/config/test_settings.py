@@ -70,7 +70,7 @@ def path(tmp_path: Path) -> Path:
 # --- sources ----------------------------------------------------------------------------------------
 
 
-def test_everything_has_a_default_but_identity() -> None:
+def test_every_setting_but_the_node_identity_has_a_default() -> None:
     config = load_with()
     assert config == ServerConfig(
         node_id=1,
@@ -102,7 +102,7 @@ def test_everything_has_a_default_but_identity() -> None:
 
 
 @pytest.mark.parametrize("key", FLAGS)
-def test_identity_must_be_given(key: str) -> None:
+def test_node_identity_is_required(key: str) -> None:
     with pytest.raises(ConfigError) as raised:
         load(**{other: text for other, text in FLAGS.items() if other != key})
     assert str(raised.value).startswith(f"{key} is not set")
@@ -110,7 +110,7 @@ def test_identity_must_be_given(key: str) -> None:
     assert flag(key) in str(raised.value)
 
 
-def test_the_file_then_the_environment_then_the_flags(path: Path) -> None:
+def test_flags_override_the_environment_which_overrides_the_file(path: Path) -> None:
     path.write_text(FILE + 'log_level = "debug"\nflush_interval_ms = 500\nsegment_bytes = 4_194_304\n')
     environment = {"KVRAFT_LOG_LEVEL": "warning", "KVRAFT_FLUSH_INTERVAL_MS": "600"}
     config = load(path, environment, log_level="error")
@@ -125,7 +125,7 @@ def test_everything_can_come_from_the_environment() -> None:
     assert (config.insecure, config.client_address) == (True, "0.0.0.0:7001")
 
 
-def test_variables_of_others_are_let_be() -> None:
+def test_unrelated_environment_variables_are_ignored() -> None:
     environment = {"KVRAFT_ENDPOINTS": "a:1", "KVRAFT_PORT": "tcp://10.0.0.1:7001"}
     assert load(environment=environment, **FLAGS) == load_with()
 
@@ -183,7 +183,7 @@ def test_the_cluster_id_never_changes() -> None:
 # --- errors -----------------------------------------------------------------------------------------
 
 
-def test_a_file_that_cannot_be_read(path: Path) -> None:
+def test_unreadable_or_malformed_config_file_is_refused(path: Path) -> None:
     with pytest.raises(ConfigError, match="cannot be read: No such file"):
         load(path)
     assert "invalid TOML" in refused_file(path, "node_id = ")
@@ -192,7 +192,7 @@ def test_a_file_that_cannot_be_read(path: Path) -> None:
         load(path)
 
 
-def test_an_unknown_key_is_an_error_with_a_guess(path: Path) -> None:
+def test_unknown_config_key_is_refused_with_a_suggestion(path: Path) -> None:
     message = refused_file(path, FILE + "election_timeout = 5\n")
     assert message.startswith(": unknown key 'election_timeout' (did you mean election_timeout_ms?)")
     assert "did you mean" not in refused_file(path, FILE + "zzz = 5\n")
@@ -212,7 +212,7 @@ def test_an_unknown_key_is_an_error_with_a_guess(path: Path) -> None:
         ("client_address = 7001", "client_address is 7001; it must be host:port"),
     ],
 )
-def test_a_file_holds_values_of_their_type(path: Path, line: str, problem: str) -> None:
+def test_config_file_values_are_type_checked(path: Path, line: str, problem: str) -> None:
     assert problem in refused_file(path, FILE + line)
 
 
@@ -246,11 +246,11 @@ def test_a_member_has_an_id_and_two_addresses(path: Path, members: str, problem:
 
 
 @pytest.mark.parametrize("text", ["1", "1=a:1", "x=a:1,a:2", "1=a:1,a:2,a:3", "=a:1,a:2"])
-def test_a_member_flag_has_its_form(text: str) -> None:
+def test_malformed_member_flag_is_refused(text: str) -> None:
     assert refused(initial_members=text).startswith(f"--initial-member is {text!r}; it must be")
 
 
-def test_an_error_names_its_source(path: Path) -> None:
+def test_config_error_names_its_source(path: Path) -> None:
     assert refused_file(path, FILE + "node_id = 0".replace("node_id", "segment_bytes")).startswith(
         ": segment_bytes"
     )
@@ -278,7 +278,7 @@ def test_an_error_names_its_source(path: Path) -> None:
         ("history_age_ms_max", 0, 1 << 50),
     ],
 )
-def test_a_number_is_within_its_limits(key: str, minimum: int, maximum: int) -> None:
+def test_out_of_range_number_is_refused(key: str, minimum: int, maximum: int) -> None:
     for number in (minimum, maximum):
         members = {"initial_members": MEMBERS.replace("1=", f"{number}=")} if key == "node_id" else {}
         assert getattr(load_with(**({key: str(number)} | members)), key) == number
@@ -328,30 +328,30 @@ def test_a_wrong_unit_or_amount_is_refused(key: str, text: str) -> None:
     assert refused(**{key: text}).startswith(f"{flag(key)} is {text!r}; it must be")
 
 
-def test_segments_are_whole_pages() -> None:
+def test_segment_size_must_be_a_multiple_of_the_page_size() -> None:
     for number in (64 << 10, 68 << 10, 1 << 30):
         assert load_with(segment_bytes=str(number)).segment_bytes == number
     for number in ((64 << 10) - 4_096, (64 << 10) + 1, (1 << 30) + 4_096):
         assert "--segment-bytes" in refused(segment_bytes=str(number))
 
 
-def test_an_election_takes_at_least_two_heartbeats() -> None:
+def test_election_timeout_must_cover_two_heartbeats() -> None:
     assert load_with(election_timeout_ms="300", heartbeat_interval_ms="150").heartbeat_interval_ms == 150
     assert "at least twice" in refused(election_timeout_ms="299", heartbeat_interval_ms="150")
     assert refused(heartbeat_interval_ms="301").startswith("--heartbeat-interval-ms is invalid")
 
 
 @pytest.mark.parametrize("name", ["a", "A.b_c-9", "x" * 64])
-def test_a_cluster_name_is_plain(name: str) -> None:
+def test_valid_cluster_name_is_accepted(name: str) -> None:
     assert load_with(cluster_name=name).cluster_name == name
 
 
 @pytest.mark.parametrize("name", ["", "x" * 65, "a b", "ä", "a\n"])
-def test_a_cluster_name_is_nothing_else(name: str) -> None:
+def test_invalid_cluster_name_is_refused(name: str) -> None:
     assert "1 to 64 letters" in refused(cluster_name=name)
 
 
-def test_this_node_is_a_member() -> None:
+def test_node_must_be_among_the_initial_members() -> None:
     assert refused(node_id="4") == "--node-id is 4, which is not a member; the members are 1, 2, 3"
 
 
@@ -373,7 +373,7 @@ def test_ids_and_addresses_are_unique() -> None:
         ("[2001:db8::1]:7001", "2001:db8::1", 7_001),
     ],
 )
-def test_an_address_is_host_and_port(text: str, host: str, port: int) -> None:
+def test_host_and_port_address_is_accepted(text: str, host: str, port: int) -> None:
     assert parse_address(text) == (host, port)
 
 
@@ -393,20 +393,20 @@ def test_an_address_is_host_and_port(text: str, host: str, port: int) -> None:
         ),
     ],
 )
-def test_anything_else_is_not_an_address(text: str) -> None:
+def test_malformed_address_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="is not host:port"):
         parse_address(text)
     assert "it must be host:port" in refused(client_address=text)
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1:1", "127.9.9.9:1", "[::1]:1", "localhost:1"])
-def test_loopback_is_this_machine(address: str) -> None:
+def test_loopback_addresses_are_recognized(address: str) -> None:
     assert is_loopback(address)
     assert load_with(client_address=address).client_address == address
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0:1", "10.0.0.1:1", "[::]:1", "example.org:1", "localhost.org:1"])
-def test_plaintext_beyond_this_machine_must_be_asked_for(address: str) -> None:
+def test_plaintext_beyond_loopback_requires_opt_in(address: str) -> None:
     assert not is_loopback(address)
     for key in ("client_address", "peer_address"):
         message = refused(**{key: address})
@@ -441,16 +441,16 @@ def pem(tmp_path: Path) -> str:
         (["peer_tls_ca_file"], "--peer-tls-ca-file is set, but peer_tls_cert_file is not"),
     ],
 )
-def test_half_a_protection_is_refused(keys: list[str], problem: str, pem: str) -> None:
+def test_incomplete_tls_settings_are_refused(keys: list[str], problem: str, pem: str) -> None:
     assert refused(**dict.fromkeys(keys, pem)).startswith(problem)
 
 
-def test_callers_and_members_have_authorities_apart(pem: str) -> None:
+def test_client_and_peer_cas_must_differ(pem: str) -> None:
     files = {key: pem for key in KEYS if "tls_" in key}
     assert "any client could impersonate a member" in refused(**files)
 
 
-def test_each_encrypted_link_may_be_reached_from_other_machines(pem: str, tmp_path: Path) -> None:
+def test_each_tls_port_may_use_a_non_loopback_address(pem: str, tmp_path: Path) -> None:
     authority = tmp_path / "peers.pem"
     authority.touch()
     clients = {"client_address": "10.0.0.1:1", "tls_cert_file": pem, "tls_key_file": pem}
@@ -461,14 +461,14 @@ def test_each_encrypted_link_may_be_reached_from_other_machines(pem: str, tmp_pa
     assert "both ports use TLS" in refused(**clients, **peers, insecure="true")
 
 
-def test_a_certificate_that_is_not_there_is_named(tmp_path: Path) -> None:
+def test_missing_certificate_file_is_reported(tmp_path: Path) -> None:
     assert "there is no such file" in refused(tls_cert_file=str(tmp_path / "none.pem"), tls_key_file="x")
 
 
 # --- a configuration that is shown, and one that changes --------------------------------------------
 
 
-def test_what_is_shown_is_a_file_that_says_the_same(tmp_path: Path) -> None:
+def test_printed_config_loads_to_the_same_settings(tmp_path: Path) -> None:
     config = load_with(disk_reserve_bytes="5", backup_keep="last=3", insecure="true")
     lines = list(as_toml(config, {"disk_reserve_bytes": "--disk-reserve-bytes"}))
     assert "disk_reserve_bytes = 5   # --disk-reserve-bytes" in lines
@@ -478,7 +478,7 @@ def test_what_is_shown_is_a_file_that_says_the_same(tmp_path: Path) -> None:
     assert load_config(file=file, environment={}, flags={})[0] == config
 
 
-def test_a_running_node_takes_all_changes_or_none() -> None:
+def test_config_reload_is_all_or_nothing() -> None:
     running = load_with()
     found = replace(running, disk_reserve_bytes=5, log_level="error")
     assert reloaded(running, found) is found
@@ -487,7 +487,7 @@ def test_a_running_node_takes_all_changes_or_none() -> None:
     assert {each.name for each in fields(ServerConfig)} > RELOADABLE
 
 
-def test_the_former_name_of_initial_members(path: Path) -> None:
+def test_members_is_an_alias_of_initial_members(path: Path) -> None:
     path.write_text(FILE)
     expected = load(path)
     path.write_text(FILE.replace("initial_members", "members"))

@@ -42,7 +42,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     return clock
 
 
-def test_a_page_that_is_left_open_keeps_nobody_logged_in(clock: Clock) -> None:
+def test_open_page_does_not_extend_an_idle_login(clock: Clock) -> None:
     found = Sessions("127.0.0.1:1", None, 1)
     cookie = asyncio.run(found.log_in("token"))
     clock.now_s += IDLE_S / 2
@@ -54,7 +54,7 @@ def test_a_page_that_is_left_open_keeps_nobody_logged_in(clock: Clock) -> None:
     assert not found.find(cookie, is_active=True).is_logged_in
 
 
-def test_one_has_to_log_in_again_after_a_day_of_work(clock: Clock) -> None:
+def test_login_expires_after_a_working_day(clock: Clock) -> None:
     found = Sessions("127.0.0.1:1", None, 1)
     cookie = asyncio.run(found.log_in("token"))
     while clock.now_s <= LOGIN_S:
@@ -63,7 +63,7 @@ def test_one_has_to_log_in_again_after_a_day_of_work(clock: Clock) -> None:
     assert not found.find(cookie, is_active=True).is_logged_in
 
 
-def test_there_is_an_end_to_how_many_are_remembered(clock: Clock) -> None:
+def test_number_of_console_logins_is_bounded(clock: Clock) -> None:
     async def story() -> None:
         found = Sessions("127.0.0.1:1", None, 1)
         cookies = [await found.log_in("token") for _ in range(SESSIONS_MAX + 1)]

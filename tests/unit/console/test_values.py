@@ -31,7 +31,7 @@ def sent(text: str) -> str:
 @example(b'{"a":1e400}')
 @example(b'{"a":1.10,"a":2}')
 @example(b'{"a" : "b \\" c"}')
-def test_what_is_not_changed_stays_as_it_is(value: bytes) -> None:
+def test_unedited_value_round_trips_in_every_display_format(value: bytes) -> None:
     forms = editable_forms(value)
     assert "hex" in forms
     for name, text in forms.items():
@@ -52,14 +52,14 @@ def test_what_is_not_changed_stays_as_it_is(value: bytes) -> None:
         (b'{"a":1.10}', ["text", "hex"]),
     ],
 )
-def test_the_best_form_comes_first(value: bytes, forms: list[str]) -> None:
+def test_most_readable_display_format_comes_first(value: bytes, forms: list[str]) -> None:
     assert list(editable_forms(value)) == forms
 
 
-def test_differences_are_told_by_line_and_not_for_ever() -> None:
+def test_diff_is_by_line_and_limited_in_size() -> None:
     assert difference("a\nb", "a\nc") == ["@@ -1,2 +1,2 @@", " a", "-b", "+c"]
     assert difference("a\n" * 3_000, "b") == ["@ too large to compare: 3,000 lines before, 1 after"]
 
 
-def test_what_cannot_be_seen_is_written_out() -> None:
+def test_invisible_characters_are_escaped() -> None:
     assert printable("a\n\u202eb".encode() + b"\xff") == "a\\n\\u202eb\\xff"

@@ -36,7 +36,7 @@ async def without_a_leader(stage: Stage) -> None:
         ([without_a_leader], 1, "1 of 1 checks failed"),
     ],
 )
-def test_only_promises_that_all_hold_are_a_success(
+def test_demo_succeeds_only_if_all_checks_pass(
     scenes: list[object],
     exit_code: int,
     last_line: str,

@@ -7,7 +7,7 @@ import pytest
 from kvraft.demo.tally import Tally, tally
 
 
-def test_everything_in_order_once() -> None:
+def test_tally_is_exact_for_ordered_single_delivery() -> None:
     counted = tally(["a", "b", "c"], ["a", "b", "c"])
     assert counted == Tally(accepted=3, delivered=3, lost=0, duplicated=0, out_of_order=0, unexpected=0)
     assert counted.is_exact
@@ -26,7 +26,7 @@ def test_everything_in_order_once() -> None:
         ("ccxa", 1, 1, 1, 1),
     ],
 )
-def test_what_is_wrong_is_counted(
+def test_tally_counts_delivery_faults(
     delivered: str, lost: int, duplicated: int, out_of_order: int, unexpected: int
 ) -> None:
     counted = tally("abc", delivered)

@@ -58,7 +58,7 @@ async def put(etcd: Etcd, **values: bytes) -> int:
         ({"key": b"d", "range_end": b"a"}, "", False, 0),
     ],
 )
-def test_every_option_chooses_as_etcd_does(
+def test_range_options_behave_as_in_etcd(
     tell: Tell, options: dict[str, Any], keys: str, more: bool, count: int
 ) -> None:
     async def story(etcd: Etcd) -> None:
@@ -73,7 +73,7 @@ def test_every_option_chooses_as_etcd_does(
     tell(story)
 
 
-def test_what_was_there_at_an_earlier_revision_is_told_as_it_was(tell: Tell) -> None:
+def test_range_at_an_earlier_revision_returns_historical_values(tell: Tell) -> None:
     """Every revision of a random history is read again at the end, as a whole, in pages and key by key."""
 
     async def story(etcd: Etcd) -> None:
@@ -114,7 +114,7 @@ def test_what_was_there_at_an_earlier_revision_is_told_as_it_was(tell: Tell) -> 
     tell(story)
 
 
-def test_a_revision_that_is_forgotten_or_still_to_come_is_refused_in_etcds_words(tell: Tell) -> None:
+def test_compacted_or_future_revision_returns_etcds_error(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         await put(etcd, a=b"1")
         last = await put(etcd, a=b"2")
@@ -131,7 +131,7 @@ def test_a_revision_that_is_forgotten_or_still_to_come_is_refused_in_etcds_words
     tell(story)
 
 
-def test_a_range_that_is_streamed_comes_in_parts_that_make_the_whole(tell: Tell) -> None:
+def test_streamed_range_parts_add_up_to_the_whole(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         put_rows(etcd.served.node, 2_100)
         whole = rpc_pb2.RangeResponse()

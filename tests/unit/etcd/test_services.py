@@ -92,7 +92,7 @@ async def places(etcd: Etcd, prefix: bytes, count: int) -> None:
         pass
 
 
-def test_an_election_is_won_told_and_left(tell: Tell) -> None:
+def test_election_supports_campaign_observe_and_resign(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         stub = etcd.election
         name = election_pb2.LeaderRequest(name=b"e")
@@ -114,7 +114,7 @@ def test_an_election_is_won_told_and_left(tell: Tell) -> None:
     tell(story)
 
 
-def test_members_are_found_where_etcds_protocol_is_served(tell: Tell) -> None:
+def test_member_list_advertises_the_etcd_endpoints(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         etcd.served.node.told.alarms.add(kind=cluster_pb2.ALARM_KIND_NO_SPACE, member_id=2, message="full")
         members = (await etcd.cluster.MemberList(rpc_pb2.MemberListRequest())).members
@@ -161,7 +161,7 @@ def test_a_token_is_the_password_of_its_principal(tell: Tell) -> None:
     tell(story)
 
 
-def test_what_is_not_served_is_refused_with_what_does_the_same(tell: Tell) -> None:
+def test_unimplemented_call_names_its_kvctl_equivalent(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         code, text = await refusal(etcd.channel.unary_unary("/etcdserverpb.Cluster/MemberAdd")(b""))
         assert (code, "kvctl member" in text) == ("UNIMPLEMENTED", True)
@@ -200,7 +200,7 @@ def test_what_is_not_served_is_refused_with_what_does_the_same(tell: Tell) -> No
         (InvalidArgument("the key", reason="INVALID_ARGUMENT", violations=()), "INVALID_ARGUMENT", "the key"),
     ],
 )
-def test_failures_are_told_in_etcds_words_where_it_has_some(error: KvraftError, code: str, text: str) -> None:
+def test_errors_use_etcds_messages_where_they_exist(error: KvraftError, code: str, text: str) -> None:
     told = etcd_error_of(error)
     assert (told.code, told.text) == (grpc.StatusCode[code], text)
 

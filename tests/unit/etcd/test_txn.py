@@ -34,7 +34,7 @@ async def value_of(etcd: Etcd, key: bytes) -> bytes | None:
     return found.kvs[0].value if found.kvs else None
 
 
-def test_each_operation_is_answered_in_its_place(tell: Tell) -> None:
+def test_txn_responses_match_the_order_of_operations(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         put_rows(etcd.served.node, 5)
         inner = Txn(compare=[Compare(key=b"no", version=1)], success=[put(b"x")], failure=[put(b"y")])
@@ -99,7 +99,7 @@ RELATIONS = {
         ({"key": b"key000000"}, {"mod_revision": 1}, "="),
     ],
 )
-def test_comparisons_hold_when_etcds_do(
+def test_txn_comparisons_behave_as_in_etcd(
     tell: Tell, keys: dict[str, bytes], operand: dict[str, Any], holds: str
 ) -> None:
     (name,) = operand
@@ -144,7 +144,7 @@ def test_a_put_keeps_the_value_or_the_lease_of_its_key(tell: Tell) -> None:
         (read(b"no", revision=99), "mvcc: required revision is a future revision"),
     ],
 )
-def test_what_cannot_be_done_matters_only_where_it_is_to_be_done(
+def test_invalid_operation_fails_a_txn_only_in_the_taken_branch(
     tell: Tell, impossible: Op, text: str
 ) -> None:
     async def story(etcd: Etcd) -> None:
@@ -158,7 +158,7 @@ def test_what_cannot_be_done_matters_only_where_it_is_to_be_done(
     tell(story)
 
 
-def test_a_transaction_restarts_if_what_it_has_seen_is_changed(tell: Tell) -> None:
+def test_txn_restarts_if_its_reads_have_changed(tell: Tell) -> None:
     """Somebody writes the key between the look and the put that keeps its value."""
 
     async def story(etcd: Etcd) -> None:
@@ -183,7 +183,7 @@ def test_a_transaction_restarts_if_what_it_has_seen_is_changed(tell: Tell) -> No
     "operation",
     [read(b"key", b"kez"), read(b"key", b"kez", count_only=True), delete(b"key", b"kez", prev_kv=True)],
 )
-def test_what_a_transaction_cannot_tell_as_a_whole_it_does_not_do(tell: Tell, operation: Op) -> None:
+def test_txn_with_an_oversized_result_is_refused_unapplied(tell: Tell, operation: Op) -> None:
     async def story(etcd: Etcd) -> None:
         put_rows(etcd.served.node, 1_001)
         refused = await refusal(etcd.kv.Txn(Txn(success=[put(b"a"), operation])))
@@ -233,7 +233,7 @@ def test_a_range_of_any_size_is_deleted_in_steps(tell: Tell) -> None:
         (Txn(success=[put(b"%d" % number) for number in range(129)]), "too many operations in txn request"),
     ],
 )
-def test_what_etcd_refuses_is_refused(tell: Tell, request_: Txn, text: str) -> None:
+def test_txn_that_etcd_refuses_is_refused(tell: Tell, request_: Txn, text: str) -> None:
     async def story(etcd: Etcd) -> None:
         if text:
             expected = "INVALID_ARGUMENT", f"etcdserver: {text}"

@@ -49,7 +49,7 @@ def told(response: Response) -> list[tuple[str, bytes, bytes, bytes]]:
     ]
 
 
-def test_watches_of_a_stream_are_told_apart(tell: Tell) -> None:
+def test_watches_on_one_stream_are_independent(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         stream = Stream(etcd)
         first = await stream.create(key=b"a", prev_kv=True)
@@ -74,7 +74,7 @@ def test_watches_of_a_stream_are_told_apart(tell: Tell) -> None:
     tell(story)
 
 
-def test_a_watch_begins_where_it_is_told_to(tell: Tell) -> None:
+def test_watch_begins_at_its_start_revision(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         revisions = [(await etcd.kv.Put(Put(key=b"k%d" % n))).header.revision for n in range(3)]
         stream = Stream(etcd)
@@ -85,7 +85,7 @@ def test_a_watch_begins_where_it_is_told_to(tell: Tell) -> None:
     tell(story)
 
 
-def test_a_client_that_asks_is_told_how_far_all_watches_have_come(tell: Tell) -> None:
+def test_progress_request_reports_the_revision_of_all_watches(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         first = (await etcd.kv.Put(Put(key=b"a"))).header.revision
         stream = Stream(etcd)
@@ -100,7 +100,7 @@ def test_a_client_that_asks_is_told_how_far_all_watches_have_come(tell: Tell) ->
     tell(story)
 
 
-def test_a_large_revision_comes_in_fragments_to_a_caller_that_takes_them(tell: Tell) -> None:
+def test_large_revision_is_fragmented_on_request(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         whole, parts = Stream(etcd), Stream(etcd)
         await whole.create(key=b"\0", range_end=b"\0")
@@ -114,7 +114,7 @@ def test_a_large_revision_comes_in_fragments_to_a_caller_that_takes_them(tell: T
     tell(story)
 
 
-def test_what_cannot_be_watched_is_refused_and_the_others_continue(tell: Tell) -> None:
+def test_invalid_watch_is_refused_and_the_others_continue(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         revision = (await etcd.kv.Put(Put(key=b"a"))).header.revision
         node = etcd.served.node
@@ -154,7 +154,7 @@ def test_a_watch_resumes_where_it_was_when_its_node_is_gone(tell: Tell) -> None:
     tell(story, timeout_s=2.0)
 
 
-def test_a_client_that_leaves_takes_its_watches_along(tell: Tell) -> None:
+def test_client_disconnect_cancels_its_watches(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         stream = Stream(etcd)
         await stream.create(key=b"a")

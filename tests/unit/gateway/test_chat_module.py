@@ -21,7 +21,7 @@ def fetch(headers: dict[str, str], verb: str = "GET") -> tuple[int, dict[bytes, 
 
 
 @pytest.mark.parametrize(("origin", "allowed"), [(ORIGIN, ORIGIN), ("https://other.example.org", "*")])
-def test_any_origin_can_import_it_without_a_token(origin: str, allowed: str) -> None:
+def test_any_origin_can_import_the_chat_module_without_a_token(origin: str, allowed: str) -> None:
     status, headers, content = fetch({"origin": origin})
     assert (status, content) == (200, FILE.read_bytes())
     assert headers[b"content-type"] == b"text/javascript; charset=utf-8"
@@ -32,7 +32,7 @@ def test_any_origin_can_import_it_without_a_token(origin: str, allowed: str) -> 
     ("accepted", "is_compressed"),
     [("gzip, deflate, br", True), ("br;q=1.0, GZIP;q=0.8", True), ("br, gzip;q=0.0", False), ("br", False)],
 )
-def test_it_is_compressed_if_the_client_accepts_gzip(accepted: str, is_compressed: bool) -> None:
+def test_chat_module_is_compressed_if_the_client_accepts_gzip(accepted: str, is_compressed: bool) -> None:
     _, headers, content = fetch({"accept-encoding": accepted})
     assert headers.get(b"content-encoding") == (b"gzip" if is_compressed else None)
     assert (gzip.decompress(content) if is_compressed else content) == FILE.read_bytes()
@@ -47,6 +47,6 @@ def test_a_cached_copy_is_revalidated() -> None:
     assert fetch(cached)[0] == 200, "the uncompressed file has an ETag of its own"
 
 
-def test_it_is_read_only() -> None:
+def test_chat_module_route_is_read_only() -> None:
     status, headers, _ = fetch({}, "PUT")
     assert (status, headers[b"allow"]) == (405, b"GET")

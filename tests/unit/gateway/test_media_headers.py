@@ -29,7 +29,7 @@ HEADER = {"content-digest": f"sha-512=:AA==:, sha-256=:{base64.b64encode(DIGEST)
         ),
     ],
 )
-def test_ranges(header: str, span: tuple[int, int] | None) -> None:
+def test_http_range_header_is_parsed(header: str, span: tuple[int, int] | None) -> None:
     assert range_of({"range": header}, 10, '"tag"') == span
     assert range_of({"range": header, "if-range": 'W/"tag"'}, 10, '"tag"') is None
 

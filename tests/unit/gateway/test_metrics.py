@@ -30,7 +30,9 @@ def trailers(status: bytes) -> dict[str, Any]:
         ([], GONE),
     ],
 )
-def test_a_request_ends_as_its_caller_is_told(events: list[dict[str, Any]], code: str) -> None:
+def test_request_metric_records_the_status_sent_to_the_caller(
+    events: list[dict[str, Any]], code: str
+) -> None:
     async def send(_: Any) -> None:
         pass
 

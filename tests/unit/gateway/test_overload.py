@@ -150,7 +150,7 @@ def test_a_small_body_in_parts_is_refused_before_its_caller_is_looked_up(
     asyncio.run(story())
 
 
-def test_health_checks_are_exempt(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_health_checks_are_exempt_from_admission_control(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story() -> None:
         async with serving() as gateway:
             overload(gateway, monkeypatch)

@@ -39,12 +39,12 @@ from kvraft.v1 import cluster_pb2, kv_pb2, message_pb2
         (kv_pb2.GetRequest(), '{"minRevision": %s}' % ("9" * 5_000)),
     ],
 )
-def test_what_is_no_such_request_is_refused(message: Message, text: str) -> None:
+def test_invalid_json_request_is_refused(message: Message, text: str) -> None:
     with pytest.raises(InvalidArgument):
         read(text, message)
 
 
-def test_objects_lie_in_each_other_up_to_a_depth() -> None:
+def test_json_nesting_depth_is_limited() -> None:
     def nested(depth: int) -> str:
         return '{"success": [{"txn": ' * depth + "{}" + "}]}" * depth
 
@@ -54,15 +54,15 @@ def test_objects_lie_in_each_other_up_to_a_depth() -> None:
             read(nested(depth), kv_pb2.TxnRequest())
 
 
-def test_every_key_can_be_meant() -> None:
+def test_empty_range_object_is_kept_as_a_set_field() -> None:
     assert read('{"range": {}}', kv_pb2.DeleteRangeRequest()).HasField("range")
 
 
 @pytest.mark.parametrize("text", ["_-8=", "+/8=", "_-8", "/+8"])
-def test_base64_has_two_alphabets(text: str) -> None:
+def test_standard_and_url_safe_base64_are_accepted(text: str) -> None:
     assert read(json.dumps({"key": text}), kv_pb2.GetRequest()).key in (b"\xff\xef", b"\xfb\xff")
 
 
-def test_names_of_a_map_are_the_callers_own() -> None:
+def test_map_fields_accept_arbitrary_keys() -> None:
     asked = read(b'{"labels": {"zone": "a"}}', cluster_pb2.UpdateMemberRequest())
     assert dict(asked.labels) == {"zone": "a"}

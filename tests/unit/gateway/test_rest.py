@@ -47,7 +47,7 @@ async def asked(rest: Rest, path: str, method: str = "GET") -> tuple[int, bytes]
     return sent[0]["status"], b"".join(event.get("body", b"") for event in sent)
 
 
-def test_a_bug_tells_neither_the_caller_nor_the_log_what_was_in_hand() -> None:
+def test_internal_error_leaks_no_data_to_the_caller_or_log() -> None:
     with capture_logs() as lines:
         status, body = asyncio.run(asked(Rest(Shared(cast(Backend, Broken())), ()), "/v1/keys/a"))
     assert (status, json.loads(body)["applied"]) == (500, "unknown")

@@ -25,7 +25,7 @@ def asked(verb: str, path: str, query: bytes = b"", body: bytes = b"") -> Any:
     return request_of(route, variables, query, body)
 
 
-def test_every_call_of_applications_has_an_address() -> None:
+def test_every_application_rpc_has_a_rest_route() -> None:
     methods = {
         method.full_name
         for file in contract()
@@ -43,20 +43,20 @@ def test_every_call_of_applications_has_an_address() -> None:
     assert len(set(addresses)) == len(addresses)
 
 
-def test_a_key_is_what_stands_in_the_path() -> None:
+def test_key_is_taken_from_the_url_path() -> None:
     assert asked("GET", "/v1/keys/users/42%2Fx%FF") == kv_pb2.GetRequest(key=b"users/42/x\xff")
     put = asked("PUT", "/v1/keys/a", b"lease_id=7&returnPrevious=true", b'{"json": 1}')
     assert put == kv_pb2.PutRequest(key=b"a", value=b'{"json": 1}', lease_id=7, return_previous=True)
 
 
-def test_bytes_stand_in_a_query_as_they_are() -> None:
+def test_bytes_in_a_query_are_taken_literally() -> None:
     for verb in ("GET", "DELETE"):
         assert asked(verb, "/v1/keys", b"range.prefix=%80").range == kv_pb2.KeyRange(prefix=b"\x80")
     bounds = asked("GET", "/v1/keys", "range.start=%FF+a&range.end=%FFé".encode()).range
     assert bounds == kv_pb2.KeyRange(start=b"\xff a", end=b"\xff\xc3\xa9")
 
 
-def test_the_address_says_whose_it_is() -> None:
+def test_path_user_id_overrides_the_query_and_body() -> None:
     """Whatever the body says: proxies look at addresses."""
     device = "/v1/users/me/devices/phone"
     for body in (b'{"userId": "victim"}', b'{"user_id": "victim"}'):
@@ -65,27 +65,27 @@ def test_the_address_says_whose_it_is() -> None:
         asked("PUT", device, body=b'{"user_id": "", "userId": "victim"}')
 
 
-def test_a_list_in_the_address_counts_before_that_of_the_body() -> None:
+def test_list_in_the_query_overrides_the_body() -> None:
     query = b"actorId=ann&userIds=bob&userIds=cid"
     found = asked("POST", "/v1/groups/team/members", query, b'{"userIds": ["dan"]}')
     assert (list(found.user_ids), found.actor_id) == (["bob", "cid"], "ann")
 
 
-def test_a_query_names_fields_of_fields() -> None:
+def test_query_parameters_set_nested_fields() -> None:
     query = b"range.prefix=a/&page_size=5&consistency=CONSISTENCY_STALE"
     assert asked("GET", "/v1/keys", query) == kv_pb2.RangeRequest(
         range=kv_pb2.KeyRange(prefix=b"a/"), page_size=5, consistency=common_pb2.CONSISTENCY_STALE
     )
 
 
-def test_a_path_that_says_more_goes_first() -> None:
+def test_more_specific_route_wins() -> None:
     found = Router().find("POST", "/v1/users/bob/devices/phone/messages:acknowledge")
     assert isinstance(found, tuple)
     assert found[0].method.name == "AcknowledgeMessages"
     assert asked("GET", "/v1/users/a:b/devices/phone/messages", b"wait=2.5s").wait.ToMilliseconds() == 2_500
 
 
-def test_there_is_another_verb_or_nothing() -> None:
+def test_unmatched_route_returns_the_allowed_methods() -> None:
     assert Router().find("POST", "/v1/keys/a") == ["PUT", "GET", "DELETE"]
     assert Router().find("GET", "/v2/keys/a") == []
 
@@ -112,23 +112,25 @@ def test_there_is_another_verb_or_nothing() -> None:
         ("DELETE", "/v1/keys", b"limit=7", b"", "DeleteRange requires a range"),
     ],
 )
-def test_what_is_wrong_is_named(verb: str, path: str, query: bytes, body: bytes, problem: str) -> None:
+def test_invalid_rest_request_names_the_problem(
+    verb: str, path: str, query: bytes, body: bytes, problem: str
+) -> None:
     with pytest.raises(InvalidArgument, match=problem):
         asked(verb, path, query, body)
 
 
-def test_a_message_is_json() -> None:
+def test_json_body_is_parsed_into_the_request() -> None:
     body = b'{"message": {"senderId": "ann", "userId": "bob", "payload": "aGk="}}'
     sent = message_pb2.Message(sender_id="ann", user_id="bob", payload=b"hi")
     assert asked("POST", "/v1/messages", body=body) == message_pb2.SendMessageRequest(message=sent)
 
 
-def test_the_document_for_tools_is_current() -> None:
+def test_openapi_document_is_current() -> None:
     assert Document().written() == DOCUMENT.read_text(), "run make docs"
 
 
 @pytest.mark.parametrize("group", [b"[null]", b"7", b'"x"'])
-def test_what_is_no_object_takes_no_field_of_the_path(group: bytes) -> None:
+def test_path_field_inside_a_non_object_body_field_is_refused(group: bytes) -> None:
     with pytest.raises(InvalidArgument, match="group is not a JSON object"):
         asked("PATCH", "/v1/groups/team", body=b'{"group": %s}' % group)
     assert asked("PATCH", "/v1/groups/team", body=b'{"group": null}').group.group_id == "team"

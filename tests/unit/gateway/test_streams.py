@@ -20,7 +20,7 @@ from kvraft.v1 import kv_pb2, message_pb2
 from tests.fakes.one_node import one_node
 
 
-def test_who_goes_before_the_first_event_leaves_nothing_behind() -> None:
+def test_disconnect_before_the_first_event_leaks_nothing() -> None:
     """A server cancels what it had asked for them."""
 
     async def story() -> None:
@@ -75,7 +75,7 @@ async def heard(
     raise AssertionError
 
 
-def test_a_watcher_knows_where_to_resume_also_where_nothing_changes() -> None:
+def test_idle_watch_still_reports_its_resume_revision() -> None:
     async def story() -> None:
         async with one_node() as served:
             backend = Backend(served.endpoints, None, 5.0)

@@ -74,7 +74,7 @@ def told(error: Exception, body: Sequence[bytes] = (bytes(5),)) -> tuple[str, st
         (ResourceExhausted("", reason="RESOURCE_EXHAUSTED", retry_after_s=None), ("OVERLOADED", "no")),
     ],
 )
-def test_a_caller_learns_whether_it_may_have_been_applied(
+def test_error_says_whether_the_call_may_have_been_applied(
     error: KvraftError, expected: tuple[str, str]
 ) -> None:
     assert told(error) == expected
@@ -94,11 +94,11 @@ def test_a_caller_learns_whether_it_may_have_been_applied(
         ([bytes(3 << 20)] * 100, "MESSAGE_TOO_LARGE"),
     ],
 )
-def test_a_call_is_one_message(body: Sequence[bytes], reason: str) -> None:
+def test_unary_call_requires_exactly_one_message(body: Sequence[bytes], reason: str) -> None:
     assert told(Unavailable("", reason="NO_LEADER"), body) == (reason, "no")
 
 
-def test_a_bug_tells_neither_the_caller_nor_the_log_what_was_in_hand() -> None:
+def test_internal_error_leaks_no_data_to_the_caller_or_log() -> None:
     with capture_logs() as lines:
         assert told(RuntimeError(SECRET)) == ("INTERNAL", "unknown")
     assert [line["error"] for line in lines] == ["RuntimeError"]

@@ -9,13 +9,13 @@ import pytest
 from kvraft.local.ports import _BLOCK, free_ports
 
 
-def test_ports_are_given_in_a_row_and_not_twice_in_a_row() -> None:
+def test_successive_port_allocations_do_not_overlap() -> None:
     first, second = free_ports(6), free_ports(6)
     assert len(first) == len(second) == 6
     assert not set(first) & set(second)
 
 
-def test_a_port_that_somebody_listens_on_is_skipped() -> None:
+def test_port_in_use_is_skipped() -> None:
     (port,) = free_ports(1)
     with socket.create_server(("127.0.0.1", port)):
         given = {each for _ in range(2 * _BLOCK) for each in free_ports(2)}
@@ -23,14 +23,14 @@ def test_a_port_that_somebody_listens_on_is_skipped() -> None:
     assert len(given) > _BLOCK // 2
 
 
-def test_after_the_last_comes_the_first() -> None:
+def test_port_allocation_wraps_around() -> None:
     given = [free_ports(6) for _ in range(_BLOCK // 6 + 1)]
     assert len({port // _BLOCK for ports in given for port in ports}) == 1
     with pytest.raises(OSError, match="no 201 consecutive free ports"):
         free_ports(_BLOCK + 1)
 
 
-def test_no_other_process_is_given_ports_of_this_ones_block() -> None:
+def test_processes_allocate_ports_from_separate_blocks() -> None:
     program = """
 import os
 from kvraft.local.ports import free_ports

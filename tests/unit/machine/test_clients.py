@@ -74,14 +74,14 @@ def idle(store: Store) -> list[int]:
     return [client_id for client_id, seen_ms in seen if clients.is_idle(seen_ms, store.now_ms)]
 
 
-def test_clients_that_are_not_in_memory_are_read(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_uncached_clients_are_loaded_from_the_state(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(clients, "IN_MEMORY_MAX", 2)
     registered = [store.register() for _ in range(4)]
     answers = [store.apply(increment(client, 1)) for client in registered]
     assert [store.apply(increment(client, 1)) for client in registered] == answers
 
 
-def test_a_client_may_unregister_itself_by_a_command_with_a_number() -> None:
+def test_client_can_unregister_itself_with_a_request_id() -> None:
     store = Store()
     client = store.register()
     store.apply(Command(unregister_client={"client_id": client}, client_id=client, sequence=1))
@@ -98,12 +98,12 @@ def versions(store: Store) -> int:
     return 0 if record is None else record.version
 
 
-def test_a_client_is_the_revision_of_its_registration(store: Store) -> None:
+def test_client_id_is_its_registration_revision(store: Store) -> None:
     store.apply(Command(put={"key": b"a", "value": b""}))
     assert [store.register(), store.register()] == [2, 3]
 
 
-def test_a_repeated_number_gets_the_first_answer(store: Store) -> None:
+def test_retried_request_id_gets_the_original_response(store: Store) -> None:
     client = store.register()
     store.apply(increment(client, 1))
     first = store.apply(increment(client, 2))
@@ -116,7 +116,7 @@ def test_a_repeated_number_gets_the_first_answer(store: Store) -> None:
     assert store.machine.revision == 4
 
 
-def test_a_failure_is_an_answer_as_well(store: Store) -> None:
+def test_failed_response_is_stored_for_retries_too(store: Store) -> None:
     client = store.register()
     command = numbered(client, 1, put={"key": b"k", "value": b"", "lease_id": 77})
     failed = Answer(1, Failed(Reason.LEASE_NOT_FOUND, 77))
@@ -131,7 +131,7 @@ def test_an_unknown_client_is_refused_and_nothing_is_applied(store: Store) -> No
     assert versions(store) == 0
 
 
-def test_acknowledged_answers_are_forgotten_and_their_numbers_refused(store: Store) -> None:
+def test_acknowledged_responses_are_dropped_and_their_request_ids_refused(store: Store) -> None:
     client = store.register()
     for sequence in range(1, 6):
         store.apply(increment(client, sequence))
@@ -146,21 +146,23 @@ def test_acknowledged_answers_are_forgotten_and_their_numbers_refused(store: Sto
     assert versions(store) == 6
 
 
-def test_a_number_that_was_given_up_is_never_applied_later(store: Store) -> None:
+def test_abandoned_request_id_is_never_applied_later(store: Store) -> None:
     client = store.register()
     store.apply(increment(client, 2, first_unacknowledged=2))
     assert store.apply(increment(client, 1)).result == Failed(Reason.STALE_SEQUENCE, 1)
     assert versions(store) == 1
 
 
-def test_numbers_come_in_any_order(store: Store) -> None:
+def test_request_ids_may_arrive_in_any_order(store: Store) -> None:
     client = store.register()
     for sequence in (3, 1, 2, 3, 1, 2):
         store.apply(increment(client, sequence))
     assert versions(store) == 3
 
 
-def test_a_client_must_say_which_answers_it_has(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_too_many_unacknowledged_responses_refuse_new_writes(
+    store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(clients, "ANSWERS_MAX", 3)
     client = store.register()
     for sequence in (1, 2, 3):
@@ -172,7 +174,7 @@ def test_a_client_must_say_which_answers_it_has(store: Store, monkeypatch: pytes
     assert versions(store) == 4
 
 
-def test_answers_are_bounded_in_bytes(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stored_responses_are_bounded_in_bytes(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(clients, "ANSWER_BYTES_MAX", 1_000)
     client = store.register()
     store.apply(Command(put={"key": b"large", "value": bytes(2_000)}))
@@ -183,7 +185,7 @@ def test_answers_are_bounded_in_bytes(store: Store, monkeypatch: pytest.MonkeyPa
     assert kv.get(store.state, b"large") == KvRecord(b"", 2, 3, 2)
 
 
-def test_an_idle_client_is_forgotten_with_its_answers(store: Store) -> None:
+def test_idle_client_expires_with_its_responses(store: Store) -> None:
     rows = len(store.state.rows)
     client, busy = store.register(), store.register()
     store.apply(increment(client, 1))
@@ -205,7 +207,7 @@ def test_an_idle_client_is_forgotten_with_its_answers(store: Store) -> None:
     assert len(store.state.rows) == rows + 1, "the machine's own row is all that is left"
 
 
-def test_a_list_is_one_number_and_many_answers(store: Store) -> None:
+def test_command_list_is_deduplicated_under_one_request_id(store: Store) -> None:
     client = store.register()
     commands = [{"put": {"key": b"%d" % number, "value": b""}} for number in range(5)]
     commands.insert(2, {"put": {"key": b"x", "value": b"", "lease_id": 9}})
@@ -239,7 +241,7 @@ def puts(*values: bytes) -> dict[str, object]:
         (puts(b"1"), {"user_data": {"purge_queue": {"user_id": "ann", "device_id": "phone"}}}),
     ],
 )
-def test_another_command_under_a_used_number_is_refused(
+def test_request_id_reused_for_another_command_is_refused(
     store: Store, first: dict[str, object], other: dict[str, object]
 ) -> None:
     client = store.register()
@@ -253,7 +255,7 @@ def test_another_command_under_a_used_number_is_refused(
     assert store.apply(numbered(client, 1, **first)) == answer, "it still has its own answer"
 
 
-def test_a_repetition_may_acknowledge_more_than_the_first_attempt(store: Store) -> None:
+def test_retry_may_acknowledge_more_than_the_first_attempt(store: Store) -> None:
     client = store.register()
     for sequence in (1, 2):
         store.apply(increment(client, sequence))
@@ -264,7 +266,7 @@ def test_a_repetition_may_acknowledge_more_than_the_first_attempt(store: Store) 
     assert versions(store) == 5
 
 
-def test_a_number_that_was_not_taken_may_be_used_for_another_command(
+def test_refused_request_id_may_be_used_for_another_command(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(clients, "ANSWERS_MAX", 1)
@@ -276,7 +278,7 @@ def test_a_number_that_was_not_taken_may_be_used_for_another_command(
     assert answer.result == DeleteResult(True, None)
 
 
-def test_an_answer_that_was_too_large_to_keep_is_of_its_command_alone(
+def test_request_id_reuse_is_detected_without_a_stored_response(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(clients, "ANSWER_BYTES_MAX", 1_000)
@@ -287,7 +289,7 @@ def test_an_answer_that_was_too_large_to_keep_is_of_its_command_alone(
     assert other.result == Failed(Reason.REQUEST_ID_REUSED, 1)
 
 
-def test_idle_clients_with_many_answers_are_forgotten_in_steps(
+def test_idle_clients_with_many_responses_expire_in_steps(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(clients, "FORGOTTEN_WORK_MAX", 3)
@@ -332,11 +334,11 @@ lists = st.lists(answers | plain_puts, max_size=8).map(tuple)
 
 
 @given(answers | st.builds(Answer, revisions, st.builds(ListResult, lists)))
-def test_an_answer_comes_back_as_it_was_stored(answer: Answer) -> None:
+def test_stored_response_round_trips(answer: Answer) -> None:
     assert decode_answer(encode_answer(answer)) == answer
 
 
-def test_the_answers_of_many_plain_puts_take_little_space() -> None:
+def test_stored_responses_of_plain_puts_are_compact() -> None:
     many = Answer(1_000, ListResult(tuple(Answer(number, PutResult(None)) for number in range(1, 1_001))))
     assert len(encode_answer(many)) < 30
 
@@ -347,7 +349,7 @@ def test_the_answers_of_many_plain_puts_take_little_space() -> None:
         max_size=40,
     )
 )
-def test_every_number_is_applied_at_most_once_whatever_is_repeated(
+def test_each_request_id_is_applied_at_most_once_under_any_retries(
     calls: list[tuple[int, int, bool]],
 ) -> None:
     """Against a model: a set of applied numbers and the first one not acknowledged."""

@@ -9,7 +9,7 @@ from kvraft.machine import fields
 from tools.codegen import ROOT, field_numbers
 
 
-def test_a_name_consists_of_the_messages_and_the_field() -> None:
+def test_field_constant_is_named_after_its_messages_and_field() -> None:
     assert fields.Effect_enqueue == Effect.ENQUEUE_FIELD_NUMBER
     assert fields.Effect_Enqueue_device_id == Effect.Enqueue.DEVICE_ID_FIELD_NUMBER
 

@@ -28,7 +28,7 @@ def written(store: Store) -> int:
     return 0 if record is None else record.version
 
 
-def test_the_same_write_again_gets_the_first_answer_for_a_day_and_after_a_restart() -> None:
+def test_idempotency_key_deduplicates_for_a_day_and_across_restarts() -> None:
     store = Store()
     first = store.apply(put(b"1"))
     store.now_ms += REMEMBERED_MS - 1
@@ -39,7 +39,7 @@ def test_the_same_write_again_gets_the_first_answer_for_a_day_and_after_a_restar
     assert store.apply(put(b"1")).revision > first.revision, "nobody remembers it two days later"
 
 
-def test_a_key_is_of_one_write_and_one_caller() -> None:
+def test_idempotency_key_is_bound_to_one_write_and_caller() -> None:
     store = Store()
     store.apply(put(b"1"))
     assert store.apply(put(b"2")).result == Failed(Reason.IDEMPOTENCY_KEY_REUSED)
@@ -48,7 +48,7 @@ def test_a_key_is_of_one_write_and_one_caller() -> None:
     assert written(store) == 3
 
 
-def test_answers_that_are_too_old_go() -> None:
+def test_expired_responses_are_deleted() -> None:
     store = Store()
     store.apply(put(b"1"))
     assert not keyed_answers.has_forgettable(store.state, store.now_ms + REMEMBERED_MS)
@@ -58,7 +58,7 @@ def test_answers_that_are_too_old_go() -> None:
     assert not list(store.state.scan(*keys.ANSWERS))
 
 
-def test_large_answers_go_a_few_at_a_time() -> None:
+def test_large_responses_are_deleted_in_steps() -> None:
     """What is deleted is read, by every node in the same moment."""
     store = Store()
     taking = {"put": {"key": b"k", "value": bytes(60_000), "return_previous": True}}
@@ -73,7 +73,7 @@ def test_large_answers_go_a_few_at_a_time() -> None:
 
 
 @pytest.mark.parametrize("key", [bytes(1), bytes(200), bytes(300)])
-def test_a_key_of_any_length_is_no_trouble(key: bytes) -> None:
+def test_idempotency_key_may_have_any_length(key: bytes) -> None:
     """Services take none of them, but the log may hold whatever a peer has sent."""
     store = Store()
     assert store.apply(put(b"1", key)) == store.apply(put(b"1", key))

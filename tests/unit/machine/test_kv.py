@@ -60,7 +60,7 @@ def store() -> Store:
     return Store()
 
 
-def test_put_creates_at_version_1_and_counts_on(store: Store) -> None:
+def test_put_starts_at_version_1_and_increments_it(store: Store) -> None:
     assert store.apply(put(b"a", b"1")) == Answer(1, PutResult(None))
     assert store.apply(put(b"a", b"2")) == Answer(2, PutResult(None))
     assert kv.get(store.state, b"a") == KvRecord(b"2", create_revision=1, mod_revision=2, version=2)
@@ -81,7 +81,7 @@ def test_delete_of_an_absent_key_changes_nothing_not_even_the_revision(store: St
     assert kv.get(store.state, b"a") is None
 
 
-def test_a_key_that_is_created_again_starts_a_new_life(store: Store) -> None:
+def test_recreated_key_restarts_its_version(store: Store) -> None:
     for command in (put(b"a", b"1"), put(b"a", b"2"), delete(b"a"), put(b"a", b"3")):
         store.apply(command)
     assert kv.get(store.state, b"a") == KvRecord(b"3", create_revision=4, mod_revision=4, version=1)
@@ -123,7 +123,7 @@ def test_compare_and_set_with_0_creates_once(store: Store) -> None:
     assert store.apply(command) == Answer(1, CompareAndSetResult(False, KvRecord(b"mine", 1, 1, 1)))
 
 
-def test_compare_and_delete(store: Store) -> None:
+def test_compare_and_delete_succeeds_at_the_expected_revision(store: Store) -> None:
     store.apply(put(b"a", b"1"))
     command = command_pb2.CompareAndSetCommand(key=b"a", expected_revision=1, delete=True)
     assert store.apply(Command(compare_and_set=command)) == Answer(2, CompareAndSetResult(True, None))
@@ -142,7 +142,7 @@ def test_a_batch_is_one_revision_and_later_operations_see_earlier_ones(store: St
     assert store.keys() == [b"a"]
 
 
-def test_scan_goes_both_ways(store: Store) -> None:
+def test_scan_runs_forward_and_in_reverse(store: Store) -> None:
     for key in (b"b", b"a", b"\xff\xff", b"c"):
         store.apply(put(key, key))
     assert store.keys() == [b"a", b"b", b"c", b"\xff\xff"]
@@ -152,11 +152,11 @@ def test_scan_goes_both_ways(store: Store) -> None:
 @pytest.mark.parametrize(
     ("prefix", "end"), [(b"a", b"b"), (b"a\xff", b"b"), (b"\xff", b""), (b"\xff\xff", b""), (b"", b"")]
 )
-def test_prefix_end(prefix: bytes, end: bytes) -> None:
+def test_prefix_end_is_the_upper_bound_of_a_prefix(prefix: bytes, end: bytes) -> None:
     assert prefix_end(prefix) == end
 
 
-def test_the_clock_is_the_highest_stamp_and_survives_with_the_revision() -> None:
+def test_clock_is_the_highest_timestamp_and_persists_with_the_revision() -> None:
     state = PlainState()
     machine = Machine(state)
     list(machine.apply(batch(put(b"a", b"1"), time_ms=5_000), 1))
@@ -165,7 +165,7 @@ def test_the_clock_is_the_highest_stamp_and_survives_with_the_revision() -> None
     assert (again.clock_ms, again.revision) == (5_000, 2)
 
 
-def test_a_group_is_answered_by_its_id() -> None:
+def test_command_group_results_carry_the_origin_and_group_id() -> None:
     (group,) = Machine(PlainState()).apply(batch(put(b"a", b""), delete(b"x")), 1)
     assert (group.origin_id, group.group_id) == (1, 7)
     assert [answer.revision for answer in group.answers] == [1, 1]
@@ -177,12 +177,12 @@ def test_a_group_is_answered_by_its_id() -> None:
         batch(version=BATCH_VERSION + 1),
     ],
 )
-def test_what_is_not_understood_stops_the_machine(data: bytes) -> None:
+def test_unknown_command_stops_the_state_machine(data: bytes) -> None:
     with pytest.raises(UnknownCommandError):
         list(Machine(PlainState()).apply(data, 1))
 
 
-def test_what_is_no_command_changes_nothing_on_any_node() -> None:
+def test_malformed_command_fails_without_changing_the_state() -> None:
     machine = Machine(PlainState())
     """It is in the log for good: every node answers it alike, and goes on."""
     for garbage in (b"", b"\xff\xff\xff", b"\x0a"):
@@ -197,7 +197,7 @@ def test_what_is_no_command_changes_nothing_on_any_node() -> None:
     assert group.answers == [malformed, malformed, malformed, Answer(1, PutResult(None))]
 
 
-def test_what_a_newer_version_meant_stops_the_node() -> None:
+def test_command_from_a_newer_version_stops_the_node() -> None:
     machine = Machine(PlainState())
     newer = b"\xaa\x7f\x00"  # a field of number 2,037
     for command in (newer, command_pb2.Command(user_data={}).SerializeToString()[:1] + b"\x03" + newer):
@@ -207,7 +207,7 @@ def test_what_a_newer_version_meant_stops_the_node() -> None:
             list(machine.apply(message.SerializeToString(), 1))
 
 
-def test_replicated_time_ends_where_dates_do() -> None:
+def test_replicated_time_is_capped_at_the_maximum_date() -> None:
     machine = Machine(PlainState())
     message = command_pb2.CommandBatch(version=BATCH_VERSION, time_ms=(1 << 64) - 1)
     list(machine.apply(message.SerializeToString(), 1))

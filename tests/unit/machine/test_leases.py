@@ -98,7 +98,7 @@ def few_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lease_commands, "KEYS_AT_ONCE_MAX", 3)
 
 
-def test_a_granted_lease_has_the_revision_as_its_id_and_its_full_time(store: Store) -> None:
+def test_granted_lease_has_the_revision_as_id_and_its_full_ttl(store: Store) -> None:
     store.put(b"before")
 
     answer = store.apply(grant())
@@ -107,12 +107,12 @@ def test_a_granted_lease_has_the_revision_as_its_id_and_its_full_time(store: Sto
     assert leases.get(store.state, 2) == leases.Lease(2, TTL_MS, START_MS + TTL_MS, 2)
 
 
-def test_a_lease_can_be_given_its_id(store: Store) -> None:
+def test_lease_can_be_granted_with_a_chosen_id(store: Store) -> None:
     assert store.grant(lease_id=77) == 77
     assert store.lease_ids() == [77]
 
 
-def test_an_id_in_use_is_refused_and_nothing_changes(store: Store) -> None:
+def test_lease_id_in_use_is_refused_and_nothing_changes(store: Store) -> None:
     store.grant(lease_id=77)
     rows = dict(store.state.rows)
 
@@ -122,14 +122,14 @@ def test_an_id_in_use_is_refused_and_nothing_changes(store: Store) -> None:
     assert store.state.rows == rows
 
 
-def test_a_chosen_id_never_meets_a_revision(store: Store) -> None:
+def test_generated_lease_id_skips_a_chosen_id(store: Store) -> None:
     store.grant(lease_id=2)
 
     assert store.grant() == 3
     assert store.grant() == 4
 
 
-def test_a_key_cannot_be_attached_to_what_does_not_exist(store: Store) -> None:
+def test_key_cannot_be_attached_to_a_missing_lease(store: Store) -> None:
     assert store.put(b"key", 9) == Answer(0, Failed(Reason.LEASE_NOT_FOUND, 9))
     assert store.keys() == []
 
@@ -168,7 +168,7 @@ def test_the_end_of_a_lease_without_keys_is_a_revision(store: Store) -> None:
     assert store.machine.changes == []
 
 
-def test_a_renewal_gives_the_full_time_from_the_clock_of_its_entry_and_no_revision(store: Store) -> None:
+def test_renewal_resets_the_ttl_from_its_entry_time_without_a_revision(store: Store) -> None:
     lease_id = store.grant()
     store.now_ms += 9_000
 
@@ -198,7 +198,7 @@ def test_a_leader_whose_clock_is_behind_does_not_shorten_a_lease(store: Store) -
     assert found.expires_ms == START_MS + TTL_MS
 
 
-def test_a_lease_ends_when_its_time_has_come_and_not_before(store: Store) -> None:
+def test_lease_expires_at_its_deadline_and_not_before(store: Store) -> None:
     lease_id = store.grant()
     store.put(b"key", lease_id)
     store.now_ms += TTL_MS - 1
@@ -210,7 +210,7 @@ def test_a_lease_ends_when_its_time_has_come_and_not_before(store: Store) -> Non
     assert (store.keys(), store.lease_ids()) == ([], [])
 
 
-def test_a_lease_past_its_time_lives_until_its_end_is_applied(store: Store) -> None:
+def test_overdue_lease_lives_until_its_expiry_is_applied(store: Store) -> None:
     lease_id = store.grant()
     store.now_ms += 10 * TTL_MS
 
@@ -221,7 +221,7 @@ def test_a_lease_past_its_time_lives_until_its_end_is_applied(store: Store) -> N
 
 
 @pytest.mark.parametrize("term", [TERM - 1, TERM + 1])
-def test_what_another_term_proposed_ends_nothing(store: Store, term: int) -> None:
+def test_expiry_proposed_in_another_term_is_ignored(store: Store, term: int) -> None:
     lease_id = store.grant()
     client = store.apply(Command(register_client={})).result
     assert isinstance(client, RegisterClientResult)
@@ -260,7 +260,7 @@ def test_a_written_key_is_kept_when_the_lease_it_left_ends(store: Store) -> None
 
 @pytest.mark.usefixtures("few_at_once")
 class TestManyKeys:
-    def test_a_lease_that_does_not_fit_beside_others_waits_and_ends_whole(self, store: Store) -> None:
+    def test_lease_beyond_the_expiry_budget_waits_and_expires_atomically(self, store: Store) -> None:
         first, second = store.grant(), store.grant()
         for number in range(2):
             store.put(b"a%d" % number, first)
@@ -303,7 +303,7 @@ class TestManyKeys:
         assert dict(store.state.rows).keys() == {b"\x00machine"}
 
 
-def test_a_grant_and_a_revocation_that_are_repeated_get_their_first_answers(store: Store) -> None:
+def test_retried_grant_and_revoke_get_their_original_responses(store: Store) -> None:
     client = store.apply(Command(register_client={})).result
     assert isinstance(client, RegisterClientResult)
 
@@ -384,7 +384,7 @@ STEPS = st.one_of(
 
 @settings(max_examples=300)
 @given(st.lists(STEPS, max_size=40))
-def test_whatever_happens_leases_are_what_the_model_says(steps: list[tuple[object, ...]]) -> None:
+def test_leases_match_the_model_under_random_operations(steps: list[tuple[object, ...]]) -> None:
     store, model = Store(), Model()
     for step in steps:
         match step:

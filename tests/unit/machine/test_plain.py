@@ -97,7 +97,7 @@ def expected_of(command: Command) -> plain.Plain:
     return plain.Acknowledgement(ack.user_id, ack.device_id, ack.epoch, ack.through_seq, list(ack.seqs))
 
 
-def test_the_frequent_commands_are_plain() -> None:
+def test_frequent_commands_use_the_fast_decoder() -> None:
     message = MESSAGE | {"client_time": {"seconds": 5}, "request_receipt": True, "conversation_id": "c"}
     message |= {"reply_to_revision": 1 << 63}
     commands = [
@@ -118,7 +118,7 @@ def test_the_frequent_commands_are_plain() -> None:
         assert estimate(None, command.SerializeToString()) == of_command(None, command)
 
 
-def test_a_corrupted_command_is_either_not_plain_or_decoded_correctly() -> None:
+def test_fast_decoder_declines_a_corrupted_command_or_decodes_it_correctly() -> None:
     random, agreed, left, invalid = Random(1), 0, 0, 0
     for _ in range(3_000):
         listed = [
@@ -160,7 +160,7 @@ def assert_same_caller(scanned: plain.Scanned, parsed: Command) -> None:
     assert (Command(**fields), scanned.is_list) == (rest, parsed.HasField("list"))
 
 
-def test_a_command_with_a_shard_key_is_not_plain() -> None:
+def test_fast_decoder_declines_a_command_with_a_shard_key() -> None:
     """Its result is stored for retries, which only the general path does."""
     data = Command(user_data={"mark_read": {"user_id": "u"}}, shard_key=b"k").SerializeToString()
     plain.parse(data, scanned := plain.scan(data))
@@ -202,7 +202,7 @@ def test_a_read_event_is_encoded_like_protobuf(destination: dict, device_id: str
     [b"\x0a\x01n", b"\x58\x00", b"\x58\x02", b"\x58\x81\x00", b"\x4a\x00", b"\x4a\x81\x00c", b"\x78\x01"],
     ids=["repeated", "default", "bool 2", "padded", "empty", "padded length", "unknown"],
 )
-def test_a_message_that_would_be_stored_differently_is_not_plain(suffix: bytes) -> None:
+def test_fast_decoder_declines_a_message_that_would_be_stored_differently(suffix: bytes) -> None:
     writer = Writer()
     user_data, send = writer.begin(14), writer.begin(30)
     writer.data(1, message_pb2.Message(**MESSAGE).SerializeToString() + suffix)

@@ -15,7 +15,7 @@ from tests.unit.machine.users.message_store import MessageStore, check_laws
 Command = command_pb2.Command
 
 
-def test_what_callers_would_resume_from_restarts() -> None:
+def test_restore_invalidates_the_resume_points_of_clients() -> None:
     store = MessageStore()
     lease_id = store.grant()
     store.apply(Command(put={"key": b"lock", "value": b"ada", "lease_id": lease_id}))

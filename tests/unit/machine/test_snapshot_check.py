@@ -22,7 +22,7 @@ def store() -> Store:
     return store
 
 
-def test_what_a_machine_has_made_is_taken(store: Store) -> None:
+def test_snapshot_check_accepts_a_valid_state(store: Store) -> None:
     check = SnapshotCheck(revision=1, clock_ms=0)
     for key, row in store.state.rows.items():
         check.row(key, row)
@@ -30,13 +30,13 @@ def test_what_a_machine_has_made_is_taken(store: Store) -> None:
 
 
 @pytest.mark.parametrize("of", [keys.ANSWERS[0], keys.MACHINE])
-def test_a_row_that_cannot_be_read_is_refused(store: Store, of: bytes) -> None:
+def test_snapshot_check_refuses_an_unreadable_row(store: Store, of: bytes) -> None:
     key = next(key for key in store.state.rows if key.startswith(of))
     with pytest.raises(ValueError, match="cannot be read"):
         SnapshotCheck(revision=1, clock_ms=0).row(key, b"\xff" * 40)
 
 
-def test_a_state_that_is_behind_is_refused(store: Store) -> None:
+def test_snapshot_check_refuses_a_state_that_is_behind(store: Store) -> None:
     check = SnapshotCheck(revision=1_000, clock_ms=NOW_MS)
     for key, row in store.state.rows.items():
         check.row(key, row)

@@ -130,7 +130,7 @@ def of_range(start: bytes, end: bytes, relation: int, **operand: Any) -> Compare
 # --- comparisons ------------------------------------------------------------------------------------
 
 
-def test_without_comparisons_it_succeeds_and_without_changes_it_has_no_revision(store: Store) -> None:
+def test_empty_txn_succeeds_without_a_new_revision(store: Store) -> None:
     assert store.txn() == Answer(store.first - 1, TxnResult(True, ()))
 
 
@@ -143,7 +143,7 @@ def test_without_comparisons_it_succeeds_and_without_changes_it_has_no_revision(
         (GREATER, False, False, True),
     ],
 )
-def test_the_relations_have_the_key_on_their_left(
+def test_comparison_has_the_stored_value_as_its_left_operand(
     store: Store, relation: int, smaller: bool, same: bool, greater: bool
 ) -> None:
     store.put(b"k", value=b"mmm", lease_id=LEASE)
@@ -170,7 +170,7 @@ def test_values_are_compared_as_unsigned_bytes(store: Store) -> None:
     assert store.holds(of_key(b"k", GREATER, value=b""))
 
 
-def test_an_absent_key_has_zeros_and_no_value(store: Store) -> None:
+def test_absent_key_compares_as_zero_with_no_value(store: Store) -> None:
     for operand in ("version", "create_revision", "mod_revision", "lease_id"):
         assert store.holds(of_key(b"none", EQUAL, **{operand: 0}))
         assert store.holds(of_key(b"none", LESS, **{operand: 1}))
@@ -179,7 +179,7 @@ def test_an_absent_key_has_zeros_and_no_value(store: Store) -> None:
         assert not store.holds(of_key(b"none", relation, value=b"x"))
 
 
-def test_existence(store: Store) -> None:
+def test_exists_comparison_tests_key_presence(store: Store) -> None:
     store.put(b"k")
     assert store.holds(of_key(b"k", EQUAL, exists=True), of_key(b"none", EQUAL, exists=False))
     assert store.holds(of_key(b"k", NOT_EQUAL, exists=False), of_key(b"none", NOT_EQUAL, exists=True))
@@ -187,7 +187,7 @@ def test_existence(store: Store) -> None:
     assert not store.holds(of_key(b"none", EQUAL, exists=True))
 
 
-def test_all_must_hold(store: Store) -> None:
+def test_txn_succeeds_only_if_all_comparisons_hold(store: Store) -> None:
     store.put(b"k")
     good, bad = of_key(b"k", EQUAL, version=1), of_key(b"k", EQUAL, version=2)
     assert store.holds(good, good)
@@ -195,7 +195,7 @@ def test_all_must_hold(store: Store) -> None:
     assert not store.holds(bad, good)
 
 
-def test_a_range_holds_if_every_key_does_or_none_is_there(store: Store) -> None:
+def test_range_comparison_holds_for_all_keys_or_an_empty_range(store: Store) -> None:
     store.put(b"a", b"b", b"c")
     store.put(b"b")
     assert store.holds(of_range(b"", b"", LESS, version=3))
@@ -206,7 +206,7 @@ def test_a_range_holds_if_every_key_does_or_none_is_there(store: Store) -> None:
     assert not store.holds(of_key(b"x", EQUAL, version=77))
 
 
-def test_a_range_of_more_than_1000_keys_is_refused_wherever_it_fails(store: Store) -> None:
+def test_comparison_over_more_than_1000_keys_is_always_refused(store: Store) -> None:
     names = [b"%04d" % number for number in range(1_001)]
     store.put(*names[:1_000])
     store.put(names[0])
@@ -224,7 +224,7 @@ def test_a_range_of_more_than_1000_keys_is_refused_wherever_it_fails(store: Stor
 # --- operations -------------------------------------------------------------------------------------
 
 
-def test_one_of_two_branches_is_done(store: Store) -> None:
+def test_txn_runs_exactly_one_branch(store: Store) -> None:
     compare = of_key(b"lock", EQUAL, exists=False)
     first = store.txn(put(b"lock", b"me"), compares=[compare], failure=[get(b"lock")])
     assert first == Answer(store.first, TxnResult(True, (PutResult(None),)))
@@ -233,7 +233,7 @@ def test_one_of_two_branches_is_done(store: Store) -> None:
     assert second == Answer(store.first, TxnResult(False, (GetResult(record),)))
 
 
-def test_operations_are_one_revision_and_see_those_before_them(store: Store) -> None:
+def test_txn_operations_share_a_revision_and_see_earlier_ones(store: Store) -> None:
     store.put(b"a", b"b")
     revision = store.first + 1
     one = KvRecord(b"1", revision, revision, 1)
@@ -360,7 +360,7 @@ def test_a_lease_in_a_branch_that_is_not_taken_does_not_matter(store: Store) -> 
     assert answer.result == TxnResult(True, (PutResult(None), TxnResult(False, ())))
 
 
-def test_a_comparison_that_is_refused_after_changes_takes_them_back(store: Store) -> None:
+def test_refused_nested_comparison_rolls_back_earlier_changes(store: Store) -> None:
     store.put(*[b"%04d" % number for number in range(1_000)])
     too_large = of_range(b"", b"", EQUAL, version=1)
     failed = store.fails_without_a_trace(put(b"one more"), nested(compares=[too_large]))
@@ -370,7 +370,7 @@ def test_a_comparison_that_is_refused_after_changes_takes_them_back(store: Store
     )
 
 
-def test_what_ranges_delete_is_limited_in_all(store: Store) -> None:
+def test_total_keys_deleted_by_a_txn_are_limited(store: Store) -> None:
     for block in range(10):
         store.put(*[b"%d/%04d" % (block, number) for number in range(1_000)])
     store.put(b"x", b"y")
@@ -384,7 +384,7 @@ def test_what_ranges_delete_is_limited_in_all(store: Store) -> None:
     )
 
 
-def test_what_is_answered_is_limited_in_all(store: Store) -> None:
+def test_total_txn_response_size_is_limited(store: Store) -> None:
     store.put(b"a", b"b", value=b"v" * (1 << 20))
     store.put(b"c", value=b"v" * ((1 << 20) - 3 * (64 + 1)))
     fitting = [get(b"a"), nested(delete(b"b", return_previous=True)), put(b"c", return_previous=True)]
@@ -396,7 +396,7 @@ def test_what_is_answered_is_limited_in_all(store: Store) -> None:
     assert len(store.results(*fitting, read(b"a", count_only=True))) == 4
 
 
-def test_all_that_a_transaction_looks_at_is_limited(store: Store) -> None:
+def test_total_rows_scanned_by_a_txn_are_limited(store: Store) -> None:
     store.put(*[b"%03d" % number for number in range(1_000)], value=b"")
     most = COMMAND_WORK_MAX // 1_000 - 1
     for operation in (read(limit=1_000), read(limit=1_000, count_only=True)):
@@ -412,9 +412,7 @@ def limit_work(monkeypatch: pytest.MonkeyPatch, work_max: int) -> Failed:
     return Failed(Reason.RANGE_TOO_LARGE, work_max)
 
 
-def test_all_that_is_compared_is_limited_by_keys_and_by_bytes(
-    store: Store, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_txn_comparisons_are_limited_by_keys_and_bytes(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     store.put(*[b"%03d" % number for number in range(1_000)], value=b"")
     compare = Compare(is_range=True, relation=GREATER, version=0)
     assert store.holds(*[compare] * 19)
@@ -427,7 +425,7 @@ def test_all_that_is_compared_is_limited_by_keys_and_by_bytes(
     assert store.apply(Command(txn=TxnCommand(compares=[compare]))).result == too_large
 
 
-def test_what_is_deleted_is_limited_by_bytes(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_total_bytes_deleted_by_a_txn_are_limited(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     keys = [b"%03d" % number for number in range(100)]
     store.put(*keys, value=bytes(2 * PAGE_BYTES))  # 3 units of work each
     everything = Operation(delete_range=command_pb2.DeleteRangeCommand(limit=100))
@@ -447,12 +445,12 @@ def test_what_is_deleted_is_limited_by_bytes(store: Store, monkeypatch: pytest.M
         TxnCommand(compares=[Compare(start=b"a", version=1)]),
     ],
 )
-def test_what_is_not_understood_stops_the_machine(store: Store, transaction: TxnCommand) -> None:
+def test_unknown_txn_content_stops_the_state_machine(store: Store, transaction: TxnCommand) -> None:
     with pytest.raises(UnknownCommandError):
         store.apply(Command(txn=transaction))
 
 
-def test_an_unknown_lease_of_a_numbered_transaction_is_told_again(store: Store) -> None:
+def test_retried_txn_gets_the_same_lease_not_found_error(store: Store) -> None:
     client_id = store.apply(Command(register_client={})).result.client_id
     command = Command(
         txn={"success": [put(b"a"), put(b"b", lease_id=NO_LEASE)]}, client_id=client_id, sequence=1
@@ -464,7 +462,7 @@ def test_an_unknown_lease_of_a_numbered_transaction_is_told_again(store: Store) 
     assert store.keys() == []
 
 
-def test_a_numbered_transaction_is_done_once_and_answered_alike(store: Store) -> None:
+def test_retried_txn_is_applied_once_with_the_same_response(store: Store) -> None:
     store.put(b"a", lease_id=LEASE)
     client_id = store.apply(Command(register_client={})).result.client_id
     operations = [put(b"a", return_previous=True), get(b"b"), read(), nested(delete(b"a"), delete_range())]
@@ -551,7 +549,7 @@ def _small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("_small_limits")
-def test_transactions_do_what_a_simple_model_does() -> None:
+def test_transactions_match_a_reference_model() -> None:
     failures: set[tuple[Reason, int]] = set()
 
     @given(st.lists(_transactions(_operations(4)), min_size=1, max_size=6))

@@ -46,7 +46,7 @@ def many(count: int, **fields: int) -> Command:
     return Command(list=command_pb2.CommandList(commands=commands), **fields)
 
 
-def test_an_entry_pauses_between_two_commands_and_is_the_same_in_the_end() -> None:
+def test_entry_pauses_between_commands_and_gives_the_same_state() -> None:
     numbered = many(20, client_id=1, sequence=1)
     data = entry(Command(register_client={}), put(b"a"), numbered, put(b"b"), numbered)
     whole_state, state = PlainState(), PlainState()
@@ -71,7 +71,7 @@ def test_an_entry_pauses_between_two_commands_and_is_the_same_in_the_end() -> No
     assert first == again
 
 
-def test_of_a_list_that_is_too_much_work_the_rest_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_commands_beyond_the_work_budget_of_a_list_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machines, "LIST_WORK_MAX", 3)
     for allowance in (1, 1_000):
         machine = Machine(PlainState())
@@ -88,7 +88,7 @@ def test_of_a_list_that_is_too_much_work_the_rest_is_refused(monkeypatch: pytest
         assert after.revision == 4, "of another caller nothing is refused"
 
 
-def test_work_is_about_the_rows_that_are_looked_at_and_written() -> None:
+def test_work_tracks_the_rows_read_and_written() -> None:
     store = MessageStore(*[(f"u{number}", "phone") for number in range(100)])
     store.create_group("u0", *[f"u{number}" for number in range(1, 100)])
 
@@ -125,9 +125,7 @@ def _full_store() -> MessageStore:
         ("erase_user", admin_pb2.EraseUserRequest(user_id="bob")),
     ],
 )
-def test_a_command_that_is_much_work_pauses_itself_and_is_the_same_in_the_end(
-    kind: str, request_: Message
-) -> None:
+def test_expensive_command_pauses_and_gives_the_same_state(kind: str, request_: Message) -> None:
     command = Command(user_data=user_data_pb2.UserDataCommand(**{kind: request_}))
     data = entry(put(b"a"), Command(list={"commands": [command]}), put(b"b"))
     whole, store = _full_store(), _full_store()
@@ -345,7 +343,7 @@ def test_the_receipts_for_a_reader_in_another_cell_are_queued_in_steps() -> None
     assert store.queue(users[0], "phone").live == queued + 1
 
 
-def test_passing_over_deleted_keys_uses_up_a_turn() -> None:
+def test_skipping_deleted_keys_counts_toward_the_turn_budget() -> None:
     state = LayeredState(MemoryEngine(), configuration=Configuration.of([1]))
     machine, delete = Machine(state), Command(delete_range={"limit": 1_000})
     list(machine.apply(entry(many(900), delete), 1))

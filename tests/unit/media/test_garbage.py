@@ -86,7 +86,7 @@ def store_of(bucket: ThreadingHTTPServer) -> closing[MediaStore]:
     return closing(MediaStore(MediaSettings(location="s3://bucket", s3_endpoint=endpoint)))
 
 
-def test_time_limits_the_retries_and_not_their_number(bucket: ThreadingHTTPServer) -> None:
+def test_garbage_deletion_retries_are_limited_by_time_not_count(bucket: ThreadingHTTPServer) -> None:
     bucket.put_failures = [503] * 5
     with store_of(bucket) as store:
         asyncio.run(store.put(STORE_ID, NAMES[0], 7, b""))
@@ -103,7 +103,7 @@ def test_the_probe_finds_missing_write_access_and_leaves_nothing(bucket: Threadi
 
 
 @pytest.mark.parametrize("leads", [True, False])
-def test_an_undeletable_object_keeps_no_other(
+def test_undeletable_object_does_not_block_other_deletions(
     leads: bool, bucket: ThreadingHTTPServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in (("POLL_S", 0.002), ("RETRY_S", 0.02), ("RETRY_S_MAX", 0.05), ("_BATCH", 2)):

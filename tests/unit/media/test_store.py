@@ -102,7 +102,7 @@ def test_a_node_does_not_import_obstore_at_its_start() -> None:
         ({"media_store": "/media", "media_s3_region": "eu"}, "not an s3:// URL"),
     ],
 )
-def test_a_wrong_setting_is_refused(flags: dict[str, str], problem: str) -> None:
+def test_invalid_media_store_setting_is_refused(flags: dict[str, str], problem: str) -> None:
     with pytest.raises(ConfigError, match=problem):
         load_config(file=None, environment={}, flags=NODE | flags)
 

@@ -53,7 +53,7 @@ async def exchange(port: int, sent: bytes) -> bytes:
         (GET[:-2] + b"X: " + b"x" * (1 << 16) + b"\r\n\r\n", b"431", b"\n"),
     ],
 )
-def test_a_request_is_answered(sent: bytes, status: bytes, end: bytes) -> None:
+def test_metrics_server_responds_to_a_request(sent: bytes, status: bytes, end: bytes) -> None:
     async def story(port: int) -> None:
         answer = await exchange(port, sent)
         assert answer.split()[1] == status
@@ -62,7 +62,7 @@ def test_a_request_is_answered(sent: bytes, status: bytes, end: bytes) -> None:
     served(story)
 
 
-def test_silent_callers_keep_nobody_out() -> None:
+def test_idle_connections_do_not_block_other_callers() -> None:
     async def story(port: int) -> None:
         silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(CONNECTIONS_MAX)]
         assert (await exchange(port, GET)).split()[1] == b"200"
@@ -73,7 +73,7 @@ def test_silent_callers_keep_nobody_out() -> None:
     served(story)
 
 
-def test_a_request_has_to_come_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_request_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http, "REQUEST_TIMEOUT_S", 0.05)
 
     async def story(port: int) -> None:

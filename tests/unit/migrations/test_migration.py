@@ -192,7 +192,7 @@ def assert_refused(node: Path, error: type[Exception], message: str, **changes: 
     assert files(node) == before
 
 
-def test_too_little_space_is_refused(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_migration_is_refused_with_too_little_space(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=3 << 20))
     assert_refused(node, DataDirectoryError, "needs 17 MiB of free disk space, but only 3 MiB")
 
@@ -200,17 +200,17 @@ def test_too_little_space_is_refused(node: Path, monkeypatch: pytest.MonkeyPatch
 @pytest.mark.parametrize(
     "changes", [{"node_id": 2}, {"cluster_name": "other"}, {"initial_members": {1: ADDRESSES, 2: ADDRESSES}}]
 )
-def test_another_configuration_is_refused(node: Path, changes: dict[str, Any]) -> None:
+def test_migration_refuses_a_different_configuration(node: Path, changes: dict[str, Any]) -> None:
     assert_refused(node, DataDirectoryError, "belongs to node 1 of cluster 'test'", **changes)
 
 
 @pytest.mark.parametrize("name", ["log/0000000000000001.log", "state/00000001/data.mdb"])
-def test_corrupt_data_is_refused(node: Path, name: str) -> None:
+def test_migration_refuses_corrupt_data(node: Path, name: str) -> None:
     (node / name).write_bytes((node / name).read_bytes().replace(b"own expiry", b"own expirx"))
     assert_refused(node, CorruptionError, name)
 
 
-def test_a_truncated_state_is_refused(node: Path) -> None:
+def test_migration_refuses_a_truncated_state(node: Path) -> None:
     os.truncate(node / "state/00000001/data.mdb", 12_288)
     with pytest.raises(CorruptionError, match=r"data\.mdb"):
         migrate(node)
@@ -236,7 +236,7 @@ def test_session_events_stay_watchable(node: Path) -> None:
     assert {keys.session_key("ann-a", "phone"), keys.session_key("ann-b", "phone")} <= watched
 
 
-def test_a_backup_goes_through_the_same_steps(node: Path, tmp_path: Path) -> None:
+def test_backup_is_migrated_by_the_same_steps(node: Path, tmp_path: Path) -> None:
     """Release 0.1.0 had no backups, so this one is built from its rows."""
     with (
         closing(DataDirectory.open_to_migrate(node)) as directory,

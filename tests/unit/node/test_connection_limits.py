@@ -13,19 +13,19 @@ def greed(limit: ConnectionLimit, connection: str) -> int:
     return count
 
 
-def test_one_connection_gets_half_and_no_more() -> None:
+def test_one_connection_gets_at_most_half_of_the_limit() -> None:
     limit = ConnectionLimit(256)
     assert greed(limit, "a") == 128
     assert not limit.has_room("a")
     assert limit.taken == limit.held_by("a") == 128
 
 
-def test_who_comes_after_others_gets_half_of_what_they_left() -> None:
+def test_later_connection_gets_half_of_the_remainder() -> None:
     limit = ConnectionLimit(256)
     assert [greed(limit, name) for name in "abc"] == [128, 64, 32]
 
 
-def test_what_does_not_fit_is_refused_at_the_limit_plus_one() -> None:
+def test_request_one_over_the_limit_is_refused() -> None:
     limit = ConnectionLimit(100)
     assert not limit.take("a", 51)
     assert limit.take("a", 50)
@@ -33,7 +33,7 @@ def test_what_does_not_fit_is_refused_at_the_limit_plus_one() -> None:
     assert limit.take("b", 25)
 
 
-def test_what_is_given_back_is_there_for_others() -> None:
+def test_released_capacity_is_available_to_other_connections() -> None:
     limit = ConnectionLimit(4)
     assert limit.take("a", 2)
     assert not limit.take("b", 2)
@@ -42,7 +42,7 @@ def test_what_is_given_back_is_there_for_others() -> None:
     assert (limit.held_by("a"), limit.taken) == (0, 2)
 
 
-def test_a_refusal_says_who_holds_what() -> None:
+def test_limit_refusal_reports_the_current_usage() -> None:
     limit = ConnectionLimit(4)
     limit.add("a", 2)
     assert limit.refusal("a", "calls") == (

@@ -70,7 +70,7 @@ def test_a_cluster_begins_when_all_its_initial_members_are_up() -> None:
     asyncio.run(story())
 
 
-def test_two_that_lost_their_data_begin_nothing_beside_the_third() -> None:
+def test_two_wiped_members_do_not_bootstrap_beside_the_third() -> None:
     async def story() -> None:
         async with ports(3) as ((one, two, three), addresses):
             await three.serve(Living())
@@ -82,7 +82,7 @@ def test_two_that_lost_their_data_begin_nothing_beside_the_third() -> None:
     asyncio.run(story())
 
 
-def test_who_is_expected_with_an_empty_data_directory_waits_for_nobody_else() -> None:
+def test_empty_member_joins_on_one_peers_reply_without_waiting_for_all() -> None:
     async def story() -> None:
         async with ports(3) as ((one, two, _), addresses):
             await two.serve(Living(joins=True))

@@ -71,7 +71,7 @@ def network_of(node: Node, credentials: Any = None) -> PeerNetwork:
     return network
 
 
-def test_what_is_meant_for_one_that_has_left_is_dropped() -> None:
+def test_messages_for_a_removed_member_are_dropped() -> None:
     async def story() -> None:
         node = Node(members(1, 2, 3))
         network = network_of(node)
@@ -96,7 +96,7 @@ def test_what_is_meant_for_one_that_has_left_is_dropped() -> None:
     asyncio.run(story())
 
 
-def test_an_envelope_says_for_which_data_directories_it_speaks() -> None:
+def test_envelope_carries_sender_and_target_incarnations() -> None:
     async def story() -> None:
         network = network_of(Node(members(1, 2)))
         envelope = network.envelope(PEER)
@@ -107,7 +107,7 @@ def test_an_envelope_says_for_which_data_directories_it_speaks() -> None:
     asyncio.run(story())
 
 
-def test_what_the_file_says_now_and_did_not_when_the_cluster_began_counts() -> None:
+def test_address_changed_in_the_config_overrides_the_stored_one() -> None:
     book = AddressBook(
         members(1, 2), {1: MemberAddresses("", "127.0.0.1:1"), 2: MemberAddresses("", "new:2")}
     )

@@ -171,7 +171,7 @@ async def one_turn() -> None:
 
 
 @pytest.mark.parametrize("cancellations", [1, 2])
-def test_a_transfer_that_is_given_up_ends_when_its_thread_has_ended(
+def test_abandoned_transfer_waits_for_its_thread(
     runner: asyncio.Runner, disk: Disk, cancellations: int
 ) -> None:
     disk.writing.may_end.clear()
@@ -194,9 +194,7 @@ def test_a_transfer_that_is_given_up_ends_when_its_thread_has_ended(
     assert disk.events == ["open 2", "opened 2", "write 2", "written 2", "abandon 2"]
 
 
-def test_a_transfer_that_is_given_up_while_it_begins_leaves_nothing_behind(
-    runner: asyncio.Runner, disk: Disk
-) -> None:
+def test_transfer_abandoned_at_its_start_leaves_nothing_behind(runner: asyncio.Runner, disk: Disk) -> None:
     disk.opening.may_end.clear()
 
     async def give_up() -> None:
@@ -249,7 +247,7 @@ ONE_AFTER_THE_OTHER = [
 
 
 @pytest.mark.parametrize("is_gone", [False, True])
-def test_a_transfer_begins_when_nothing_of_the_one_before_is_in_flight(
+def test_snapshot_transfer_waits_for_the_previous_one_to_end(
     runner: asyncio.Runner, disk: Disk, is_gone: bool
 ) -> None:
     """Also when the sender of that one has gone, and when one comes in between, which is superseded
@@ -302,9 +300,7 @@ async def group_frames(*group_ids: int) -> AsyncIterator[raft_pb2.ForwardRequest
         yield raft_pb2.ForwardRequest(group=raft_pb2.ForwardRequest.Group(group_id=group_id))
 
 
-def test_nothing_of_a_stream_is_taken_after_the_next_one_was_accepted(
-    runner: asyncio.Runner, disk: Disk
-) -> None:
+def test_superseded_stream_forwards_no_more_frames(runner: asyncio.Runner, disk: Disk) -> None:
     """However late the first handler learns that its headers have gone."""
     node = Node()
 
@@ -340,7 +336,7 @@ class Call:
         """Nothing is under way."""
 
 
-def test_a_stream_that_was_closed_is_not_connected_when_it_is_opened_again(runner: asyncio.Runner) -> None:
+def test_reopened_stream_starts_disconnected(runner: asyncio.Runner) -> None:
     """What is given to it would be sent before the peer has put it behind the one before."""
 
     async def open_again() -> None:
@@ -401,7 +397,9 @@ KNOWN = Configuration(
     ],
     ids=str,
 )
-def test_who_speaks_for_whom(runner: asyncio.Runner, disk: Disk, envelope: dict[str, Any], why: str) -> None:
+def test_peer_stream_is_accepted_only_with_a_valid_envelope(
+    runner: asyncio.Runner, disk: Disk, envelope: dict[str, Any], why: str
+) -> None:
     """Who is not known yet may have joined in an entry that has still to come."""
 
     async def story() -> None:
@@ -428,7 +426,7 @@ def test_who_speaks_for_whom(runner: asyncio.Runner, disk: Disk, envelope: dict[
     runner.run(story())
 
 
-def test_who_has_just_joined_knows_nobody_who_could_be_refused(runner: asyncio.Runner, disk: Disk) -> None:
+def test_newly_joined_node_defers_meet_requests_as_unavailable(runner: asyncio.Runner, disk: Disk) -> None:
     """Of a cluster that was restored, whose id differs from that of one that begins."""
 
     async def story() -> None:
@@ -446,7 +444,7 @@ def test_who_has_just_joined_knows_nobody_who_could_be_refused(runner: asyncio.R
 @pytest.mark.parametrize(
     ("sender", "is_known", "joins"), [(LEADER, True, None), (LEADER, False, False), (4, False, True)]
 )
-def test_an_initial_member_that_has_no_data_is_told_whether_to_begin(
+def test_empty_initial_member_learns_whether_to_bootstrap_join_or_reseed(
     runner: asyncio.Runner, disk: Disk, sender: int, is_known: bool, joins: bool | None
 ) -> None:
     """Not if it had data, and not if it is to come as a learner."""

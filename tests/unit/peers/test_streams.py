@@ -75,14 +75,14 @@ def pauses(at_s: list[float]) -> list[float]:
     return [after - before for before, after in pairwise(at_s)]
 
 
-def test_a_node_that_is_down_is_told_of_once_and_then_once_a_minute() -> None:
+def test_down_peer_is_logged_once_and_then_once_a_minute() -> None:
     _, logged = attempts(None)
     assert [line["event"] for line in logged[:2]] == ["stream closed", "stream is still closed"]
     assert MINUTES - 1 <= len(logged) <= MINUTES + 1
     assert logged[-1]["attempts"] > 60 * (MINUTES - 2)
 
 
-def test_a_node_that_is_down_is_tried_ever_more_slowly_and_out_of_step() -> None:
+def test_reconnects_to_a_down_peer_back_off_with_jitter() -> None:
     at_s, _ = attempts(None)
     waited_s = pauses(at_s)
     assert max(waited_s[:2]) < BACKOFF_S_MAX / 2
@@ -96,6 +96,6 @@ def test_a_stream_that_was_open_for_a_while_is_opened_again_soon() -> None:
     assert [line["event"] for line in logged[:4]] == ["stream closed", "stream opened"] * 2
 
 
-def test_a_stream_that_is_accepted_and_breaks_at_once_is_tried_ever_more_slowly() -> None:
+def test_stream_that_breaks_right_after_opening_backs_off() -> None:
     at_s, _ = attempts(0.0)
     assert min(pauses(at_s)[4:]) >= BACKOFF_S_MAX / 2

@@ -28,7 +28,7 @@ IDENTITY = Identity(cluster_id=1, cluster_name="test", node_id=SELF, incarnation
 NO_ADDRESSES = AddressBook(Configuration(), {})
 
 
-def test_the_newest_request_is_answered_and_who_is_ignored_waits_no_longer_than_an_election() -> None:
+def test_newest_vote_request_gets_the_response_and_ignored_ones_time_out() -> None:
     async def vote() -> None:
         network = PeerNetwork(identity=IDENTITY, address_book=NO_ADDRESSES, vote_timeout_ms=10_000)
         first = asyncio.create_task(network.vote(request(1)))

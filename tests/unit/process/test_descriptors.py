@@ -12,23 +12,23 @@ import pytest
 from kvraft.process.descriptors import CONNECTIONS_MIN, RESERVED, TooFewDescriptorsError, client_connections
 
 
-def test_clients_get_what_they_may_have_if_there_is_enough() -> None:
+def test_connection_limit_is_kept_with_enough_file_descriptors() -> None:
     assert client_connections(10_000, 1 << 20) == 10_000
     assert client_connections(10_000, resource.RLIM_INFINITY) == 10_000
 
 
-def test_clients_get_what_the_node_itself_does_not_need() -> None:
+def test_connection_limit_reserves_file_descriptors_for_the_node() -> None:
     inherited = len(os.listdir("/proc/self/fd"))
     assert client_connections(10_000, 1_024 + inherited) in range(1_024 - RESERVED - 5, 1_024 - RESERVED + 5)
 
 
-def test_a_limit_that_leaves_too_few_is_refused() -> None:
+def test_too_low_a_file_descriptor_limit_is_refused() -> None:
     with pytest.raises(TooFewDescriptorsError, match=f"is {RESERVED}, but a node needs at least"):
         client_connections(10_000, RESERVED)
     assert client_connections(10_000, RESERVED + 2 * CONNECTIONS_MIN + len(os.listdir("/proc/self/fd"))) > 0
 
 
-def test_the_limit_is_raised_as_far_as_the_system_lets_it() -> None:
+def test_file_descriptor_limit_is_raised_to_the_hard_limit() -> None:
     program = """
 import resource
 resource.setrlimit(resource.RLIMIT_NOFILE, (300, 900))

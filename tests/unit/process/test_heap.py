@@ -17,7 +17,7 @@ def resident_bytes() -> int:
     return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
-def test_what_was_freed_below_what_is_in_use_is_given_back_once() -> None:
+def test_freed_heap_memory_is_returned_to_the_system_once() -> None:
     library = ctypes.CDLL(None)
     if not hasattr(library, "mallinfo2"):
         pytest.skip("the C library is another one")

@@ -54,7 +54,7 @@ def pipe() -> Iterator[Pipe]:
     os.close(pipe.reader)
 
 
-def test_lines_come_as_they_were_written(pipe: Pipe) -> None:
+def test_log_lines_are_written_unchanged_and_in_order(pipe: Pipe) -> None:
     print("one", "and a half", file=pipe.output)
     click.echo("two", file=pipe.output)
     pipe.output.write("thr")
@@ -62,12 +62,12 @@ def test_lines_come_as_they_were_written(pipe: Pipe) -> None:
     assert pipe.read_all() == "one and a half\ntwo\nthree\nfour"
 
 
-def test_what_is_not_utf_8_is_written_all_the_same(pipe: Pipe) -> None:
+def test_non_utf_8_log_text_is_still_written(pipe: Pipe) -> None:
     pipe.output.write("half \ud83d\n")
     assert pipe.read_all() == "half \\ud83d\n"
 
 
-def test_nobody_waits_for_a_reader_and_the_lines_that_were_lost_are_told(pipe: Pipe) -> None:
+def test_logging_never_blocks_and_reports_dropped_lines(pipe: Pipe) -> None:
     pipe.fill()
     for number in range(200):
         pipe.output.write(f"line {number:03}\n")
@@ -81,14 +81,14 @@ def test_nobody_waits_for_a_reader_and_the_lines_that_were_lost_are_told(pipe: P
     assert 0 < len(kept) <= 2 * (1_000 / len("line 000\n") + 1)
 
 
-def test_the_end_does_not_wait_for_a_reader_for_ever(pipe: Pipe) -> None:
+def test_closing_the_log_does_not_wait_forever_for_a_reader(pipe: Pipe) -> None:
     pipe.fill()
     pipe.output.write("a line\n")
     pipe.output.finish(0.01)
     os.close(pipe.writer)
 
 
-def test_a_pipe_without_a_reader_is_no_failure() -> None:
+def test_logging_survives_a_closed_pipe() -> None:
     reader, writer = os.pipe()
     output = LogOutput(writer)
     os.close(reader)
@@ -98,7 +98,7 @@ def test_a_pipe_without_a_reader_is_no_failure() -> None:
     os.close(writer)
 
 
-def test_a_full_disk_is_no_failure() -> None:
+def test_logging_survives_a_full_disk() -> None:
     descriptor = os.open("/dev/full", os.O_WRONLY)
     output = LogOutput(descriptor)
     output.write("a line\n")
@@ -107,7 +107,7 @@ def test_a_full_disk_is_no_failure() -> None:
     os.close(descriptor)
 
 
-def test_a_disk_that_has_space_again_is_told_what_it_missed(
+def test_dropped_lines_are_reported_once_the_disk_has_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also where a line was written in part."""

@@ -44,7 +44,7 @@ def _fail(value: bytes) -> float:
     return len(value) / 0
 
 
-def test_json_lines_are_json(capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_log_format_emits_valid_json_lines(capsys: pytest.CaptureFixture[str]) -> None:
     role, library, failed = map(json.loads, logged(capsys, "json"))
     assert (role["event"], role["level"], role["term"]) == ("role", "info", 3)
     assert role["timestamp"].endswith("Z")
@@ -52,7 +52,7 @@ def test_json_lines_are_json(capsys: pytest.CaptureFixture[str]) -> None:
     assert "ZeroDivisionError" in failed["exception"]
 
 
-def test_text_lines_are_for_people(capsys: pytest.CaptureFixture[str]) -> None:
+def test_text_log_format_is_human_readable(capsys: pytest.CaptureFixture[str]) -> None:
     lines = logged(capsys, "text")
     assert "[info     ] role" in lines[0]
     assert "term=3" in lines[0]
@@ -67,7 +67,7 @@ def test_tracebacks_show_no_local_variables(
     assert SECRET not in "\n".join(logged(capsys, log_format))
 
 
-def test_the_level_hides_what_is_below(capsys: pytest.CaptureFixture[str]) -> None:
+def test_log_level_filters_lower_levels(capsys: pytest.CaptureFixture[str]) -> None:
     assert [json.loads(line)["event"] for line in logged(capsys, "json", "debug")][:2] == ["hidden", "role"]
     assert [json.loads(line)["event"] for line in logged(capsys, "json", "error")] == [
         "from a library",
@@ -83,7 +83,7 @@ def test_every_line_names_the_node_and_its_cluster(capsys: pytest.CaptureFixture
         assert (line["node"], line["cluster"]) == (3, "chat")
 
 
-def test_what_repeats_is_logged_a_few_times_a_minute(capsys: pytest.CaptureFixture[str]) -> None:
+def test_repeated_log_messages_are_rate_limited(capsys: pytest.CaptureFixture[str]) -> None:
     """Of each stream, peer and method; of a library's, of each text before its values are put in."""
     configure_logs(level="info", log_format="json")
     logger = structlog.get_logger("kvraft.test")
@@ -95,7 +95,7 @@ def test_what_repeats_is_logged_a_few_times_a_minute(capsys: pytest.CaptureFixtu
     assert len(lines) in range(3 * LINES_PER_MINUTE, 6 * LINES_PER_MINUTE + 1)
 
 
-def test_how_much_was_not_logged_is_told_in_the_next_minute() -> None:
+def test_suppressed_log_count_is_reported_in_the_next_minute() -> None:
     now_s = 0.0
     limiter = LogRateLimiter(lambda: now_s)
     admitted = [limiter.admit("a") for _ in range(LINES_PER_MINUTE + 7)]
@@ -109,7 +109,7 @@ class ExecuteBatchError(Exception):
     """As gRPC's own is called."""
 
 
-def test_calls_that_clients_break_are_one_line_without_a_traceback(
+def test_call_broken_by_a_client_logs_one_line_without_a_traceback(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     configure_logs(level="info", log_format="json")
@@ -125,7 +125,7 @@ def test_calls_that_clients_break_are_one_line_without_a_traceback(
     assert (lines[0]["level"], "exception" in lines[0]) == ("warning", False)
 
 
-def test_the_level_can_be_changed(capsys: pytest.CaptureFixture[str]) -> None:
+def test_log_level_can_be_changed(capsys: pytest.CaptureFixture[str]) -> None:
     configure_logs(level="info", log_format="json")
     logger = structlog.get_logger("kvraft.test")
     logger.info("before")

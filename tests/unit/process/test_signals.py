@@ -33,14 +33,14 @@ def run(program: str, *words: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.parametrize("first", ["SIGTERM", "SIGINT", "SIGHUP"])
 @pytest.mark.parametrize("second", ["SIGTERM", "SIGINT"])
-def test_the_second_signal_ends_at_once_and_says_so(first: str, second: str) -> None:
+def test_second_signal_exits_immediately_with_a_message(first: str, second: str) -> None:
     ended = run(STOPPING.format(first=first, second=second))
     assert ended.returncode == 128 + signal.Signals[second]
     assert ended.stdout == "asked once 1\n"
     assert ended.stderr.startswith(f"kvraft: {second} during shutdown: exiting immediately")
 
 
-def test_a_signal_before_anything_was_begun_ends_in_good_order() -> None:
+def test_signal_before_startup_exits_cleanly() -> None:
     program = (
         "import os, signal; from kvraft.process import signals; signals.handle(); os.kill(os.getpid(), {})"
     )
@@ -48,7 +48,7 @@ def test_a_signal_before_anything_was_begun_ends_in_good_order() -> None:
         assert run(program.format(int(number))).returncode == 0
 
 
-def test_a_hangup_stays_ignored_where_it_was() -> None:
+def test_inherited_ignored_sighup_stays_ignored() -> None:
     program = (
         "import os, signal; from kvraft.process import signals; signals.handle(); "
         "os.kill(os.getpid(), 1); exit(9)"

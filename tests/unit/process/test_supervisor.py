@@ -17,7 +17,7 @@ UNIT = Path(__file__).parents[3] / "deploy" / "systemd" / "kvraft.service"
 
 
 @pytest.mark.parametrize("is_abstract", [False, True])
-def test_what_is_told_arrives_and_no_child_can_tell_it(
+def test_systemd_is_notified_and_its_socket_is_not_inherited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_abstract: bool
 ) -> None:
     name = f"@kvraft-test-{tmp_path.name}" if is_abstract else str(tmp_path / "notify")
@@ -31,7 +31,7 @@ def test_what_is_told_arrives_and_no_child_can_tell_it(
     supervisor.notify("WATCHDOG=1")  # nobody hears it any more
 
 
-def test_a_restart_is_not_tried_where_it_does_not_help() -> None:
+def test_systemd_unit_does_not_restart_on_permanent_errors() -> None:
     (codes,) = re.findall(r"^RestartPreventExitStatus=(.*)$", UNIT.read_text(), re.MULTILINE)
     cured = {exit_codes.OK, exit_codes.UNEXPECTED, exit_codes.ADDRESS_IN_USE, exit_codes.STORAGE_FAILURE}
     assert set(map(int, codes.split())) == {code for code in exit_codes.MEANINGS if code < 100} - cured
@@ -39,7 +39,7 @@ def test_a_restart_is_not_tried_where_it_does_not_help() -> None:
 
 @pytest.mark.needs("systemd")
 @pytest.mark.parametrize("source", sorted(UNIT.parent.glob("*.service")), ids=lambda path: path.name)
-def test_a_unit_is_sound_and_leaves_little_to_an_attacker(source: Path, tmp_path: Path) -> None:
+def test_systemd_unit_is_valid_and_hardened(source: Path, tmp_path: Path) -> None:
     assert "ProcSubset=" not in source.read_text(), "process metrics need /proc/stat"
     unit = tmp_path / source.name
     unit.write_text(re.sub(r"/opt/kvraft/bin/\w+", program("true"), source.read_text()))

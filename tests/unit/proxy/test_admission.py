@@ -138,7 +138,7 @@ def test_ten_thousand_returning_clients_spread_out(loop: VirtualLoop) -> None:
     assert all(1 <= retry_after_s <= 30 for _, _, retry_after_s in server.refused)
 
 
-def test_a_start_may_release_at_once(loop: VirtualLoop) -> None:
+def test_queued_requests_may_release_their_slots_synchronously(loop: VirtualLoop) -> None:
     admission, refused = Admission(limit_min=1, limit_max=1), list[float]()
 
     async def drain() -> None:

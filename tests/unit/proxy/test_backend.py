@@ -16,7 +16,7 @@ from tests.fakes.one_node import one_node
 from tests.unit.proxy.test_batch_calls import serving, until
 
 
-def test_only_tokens_need_encrypted_links_to_other_machines() -> None:
+def test_remote_backend_requires_tls_only_with_tokens() -> None:
     async def story() -> None:
         callers = Backend("10.0.0.1:7001", None, 1.0)
         await callers.caller("")
@@ -30,7 +30,7 @@ def test_only_tokens_need_encrypted_links_to_other_machines() -> None:
     asyncio.run(story())
 
 
-def test_the_caller_who_was_idle_longest_goes_and_nobody_who_is_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_longest_idle_caller_is_evicted_and_busy_ones_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backend, "CALLERS_MAX", 2)
 
     async def story() -> None:
@@ -99,7 +99,7 @@ def test_calls_of_distinct_tokens_fill_connections_and_free_them(monkeypatch: py
     asyncio.run(story())
 
 
-def test_a_request_is_taken_that_a_node_takes() -> None:
+def test_proxy_accepts_the_largest_request_that_a_node_accepts() -> None:
     """The largest there is has no room for what it is wrapped in to travel with others."""
 
     async def story() -> None:

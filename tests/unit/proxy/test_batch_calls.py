@@ -86,7 +86,7 @@ async def serving(token: str = "", reader_timeout_s: float = 30.0) -> AsyncItera
     ("token", "refusal"),
     [("", "IDEMPOTENCY_KEY_REUSED"), ("viewer", "FORBIDDEN"), ("nobody", "CREDENTIALS_INVALID")],
 )
-def test_each_has_its_own_answer_permissions_and_failure(token: str, refusal: str) -> None:
+def test_batched_calls_have_their_own_responses_permissions_and_errors(token: str, refusal: str) -> None:
     rights = {
         keys.AUTH: row_pb2.AuthRow(enabled=bool(token), revision=1),
         keys.principal_key("ann"): auth_pb2.Principal(name="ann", roles=["viewer"]),
@@ -107,7 +107,7 @@ def test_each_has_its_own_answer_permissions_and_failure(token: str, refusal: st
     asyncio.run(story())
 
 
-def test_a_slow_one_holds_nobody_up_and_is_in_doubt_if_its_batch_ends(
+def test_slow_batched_call_delays_no_other_and_is_unknown_if_the_batch_ends(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def story() -> None:
@@ -124,7 +124,7 @@ def test_a_slow_one_holds_nobody_up_and_is_in_doubt_if_its_batch_ends(
     asyncio.run(story())
 
 
-def test_large_answers_count_and_those_that_have_space_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batched_responses_beyond_the_byte_budget_fail_as_overloaded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(calls, "UNREAD_BYTES_MAX", 24 << 20)
 
     async def story() -> None:
@@ -137,7 +137,7 @@ def test_large_answers_count_and_those_that_have_space_arrive(monkeypatch: pytes
     asyncio.run(story())
 
 
-def test_a_batch_holds_unary_calls_of_the_contract_and_not_too_many() -> None:
+def test_batch_accepts_only_a_limited_number_of_unary_api_calls() -> None:
     async def story() -> None:
         async with serving() as served, grpc.aio.insecure_channel(served.address) as channel:
 
@@ -157,7 +157,7 @@ def test_a_batch_holds_unary_calls_of_the_contract_and_not_too_many() -> None:
     asyncio.run(story())
 
 
-def test_what_is_not_read_counts_for_as_long_as_grpc_has_it() -> None:
+def test_unread_response_counts_while_grpc_buffers_it() -> None:
     request = pipeline_pb2.BatchCallRequest(calls=[{"method": "/kvraft.v1.KvService/Range"}])
 
     async def story() -> None:
@@ -173,7 +173,7 @@ def test_what_is_not_read_counts_for_as_long_as_grpc_has_it() -> None:
     asyncio.run(story())
 
 
-def test_the_longest_deadline_harms_nobody() -> None:
+def test_batched_calls_accept_the_maximum_grpc_timeout() -> None:
     async def story() -> None:
         async with serving() as served, asyncio.timeout(20):
             longest_s = timeout_s({b"grpc-timeout": b"99999999H"})

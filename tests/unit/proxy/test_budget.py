@@ -40,7 +40,9 @@ async def hold(budget: Budget, size_bytes: int, *, is_complete: bool, admitted: 
         ),
     ],
 )
-def test_an_exhausted_budget(bodies: list[tuple[int, bool]], refused: int, expected: list[int]) -> None:
+def test_exhausted_body_budget_refuses_one_request_and_leaks_nothing(
+    bodies: list[tuple[int, bool]], refused: int, expected: list[int]
+) -> None:
     async def story() -> None:
         budget, admitted = Budget(2 * MIB), []
         tasks = [asyncio.create_task(hold(budget, n, is_complete=c, admitted=admitted)) for n, c in bodies]

@@ -74,7 +74,7 @@ def test_only_the_fragments_of_websockets_change_wherever_the_input_is_cut() -> 
         assert connection.rewrite(sent[:cut]) + connection.rewrite(sent[cut:]) == expected
 
 
-def test_other_input_is_not_held_back() -> None:
+def test_non_websocket_input_is_not_held_back() -> None:
     connection = Http2Fragments()
     assert [connection.rewrite(each) for each in (b"P", b"UT / H", b"RI")] == [b"P", b"UT / H", b"RI"]
     connection, oversized = Http2Fragments(), http2.PREFACE + b"\xff\xff\xff\0\0\0\0\0\1a"

@@ -34,7 +34,7 @@ def test_a_caller_is_admitted_as_the_policy_says() -> None:
     asyncio.run(story())
 
 
-def test_a_file_is_read(tmp_path: Path) -> None:
+def test_documented_policy_file_is_parsed(tmp_path: Path) -> None:
     path = tmp_path / "policy.toml"
     (example,) = [
         block.code for block in blocks_of(ROOT / "docs" / "clients" / "rest.md") if block.language == "toml"
@@ -59,7 +59,7 @@ def test_a_file_is_read(tmp_path: Path) -> None:
         ("streams_max", "Expected '='"),
     ],
 )
-def test_a_mistake_is_named(tmp_path: Path, text: str, problem: str) -> None:
+def test_invalid_policy_is_reported(tmp_path: Path, text: str, problem: str) -> None:
     path = tmp_path / "policy.toml"
     path.write_text(text)
     with pytest.raises(ValueError, match=problem):
@@ -67,7 +67,7 @@ def test_a_mistake_is_named(tmp_path: Path, text: str, problem: str) -> None:
 
 
 @pytest.mark.parametrize("policy", [Policy(methods=("Get", "BatchCall")), Policy(requests_per_second=2)])
-def test_calls_cannot_hide_in_a_batch(policy: Policy) -> None:
+def test_policy_applies_to_calls_inside_a_batch(policy: Policy) -> None:
     Policy().allowance().take("BatchCall")
     with pytest.raises(PermissionDenied):
         policy.allowance().take("BatchCall")

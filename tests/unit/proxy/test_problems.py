@@ -11,7 +11,7 @@ from kvraft.proxy.problems import as_node, problem_of
 from kvraft.wire.status import encode_status
 
 
-def test_it_does_not_name_a_call_that_the_gateway_has_made() -> None:
+def test_problem_details_omit_the_gateways_internal_call() -> None:
     status = encode_status(RequestError.of(Reason.CREDENTIALS_INVALID, "the token has expired"))
     error = from_node(status, "Status", writes=False)
     assert device_error(error).message.startswith("the token has expired")
@@ -20,7 +20,7 @@ def test_it_does_not_name_a_call_that_the_gateway_has_made() -> None:
 
 @pytest.mark.parametrize("reason", [Reason.FORBIDDEN, Reason.FEATURE_LEVEL, Reason.NO_LEADER])
 @pytest.mark.parametrize("source", ["gateway", "node", "node without advice"])
-def test_it_has_no_advice_for_operators(reason: Reason, source: str) -> None:
+def test_problem_details_omit_operator_advice(reason: Reason, source: str) -> None:
     error: Exception = RequestError.of(reason)
     if source != "gateway":
         sent = RequestError.of(reason) if source == "node" else RequestError(reason, reason.what)

@@ -24,7 +24,7 @@ from kvraft.proxy.web import web_flags
         ([f"--tls-cert-file={Path(__file__)}"], "--tls-cert-file and --tls-key-file must be set together"),
     ],
 )
-def test_what_is_not_safe_is_refused(command: str, flags: list[str], problem: str) -> None:
+def test_insecure_flags_are_a_usage_error(command: str, flags: list[str], problem: str) -> None:
     result = CliRunner().invoke(main, [command, "--endpoints=127.0.0.1:1", *flags])
     assert (result.exit_code, problem in result.output) == (exit_codes.USAGE, True), result.output
 

@@ -43,7 +43,7 @@ def test_the_example_in_the_help_is_valid(file: Path) -> None:
     assert "Missing option '--config'" in run().output
 
 
-def test_the_default_addresses(file: Path) -> None:
+def test_push_providers_have_their_default_addresses(file: Path) -> None:
     text = file.read_text().replace("allowed_hosts", "#")
     development = text[text.index("[providers.apns]") : text.index("[providers.fcm]")]
     file.write_text(text + development.replace("providers.apns", "providers.dev").replace("false", "true"))
@@ -82,7 +82,7 @@ def test_the_default_addresses(file: Path) -> None:
         ('"push.example.org"', '"https://push.example.org"', "allowed_hosts must list names"),
     ],
 )
-def test_a_mistake_is_named(file: Path, old: str, new: str, problem: str) -> None:
+def test_invalid_push_configuration_is_reported(file: Path, old: str, new: str, problem: str) -> None:
     assert old in file.read_text()
     file.write_text(file.read_text().replace(old, new))
     result = run("check", "--config", file)
@@ -103,12 +103,12 @@ def test_a_worker_needs_a_provider(file: Path) -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems have their own store of CAs")
-def test_a_system_without_authorities_is_named(file: Path, monkeypatch) -> None:
+def test_missing_system_ca_certificates_are_reported(file: Path, monkeypatch) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", str(file))
     assert "install ca-certificates" in run("check", "--config", file).output
 
 
-def test_the_missing_extra_is_named(file: Path, monkeypatch) -> None:
+def test_missing_push_extra_is_reported(file: Path, monkeypatch) -> None:
     for name in ("process", "apns", "https"):
         monkeypatch.delitem(sys.modules, f"kvraft.push.{name}", raising=False)
         monkeypatch.delattr(kvraft.push, name, raising=False)

@@ -262,7 +262,7 @@ def test_lease_needs_a_majority_of_the_latest_configuration() -> None:
 
 
 @pytest.mark.parametrize("name", RAFT)
-def test_mutant_is_caught(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lease_read_mutant_is_caught(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     RAFT[name](monkeypatch)
     with pytest.raises(AssertionError):
         SCENARIOS[name]()

@@ -22,7 +22,7 @@ def with_ann(world: World) -> Site:
 
 
 @pytest.mark.parametrize("is_rehearsal", [False, True], ids=["an empty start", "a rehearsal"])
-def test_what_ran_at_the_new_site_does_not_replace_the_original(world: World, is_rehearsal: bool) -> None:
+def test_history_from_a_new_site_does_not_replace_the_original(world: World, is_rehearsal: bool) -> None:
     original = with_ann(world)
     stray = world.restore(port=ELSEWHERE)[0] if is_rehearsal else world.found(ELSEWHERE)
     stray.archive()

@@ -33,7 +33,7 @@ def found_in(path: Path) -> Found:
     return found
 
 
-def test_a_node_is_told_and_nothing_is_changed(tmp_path: Path) -> None:
+def test_inspect_reports_a_node_without_changing_its_files(tmp_path: Path) -> None:
     path = make_node(tmp_path / "node", 2, last=10, applied=5, term=3)
     before = contents(path)
     found = inspect(path, reads_all=True)
@@ -45,7 +45,7 @@ def test_a_node_is_told_and_nothing_is_changed(tmp_path: Path) -> None:
     assert found.configuration == MEMBERS
 
 
-def test_a_copy_will_do_that_lacks_its_lock_and_may_not_be_written(tmp_path: Path) -> None:
+def test_inspect_reads_a_copy_without_lock_files(tmp_path: Path) -> None:
     copy = tmp_path / "copy"
     shutil.copytree(make_node(tmp_path / "node"), copy)
     (copy / "LOCK").unlink()
@@ -55,7 +55,7 @@ def test_a_copy_will_do_that_lacks_its_lock_and_may_not_be_written(tmp_path: Pat
     assert contents(copy) == before
 
 
-def test_a_node_that_runs_is_asked_instead(tmp_path: Path) -> None:
+def test_inspect_refuses_a_running_node_and_suggests_kvctl_status(tmp_path: Path) -> None:
     path = make_node(tmp_path / "node")
     directory = DataDirectory.open(path)
     found = inspect(path)
@@ -84,7 +84,7 @@ def lose_format(path: Path) -> None:
         (lose_format, exit_codes.DATA_DIRECTORY_REFUSED),
     ],
 )
-def test_damage_is_told_beside_what_can_be_read(
+def test_inspect_reports_damage_along_with_readable_data(
     damage: Callable[[Path], None], code: int, tmp_path: Path
 ) -> None:
     sound, damaged = make_node(tmp_path / "sound", 1), make_node(tmp_path / "damaged", 2)
@@ -98,7 +98,7 @@ def test_damage_is_told_beside_what_can_be_read(
 
 
 @pytest.mark.usefixtures("reads_apart")
-def test_a_state_that_kills_its_reader_is_told_as_well(tmp_path: Path) -> None:
+def test_inspect_reports_a_state_that_crashes_its_reader(tmp_path: Path) -> None:
     path = make_node(tmp_path / "node")
     with (path / "state" / "00000001" / "data.mdb").open("r+b") as file:
         file.truncate(2 * 4096)
@@ -119,7 +119,7 @@ def test_the_survivor_has_the_newest_entry_of_the_highest_term(tmp_path: Path) -
     assert survivor([diverged]) is None
 
 
-def test_people_are_told_which_one_to_continue_with(tmp_path: Path) -> None:
+def test_inspect_recommends_which_node_to_recover(tmp_path: Path) -> None:
     one, two = make_node(tmp_path / "1", 1, last=9), make_node(tmp_path / "2", 2, last=7)
     text = CliRunner().invoke(main, ["inspect", str(one), str(two)]).stdout
     assert "9 of term 1" in text
@@ -132,7 +132,7 @@ def test_people_are_told_which_one_to_continue_with(tmp_path: Path) -> None:
     )
 
 
-def test_nobody_is_told_to_recover_while_another_node_may_live(tmp_path: Path) -> None:
+def test_inspect_does_not_advise_recovery_while_another_node_may_run(tmp_path: Path) -> None:
     stopped, running = make_node(tmp_path / "1", 1), make_node(tmp_path / "2", 2)
     directory = DataDirectory.open(running)
     text = CliRunner().invoke(main, ["inspect", str(stopped), str(running)]).stdout

@@ -69,7 +69,9 @@ def plan(world: World, time_ms: int, *flags: str):
 
 
 @pytest.mark.parametrize("flags", [(), ("--dry-run",)])
-def test_the_plan_lists_the_changes_and_warns(world: World, before_ms: int, flags: tuple[str, ...]) -> None:
+def test_restore_plan_lists_access_changes_and_warns(
+    world: World, before_ms: int, flags: tuple[str, ...]
+) -> None:
     result = plan(world, before_ms, *flags)
     assert "widen access (5)" in result.stderr
     summary = result.stdout.partition("\n\n")[0]  # the part that `kvraft init` prints
@@ -107,7 +109,9 @@ def test_the_option_is_checked_and_ends_the_warning(world: World, before_ms: int
         ("all", {"app": ["service"], "former": ["admin"]}, ["own", "leaked"], ["spammer"]),
     ],
 )
-def test_skipped_changes_stay_out(world: World, before_ms: int, *, kinds, roles, kids, suspended) -> None:
+def test_skipped_access_changes_are_not_restored(
+    world: World, before_ms: int, *, kinds, roles, kids, suspended
+) -> None:
     """It follows a restore that has repeated everything, and precedes one that has no option."""
     for time_ms, skipped in ((before_ms, []), (before_ms, kinds.split()), (None, [])):
         world.tick(60_000)

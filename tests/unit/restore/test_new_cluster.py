@@ -28,7 +28,7 @@ def found_in(path: Path) -> Found:
     return found
 
 
-def test_the_survivor_begins_a_cluster_with_all_that_it_has(tmp_path: Path) -> None:
+def test_recover_starts_a_new_cluster_with_all_the_survivors_data(tmp_path: Path) -> None:
     path = make_node(tmp_path / "node", 2, last=10, applied=5, term=3)
     started_us = time.time_ns() // 1_000
     result = recover(path, "--unsafe-new-cluster", typed=f"{WORDS}\n")
@@ -53,7 +53,7 @@ def test_the_survivor_begins_a_cluster_with_all_that_it_has(tmp_path: Path) -> N
         ((), ""),
     ],
 )
-def test_nothing_is_changed_until_the_words_are_said(
+def test_recover_changes_nothing_without_confirmation(
     words: tuple[str, ...], typed: str, tmp_path: Path
 ) -> None:
     path = make_node(tmp_path / "node")
@@ -62,7 +62,7 @@ def test_nothing_is_changed_until_the_words_are_said(
     assert not (path / "replaced").exists()
 
 
-def test_who_cannot_be_the_survivor_is_refused(tmp_path: Path) -> None:
+def test_recover_refuses_an_ineligible_data_directory(tmp_path: Path) -> None:
     words = ("--unsafe-new-cluster", "--yes", WORDS)
     diverged = make_node(tmp_path / "diverged", standing=Standing.DIVERGED)
     result = recover(diverged, *words)

@@ -31,7 +31,7 @@ def restore(file: Path, directory: Path, *words: str) -> Result:
         (written(parts(data_format=FORMAT_VERSION, level=levels.OWN.level_max + 1)), "cannot be restored"),
     ],
 )
-def test_a_file_is_refused_with_the_reason(data: bytes, reason: str, tmp_path: Path) -> None:
+def test_restore_refuses_an_invalid_file_with_the_reason(data: bytes, reason: str, tmp_path: Path) -> None:
     file, directory = tmp_path / "backup", tmp_path / "node"
     file.write_bytes(data)
     result = restore(file, directory, ACCEPTED)
@@ -41,7 +41,7 @@ def test_a_file_is_refused_with_the_reason(data: bytes, reason: str, tmp_path: P
     assert not directory.exists()
 
 
-def test_a_node_is_not_replaced(tmp_path: Path) -> None:
+def test_restore_refuses_a_directory_that_holds_a_node(tmp_path: Path) -> None:
     file = tmp_path / "backup"
     file.write_bytes(written(parts(data_format=FORMAT_VERSION)))
     directory = make_node(tmp_path / "node")
@@ -49,7 +49,7 @@ def test_a_node_is_not_replaced(tmp_path: Path) -> None:
     assert (result.exit_code, "use an empty directory" in result.stderr) == (4, True)
 
 
-def test_nobody_lives_again_by_oversight(tmp_path: Path) -> None:
+def test_restore_needs_a_valid_erasure_list_or_explicit_consent(tmp_path: Path) -> None:
     file, erasures = tmp_path / "backup", tmp_path / "erasures"
     file.write_bytes(written(parts(data_format=FORMAT_VERSION)))
     assert ACCEPTED in restore(file, tmp_path / "node").stderr

@@ -25,11 +25,11 @@ BIDIRECTIONAL = [
 ]
 
 
-def test_reflection_lists_every_service_of_the_contract(runner: asyncio.Runner, port: Port) -> None:
+def test_reflection_lists_every_api_service(runner: asyncio.Runner, port: Port) -> None:
     assert set(runner.run(port.reflected())) == set(SERVICES)
 
 
-def test_health_knows_every_service_of_the_contract(runner: asyncio.Runner, port: Port) -> None:
+def test_health_check_covers_every_api_service(runner: asyncio.Runner, port: Port) -> None:
     ours = [name for name in SERVICES if name.startswith("kvraft.")]
     assert "kvraft.v1.MessageService" in ours
     for serving in (True, False):
@@ -38,7 +38,7 @@ def test_health_knows_every_service_of_the_contract(runner: asyncio.Runner, port
             assert runner.run(port.health(name)).status == (1 if serving else 2)
 
 
-def test_an_rpc_that_nothing_serves_stops_the_start() -> None:
+def test_rpc_without_a_handler_fails_startup() -> None:
     writes = Writes(FakeNode(), ResponseHeaders(FakeNode(), CLUSTER_ID))
     (service,) = [each for each in client_services() if each.name == "GroupService"]
     with pytest.raises(
@@ -74,7 +74,7 @@ async def _yield_nothing(_: bytes, __: object) -> AsyncIterator[bytes]:
 
 
 @pytest.mark.parametrize("behavior", [_write_nothing, _yield_nothing])
-def test_an_answer_of_many_messages_begins_with_its_headers_before_the_first(
+def test_streaming_response_sends_headers_before_its_first_message(
     runner: asyncio.Runner, behavior: Callable[..., object]
 ) -> None:
     async def headers() -> None:

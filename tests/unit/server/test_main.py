@@ -25,5 +25,5 @@ def test_a_cancellation_that_comes_with_the_event_is_not_lost() -> None:
     asyncio.run(scenario())
 
 
-def test_it_waits_no_longer_than_it_is_told() -> None:
+def test_until_set_returns_at_its_timeout() -> None:
     asyncio.run(asyncio.wait_for(until_set(asyncio.Event(), 0.001), 10))

@@ -22,7 +22,7 @@ from tests.unit.storage.log_samples import IDENTITY, SEGMENT_BYTES, Crash, Crash
 _NOBODY = 65_534
 
 
-def test_a_missing_directory_is_made_and_private(tmp_path: Path) -> None:
+def test_missing_data_directory_is_created_private(tmp_path: Path) -> None:
     path = tmp_path / "var" / "node"
     directory = DataDirectory.open(path)
     assert not directory.is_initialised
@@ -34,7 +34,7 @@ def test_a_missing_directory_is_made_and_private(tmp_path: Path) -> None:
     directory.close()
 
 
-def test_it_is_initialised_when_its_log_has_been_created(tmp_path: Path) -> None:
+def test_data_directory_is_initialized_once_its_log_exists(tmp_path: Path) -> None:
     directory = DataDirectory.open(tmp_path / "node")
     create(directory.log_directory).close()
     assert directory.is_initialised
@@ -54,7 +54,7 @@ sys.stdin.read()
 """
 
 
-def test_a_second_process_is_refused_and_told_who_has_it(tmp_path: Path) -> None:
+def test_second_process_is_refused_with_the_lock_holders_pid(tmp_path: Path) -> None:
     path = tmp_path / "node"
     with subprocess.Popen(
         [sys.executable, "-c", HOLDER, str(path)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
@@ -67,7 +67,7 @@ def test_a_second_process_is_refused_and_told_who_has_it(tmp_path: Path) -> None
     DataDirectory.open(path).close()
 
 
-def test_a_node_that_was_removed_stays_so_until_another_takes_its_place(tmp_path: Path) -> None:
+def test_removed_marker_persists_until_the_node_is_replaced(tmp_path: Path) -> None:
     with contextlib.closing(DataDirectory.open(tmp_path)) as directory:
         assert not directory.is_removed
         directory.mark_removed()
@@ -78,7 +78,7 @@ def test_a_node_that_was_removed_stays_so_until_another_takes_its_place(tmp_path
         assert not directory.is_removed
 
 
-def test_closing_lets_another_have_it(tmp_path: Path) -> None:
+def test_closing_releases_the_directory_lock(tmp_path: Path) -> None:
     directory = DataDirectory.open(tmp_path)
     with pytest.raises(DataDirectoryError, match=f"in use by process {os.getpid()}"):
         DataDirectory.open(tmp_path)
@@ -111,7 +111,7 @@ def test_an_unreadable_format_is_refused(tmp_path: Path, text: str) -> None:
         DataDirectory.open(tmp_path)
 
 
-def test_somebody_elses_directory_is_refused(tmp_path: Path) -> None:
+def test_directory_with_foreign_files_is_refused(tmp_path: Path) -> None:
     (tmp_path / "thesis.tex").touch()
     with pytest.raises(DataDirectoryError, match=r"holds thesis\.tex but no FORMAT"):
         DataDirectory.open(tmp_path)
@@ -129,20 +129,18 @@ def test_a_node_without_its_log_is_refused(tmp_path: Path) -> None:
         DataDirectory.open(tmp_path)
 
 
-def test_the_root_of_an_empty_file_system_will_do(tmp_path: Path) -> None:
+def test_root_of_an_empty_file_system_is_accepted(tmp_path: Path) -> None:
     (tmp_path / "lost+found").mkdir()
     DataDirectory.open(tmp_path).close()
 
 
-def test_a_file_in_its_place_is_refused(tmp_path: Path) -> None:
+def test_file_at_the_data_directory_path_is_refused(tmp_path: Path) -> None:
     (tmp_path / "node").touch()
     with pytest.raises(DataDirectoryError, match="cannot be used"):
         DataDirectory.open(tmp_path / "node")
 
 
-def test_a_log_that_may_not_be_listed_is_not_taken_for_none(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_unlistable_log_is_not_treated_as_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A new log would replace it and lose the recorded votes."""
     monkeypatch.chdir(tmp_path)
     tmp_path.chmod(0o755)
@@ -174,7 +172,7 @@ def without_privileges(path: Path) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("name", ["log/*.log", "state", "state/*", "state/*/data.mdb"])
-def test_files_of_another_user_are_no_fault_of_the_disk(
+def test_permission_error_is_not_reported_as_a_disk_failure(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -189,14 +187,14 @@ def test_files_of_another_user_are_no_fault_of_the_disk(
                 take(path)
 
 
-def test_the_space_is_what_the_file_system_says(tmp_path: Path) -> None:
+def test_disk_space_matches_the_file_system(tmp_path: Path) -> None:
     directory = DataDirectory.open(tmp_path)
     statistics = os.statvfs(tmp_path)
     assert abs(directory.space().free_bytes - statistics.f_bavail * statistics.f_frsize) < 1 << 30
     directory.close()
 
 
-def test_a_crash_during_the_first_start_leaves_it_complete_or_not_initialised(
+def test_data_directory_initialization_is_crash_atomic(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     outcomes = set()

@@ -37,7 +37,7 @@ def flags_of(file: DirectFile) -> int:
     return fcntl.fcntl(file._descriptor, fcntl.F_GETFL)
 
 
-def test_writes_follow_each_other_at_any_offset(path: Path) -> None:
+def test_consecutive_writes_work_at_unaligned_offsets(path: Path) -> None:
     chance = random.Random(1)
     expected = b""
     with DirectFile(path, create=True) as file:
@@ -50,7 +50,7 @@ def test_writes_follow_each_other_at_any_offset(path: Path) -> None:
             assert found == expected + bytes(-len(expected) % PAGE_BYTES)
 
 
-def test_what_the_first_page_holds_stays(path: Path) -> None:
+def test_unaligned_write_preserves_the_start_of_its_page(path: Path) -> None:
     with DirectFile(path, create=True) as file:
         file.write(0, b"a" * 5_000)
     with DirectFile(path) as file:  # which knows nothing of the page that it begins in
@@ -96,23 +96,19 @@ def test_writes_are_direct_and_synchronous_where_asked(
     assert asked == [os.O_DIRECT | os.O_DSYNC, os.O_DIRECT]
 
 
-def test_without_direct_writes_a_file_is_synchronous_all_the_same(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_file_stays_synchronous_without_direct_io(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     refuse_direct(monkeypatch)
     with DirectFile(tmp_path / "file", create=True, synchronous=True) as file:
         assert flags_of(file) & os.O_DSYNC == os.O_DSYNC
 
 
-def test_errors_of_opening_are_told(tmp_path: Path) -> None:
+def test_open_errors_are_raised(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         DirectFile(tmp_path / "missing")
 
 
 @pytest.mark.parametrize("step_bytes", [PAGE_BYTES, PAGE_BYTES + 512, 3 * PAGE_BYTES])
-def test_a_write_that_is_cut_short_continues(
-    path: Path, monkeypatch: pytest.MonkeyPatch, step_bytes: int
-) -> None:
+def test_short_write_is_continued(path: Path, monkeypatch: pytest.MonkeyPatch, step_bytes: int) -> None:
     real = os.pwrite
     data = random.Random(1).randbytes(5 * PAGE_BYTES + 100)
     with DirectFile(path, create=True) as file:
@@ -124,7 +120,7 @@ def test_a_write_that_is_cut_short_continues(
     assert path.read_bytes().rstrip(b"\0") == b"before" + data
 
 
-def test_a_write_that_does_not_come_on_found_no_space(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_write_without_progress_raises_enospc(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """At a size limit inside a page, writes are short but never return an error."""
     with DirectFile(path, create=True) as file:
         monkeypatch.setattr(os, "pwrite", lambda descriptor, data, offset: len(data) - 512)

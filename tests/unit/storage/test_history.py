@@ -110,7 +110,7 @@ def test_history_is_the_same_in_memory_in_a_flush_and_on_disk(
     assert agrees()
 
 
-def test_a_restart_has_what_was_flushed_and_a_replay_makes_the_rest(
+def test_restart_keeps_flushed_history_and_replay_rebuilds_the_rest(
     state: LayeredState, reopen: Make
 ) -> None:
     log = record(state, 1, 20)
@@ -128,7 +128,7 @@ def test_a_restart_has_what_was_flushed_and_a_replay_makes_the_rest(
     again.close()
 
 
-def test_a_flush_that_was_lost_lost_rows_and_history_alike(state: LayeredState, reopen: Make) -> None:
+def test_lost_flush_loses_rows_and_history_together(state: LayeredState, reopen: Make) -> None:
     state.put(b"row", b"1", None)
     log = record(state, 1, 5)
     flush(state)
@@ -180,7 +180,7 @@ def test_a_block_ends_with_the_change_that_fills_it(state: LayeredState) -> None
     assert read(state, 3) == log[2:]
 
 
-def test_what_is_longer_than_allowed_goes_oldest_first(state: LayeredState) -> None:
+def test_history_over_the_revision_limit_is_trimmed_oldest_first(state: LayeredState) -> None:
     state.history.begin(0, HistoryLimits(revisions_max=10, bytes_max=1 << 30, age_ms_max=1 << 40))
     log = record(state, 1, 40)
     assert state.history.oldest_revision == 1, "what is not flushed stays"
@@ -193,7 +193,7 @@ def test_what_is_longer_than_allowed_goes_oldest_first(state: LayeredState) -> N
     assert error.value.oldest_revision == oldest
 
 
-def test_revisions_count_and_not_the_numbers_between_them(state: LayeredState) -> None:
+def test_revision_limit_ignores_gaps_between_revisions(state: LayeredState) -> None:
     state.history.begin(0, HistoryLimits(revisions_max=10, bytes_max=1 << 30, age_ms_max=1 << 40))
     log = [entry for revision in (7, 1_000, 5_000, 10**9) for entry in record(state, revision, revision)]
     flush(state)
@@ -201,7 +201,7 @@ def test_revisions_count_and_not_the_numbers_between_them(state: LayeredState) -
     assert read(state, 1) == log
 
 
-def test_what_is_larger_than_allowed_goes(state: LayeredState) -> None:
+def test_history_over_the_byte_limit_is_trimmed(state: LayeredState) -> None:
     state.history.begin(0, HistoryLimits(revisions_max=1_000_000, bytes_max=100_000, age_ms_max=1 << 40))
     for first in range(1, 200, 20):
         record(state, first, first + 19)
@@ -214,7 +214,7 @@ def test_what_is_larger_than_allowed_goes(state: LayeredState) -> None:
     assert extent.size_bytes == sum(map(disk_bytes, blocks)) <= 100_000
 
 
-def test_what_is_older_than_allowed_goes(state: LayeredState) -> None:
+def test_history_over_the_age_limit_is_trimmed(state: LayeredState) -> None:
     state.history.begin(0, HistoryLimits(revisions_max=1_000_000, bytes_max=1 << 30, age_ms_max=1_000))
     for first, clock_ms in ((1, 1_000), (11, 1_500), (21, 2_400)):
         record(state, first, first + 9, clock_ms=clock_ms)
@@ -228,7 +228,7 @@ def test_what_is_older_than_allowed_goes(state: LayeredState) -> None:
     assert read(state, 31) == []
 
 
-def test_what_was_trimmed_stays_trimmed(state: LayeredState, reopen: Make) -> None:
+def test_trimmed_history_does_not_reappear(state: LayeredState, reopen: Make) -> None:
     state.history.begin(0, HistoryLimits(revisions_max=1, bytes_max=1 << 30, age_ms_max=1 << 40))
     record(state, 1, 20)
     flush(state)
@@ -318,7 +318,7 @@ def test_a_flipped_bit_in_the_history_is_noticed(
 
 
 @pytest.mark.usefixtures("five")
-def test_a_file_of_the_history_that_is_gone_or_short_is_noticed(
+def test_missing_or_truncated_history_file_is_detected(
     tmp_path: Path, on_disk: Callable[[], LayeredState]
 ) -> None:
     path = tmp_path / "00000001" / "history" / "00000001.blocks"
@@ -335,7 +335,7 @@ def test_a_file_of_the_history_that_is_gone_or_short_is_noticed(
 
 
 @pytest.mark.usefixtures("five")
-def test_a_flipped_bit_in_the_place_of_a_block_is_noticed(
+def test_flipped_bit_in_a_block_location_is_detected(
     tmp_path: Path, on_disk: Callable[[], LayeredState]
 ) -> None:
     with lmdb.open(str(tmp_path / "00000001"), max_dbs=3) as environment:
@@ -349,7 +349,7 @@ def test_a_flipped_bit_in_the_place_of_a_block_is_noticed(
         on_disk()
 
 
-def test_each_start_writes_a_new_file_and_old_ones_go_when_nothing_in_them_is_kept(
+def test_each_start_opens_a_new_history_file_and_trimmed_files_are_deleted(
     tmp_path: Path, on_disk: Callable[[], LayeredState]
 ) -> None:
     log: Log = []
@@ -376,7 +376,7 @@ def test_each_start_writes_a_new_file_and_old_ones_go_when_nothing_in_them_is_ke
     state.close()
 
 
-def test_a_file_ends_when_it_is_large(
+def test_history_file_rolls_over_at_its_size_limit(
     tmp_path: Path, on_disk: Callable[[], LayeredState], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(block_files_module, "FILE_BYTES", 5 * 4096)
@@ -393,7 +393,7 @@ def test_a_file_ends_when_it_is_large(
     again.close()
 
 
-def test_what_a_crash_left_behind_the_history_is_not_there(
+def test_uncommitted_history_blocks_are_discarded_after_a_crash(
     tmp_path: Path, on_disk: Callable[[], LayeredState], five: Log
 ) -> None:
     """The blocks were written, but their transaction did not commit."""
@@ -438,7 +438,7 @@ def test_an_error_while_the_history_is_written_kills_the_engine_and_loses_nothin
 
 
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT, errno.EFBIG])
-def test_a_history_for_which_there_is_no_space_is_not_written_and_a_reader_gets_an_error(
+def test_full_disk_drops_the_history_and_readers_get_compacted(
     tmp_path: Path, on_disk: Callable[[], LayeredState], monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:
     state = on_disk()
@@ -468,7 +468,7 @@ def test_a_history_for_which_there_is_no_space_is_not_written_and_a_reader_gets_
     again.close()
 
 
-def test_without_space_the_history_goes_and_is_not_written(
+def test_zero_byte_limit_deletes_the_history_and_writes_none(
     tmp_path: Path, on_disk: Callable[[], LayeredState]
 ) -> None:
     state = on_disk()

@@ -47,7 +47,7 @@ def test_a_new_log_is_empty(tmp_path: Path) -> None:
     log.close()
 
 
-def test_files_are_private(tmp_path: Path) -> None:
+def test_log_files_are_private(tmp_path: Path) -> None:
     create(tmp_path / "a" / "log").close()
     modes = {
         path: stat.S_IMODE(path.stat().st_mode)
@@ -62,7 +62,7 @@ def test_a_log_is_never_created_over_another(tmp_path: Path) -> None:
         create(tmp_path)
 
 
-def test_opening_nothing_is_an_error(tmp_path: Path) -> None:
+def test_opening_a_missing_log_fails(tmp_path: Path) -> None:
     with pytest.raises(DataDirectoryError, match="holds no log"):
         SegmentedLog.open(tmp_path)
     with pytest.raises(StorageError, match="cannot open the log"):
@@ -90,7 +90,7 @@ def test_an_identity_larger_than_a_segment_gets_a_larger_segment(tmp_path: Path)
     log.close()
 
 
-def test_everything_of_a_write_is_there_after_reopening(tmp_path: Path) -> None:
+def test_whole_log_write_survives_reopening(tmp_path: Path) -> None:
     log = create(tmp_path)
     entries = tuple(
         Entry(Index(index), Term(term), kind, data)
@@ -137,7 +137,7 @@ def test_entries_stop_at_the_byte_limit_but_give_at_least_one(tmp_path: Path) ->
     log.close()
 
 
-def test_entries_not_held_are_a_lookup_error(tmp_path: Path) -> None:
+def test_reading_entries_outside_the_log_raises_lookup_error(tmp_path: Path) -> None:
     log = create(tmp_path)
     log.append(write(1, 5))
     for first, last in ((0, 3), (6, 6), (4, 6)):
@@ -181,7 +181,7 @@ def test_overwriting_reaches_back_into_older_segments(tmp_path: Path) -> None:
     log.close()
 
 
-def test_a_gap_or_a_falling_term_is_against_our_own_invariants(tmp_path: Path) -> None:
+def test_index_gap_or_decreasing_term_fails_an_assertion(tmp_path: Path) -> None:
     log = create(tmp_path)
     log.append(write(1, 3, term=2))
     with pytest.raises(AssertionError):
@@ -282,7 +282,7 @@ def test_compaction_drops_whole_segments_up_to_the_index(tmp_path: Path) -> None
     log.close()
 
 
-def test_compaction_leaves_what_is_to_be_retained_and_the_active_segment(tmp_path: Path) -> None:
+def test_compaction_keeps_retained_bytes_and_the_active_segment(tmp_path: Path) -> None:
     log = create(tmp_path)
     for index in range(1, 101):
         log.append(write(index, index))
@@ -294,7 +294,7 @@ def test_compaction_leaves_what_is_to_be_retained_and_the_active_segment(tmp_pat
     log.close()
 
 
-def test_a_recycled_segment_brings_nothing_old_back(tmp_path: Path) -> None:
+def test_recycled_segment_exposes_no_old_records(tmp_path: Path) -> None:
     log = create(tmp_path)
     index = 0
     for _ in range(60):
@@ -315,7 +315,7 @@ def test_a_recycled_segment_brings_nothing_old_back(tmp_path: Path) -> None:
     log.close()
 
 
-def test_a_failed_write_kills_the_log_for_ever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_write_disables_the_log_permanently(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log = create(tmp_path)
     log.append(write(1, 1))
     calls = []
@@ -357,7 +357,7 @@ def test_opening_makes_the_last_record_durable_again(tmp_path: Path, monkeypatch
     assert b"the last one" in rewritten
 
 
-def test_entries_are_read_beside_appending_and_compacting(tmp_path: Path) -> None:
+def test_reads_run_concurrently_with_appends_and_compaction(tmp_path: Path) -> None:
     log = create(tmp_path)
     log.append(write(1, 50, data=b"x" * 100))
     written = [50]
@@ -392,7 +392,7 @@ def test_a_closed_log_takes_no_writes(tmp_path: Path) -> None:
         log.append(write(1, 1))
 
 
-def test_what_rots_after_opening_is_noticed_when_it_is_read(tmp_path: Path) -> None:
+def test_corruption_after_opening_is_detected_on_read(tmp_path: Path) -> None:
     log = create(tmp_path)
     log.append(write(1, 1, data=b"a" * 100))
     log.append(write(2, 2, data=b"b" * 100))
@@ -486,7 +486,7 @@ def test_a_crash_while_compacting_leaves_no_gap(tmp_path: Path, monkeypatch: pyt
 
 
 @pytest.mark.parametrize("nth", range(3))
-def test_segments_whose_deletion_failed_go_later(
+def test_failed_segment_deletion_is_retried_later(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nth: int
 ) -> None:
     log = create(tmp_path)

@@ -114,7 +114,7 @@ class FullAt:
 
 @pytest.mark.parametrize("number", OUT_OF_ROOM)
 @pytest.mark.parametrize("installs", [False, True])
-def test_a_segment_for_which_there_is_no_space_is_begun_again(
+def test_segment_creation_is_retried_after_a_full_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, installs: bool, number: int
 ) -> None:
     begins_next = write(4, 4, data=b"x" * 1000)
@@ -144,7 +144,7 @@ def test_a_segment_for_which_there_is_no_space_is_begun_again(
             return
 
 
-def test_a_segment_is_not_begun_without_a_descriptor_for_its_name(
+def test_segment_creation_is_retryable_without_file_descriptors(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log = create(tmp_path)
@@ -176,7 +176,7 @@ def file_limit(size_bytes: int) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("limit_bytes", [SEGMENT_BYTES - 1, SEGMENT_BYTES])
-def test_a_limit_of_file_sizes_is_waited_out(tmp_path: Path, limit_bytes: int) -> None:
+def test_append_is_retryable_at_the_file_size_limit(tmp_path: Path, limit_bytes: int) -> None:
     log = create(tmp_path)
     log.append(write(1, 1))
     large = write(2, 2, data=b"x" * 2 * SEGMENT_BYTES)
@@ -189,7 +189,7 @@ def test_a_limit_of_file_sizes_is_waited_out(tmp_path: Path, limit_bytes: int) -
     assert reopen(log, tmp_path).recovered.last_index == 2
 
 
-def test_a_full_disk_is_met_only_when_a_segment_is_needed(
+def test_full_disk_fails_an_append_only_when_it_needs_a_new_segment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log = create(tmp_path)
@@ -218,7 +218,7 @@ def test_a_full_disk_is_met_only_when_a_segment_is_needed(
     log.close()
 
 
-def test_a_spare_that_failed_is_retried_automatically(
+def test_failed_spare_segment_is_retried_automatically(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(spares, "RETRY_S", 0.01)

@@ -48,7 +48,7 @@ def wait_until_tidy(log: SegmentedLog) -> None:
     assert log.is_tidy
 
 
-def test_entries_behind_the_snapshot_are_kept_and_no_file_holds_the_others(tmp_path: Path) -> None:
+def test_rebase_keeps_later_entries_and_removes_earlier_ones_from_disk(tmp_path: Path) -> None:
     log = filled(tmp_path)
     assert holds(tmp_path, SECRET)
     log.rebase(snapshot(40, 1))
@@ -68,7 +68,7 @@ def test_entries_behind_the_snapshot_are_kept_and_no_file_holds_the_others(tmp_p
     log.close()
 
 
-def test_a_log_may_restart_behind_its_last_entry_and_again(tmp_path: Path) -> None:
+def test_log_can_be_rebased_repeatedly_at_its_last_entry(tmp_path: Path) -> None:
     log = filled(tmp_path)
     log.rebase(snapshot(42, 1))
     log.rebase(snapshot(42, 1, generation=3))
@@ -80,7 +80,7 @@ def test_a_log_may_restart_behind_its_last_entry_and_again(tmp_path: Path) -> No
     log.close()
 
 
-def test_a_received_snapshot_leaves_nothing_of_before_in_the_files(tmp_path: Path) -> None:
+def test_received_snapshot_removes_all_earlier_entries_from_disk(tmp_path: Path) -> None:
     log = create(tmp_path)
     log.append(write(1, 1, data=SECRET))
     log.append(LogWrite(installed_snapshot=snapshot(9, 1)))
@@ -89,7 +89,7 @@ def test_a_received_snapshot_leaves_nothing_of_before_in_the_files(tmp_path: Pat
     log.close()
 
 
-def test_more_entries_than_a_segment_holds_are_kept(tmp_path: Path) -> None:
+def test_rebase_keeps_more_entries_than_one_segment_holds(tmp_path: Path) -> None:
     log = create(tmp_path)
     noise = random.Random(1).randbytes(600)
     for index in range(1, 21):
@@ -101,7 +101,7 @@ def test_more_entries_than_a_segment_holds_are_kept(tmp_path: Path) -> None:
     log.close()
 
 
-def test_a_crash_at_any_point_leaves_the_log_before_or_after_and_the_next_opening_tidies_up(
+def test_rebase_is_crash_atomic_and_reopening_cleans_up(
     tmp_path: Path,
 ) -> None:
     outcomes = set()

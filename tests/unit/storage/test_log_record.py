@@ -48,12 +48,12 @@ START = SegmentStart(
 )
 
 
-def test_segment_start_keeps_the_promise() -> None:
+def test_segment_start_keeps_the_lease_promise() -> None:
     start = replace(START, hard_state=replace(START.hard_state, promise_ms=300))
     assert decode_start(memoryview(encode_start(start))) == start
 
 
-def test_the_format_is_what_it_always_was() -> None:
+def test_record_format_is_stable() -> None:
     """A golden record: if this fails, logs on disk can no longer be read."""
     contents = encode_write(LogWrite(hard_state=hard_state(3, 2), entries=(entry(4, 3, b"xyz"),)), Term(2))
     assert contents.hex(" ", -8) == (
@@ -72,7 +72,7 @@ def test_the_format_is_what_it_always_was() -> None:
 
 
 @pytest.mark.parametrize("length", [0, 1, 62, 63, 64, 127, 5000])
-def test_records_are_aligned_and_come_back(length: int) -> None:
+def test_records_are_aligned_and_round_trip(length: int) -> None:
     contents = bytes(range(256)) * (length // 256 + 1)
     record, chain = encode_record(
         Kind.WRITE, contents[:length], sequence=3, previous_chain=FIRST_CHAIN, offset=0
@@ -93,25 +93,25 @@ def test_records_are_aligned_and_come_back(length: int) -> None:
     assert parse_header(data[:63], 0) is None
 
 
-def test_zero_sectors_count_only_whole_aligned_ones() -> None:
+def test_only_whole_aligned_zero_sectors_are_counted() -> None:
     for offset, length, count in ((0, 511, 0), (0, 512, 1), (1, 1022, 0), (1, 1023, 1), (64, 2000, 3)):
         assert count_zero_sectors(bytes(length), offset) == count
     assert count_zero_sectors(bytes(512) + b"x" + bytes(511), 0) == 1
 
 
 @pytest.mark.parametrize("write", WRITES)
-def test_writes_come_back(write: LogWrite) -> None:
+def test_write_records_round_trip(write: LogWrite) -> None:
     assert decode_write(memoryview(encode_write(write, Term(5)))) == (write, 5)
 
 
-def test_segment_starts_come_back() -> None:
+def test_segment_start_records_round_trip() -> None:
     assert decode_start(memoryview(encode_start(START))) == START
 
 
 @pytest.mark.parametrize(
     "contents", [encode_start(START), *(encode_write(write, Term(5)) for write in WRITES)]
 )
-def test_contents_of_another_length_are_malformed(contents: bytes) -> None:
+def test_record_body_of_the_wrong_length_is_malformed(contents: bytes) -> None:
     decode = decode_start if contents == encode_start(START) else decode_write
     for length in range(len(contents)):
         with pytest.raises(MalformedContentsError):
@@ -133,7 +133,9 @@ WITH_SNAPSHOT = encode_write(WRITES[3], Term(1))
         (encode_start(START), 74, 0xFF, "not UTF-8"),
     ],
 )
-def test_unknown_values_are_malformed(contents: bytes, offset: int, value: int, message: str) -> None:
+def test_record_with_unknown_values_is_malformed(
+    contents: bytes, offset: int, value: int, message: str
+) -> None:
     decode = decode_start if contents == encode_start(START) else decode_write
     decode(memoryview(contents))
     changed = contents[:offset] + bytes((value,)) + contents[offset + 1 :]

@@ -53,7 +53,7 @@ def replace(raw: bytes, offset: int, new: bytes) -> bytes:
     return raw[:offset] + new + raw[offset + len(new) :]
 
 
-def test_a_tail_torn_at_any_byte_is_cut_and_told(tmp_path: Path) -> None:
+def test_tail_torn_at_any_byte_is_truncated_and_reported(tmp_path: Path) -> None:
     path, raw, start = small_log(tmp_path, write(4, 4, data=NOISE))
     end = used(raw)
     assert end - start > 3 * SECTOR_BYTES
@@ -282,7 +282,7 @@ def test_damaged_files_are_corruption(tmp_path: Path, damage: Callable[[list[Pat
         SegmentedLog.open(directory, segment_bytes=SEGMENT_BYTES)
 
 
-def test_the_message_says_where_and_what_to_do(tmp_path: Path) -> None:
+def test_corruption_error_gives_the_location_and_remedy(tmp_path: Path) -> None:
     path, raw, start = small_log(tmp_path, write(4, 4))
     path.write_bytes(replace(raw, start + 70, b"\xff"))
     with pytest.raises(CorruptionError) as caught:
@@ -308,7 +308,7 @@ def test_a_record_of_a_newer_format_is_refused_and_not_called_corrupt(
     assert not isinstance(caught.value, CorruptionError)
 
 
-def test_leftovers_of_a_crash_are_removed_and_strange_files_left_alone(tmp_path: Path) -> None:
+def test_crash_leftovers_are_removed_and_unknown_files_kept(tmp_path: Path) -> None:
     log = create(tmp_path)
     log.append(write(1, 2))
     log.close()
@@ -321,7 +321,7 @@ def test_leftovers_of_a_crash_are_removed_and_strange_files_left_alone(tmp_path:
     log.close()
 
 
-def test_a_value_that_is_itself_a_log_is_only_a_value(tmp_path: Path) -> None:
+def test_segment_bytes_inside_a_torn_value_are_not_read_as_records(tmp_path: Path) -> None:
     """A client may store the bytes of a segment as a value."""
     _, stored, _ = small_log(tmp_path / "a", write(4, 4))
     log = create(tmp_path / "b")

@@ -79,7 +79,7 @@ def layered(state: LayeredState) -> dict[str, bytes]:
     return {"a": b"disk", "b": b"flushing", "c": b"frozen", "f": b"active", "g": b"disk", "i": b"active"}
 
 
-def test_the_newest_layer_that_knows_a_key_decides(state: LayeredState) -> None:
+def test_newest_layer_with_a_key_wins(state: LayeredState) -> None:
     expected = layered(state)
     assert rows(state) == expected
     for hidden in (b"d", b"e", b"h", b"never"):
@@ -110,7 +110,7 @@ def test_the_newest_layer_that_knows_a_key_decides(state: LayeredState) -> None:
         (b"a" * 600, b"g" * 600, "bcfg"),
     ],
 )
-def test_a_scan_has_a_first_key_and_one_it_stops_before(
+def test_scan_start_is_inclusive_and_end_is_exclusive(
     state: LayeredState, start: bytes, end: bytes | None, expected: str
 ) -> None:
     layered(state)
@@ -121,7 +121,7 @@ def test_a_scan_has_a_first_key_and_one_it_stops_before(
     assert "".join(rows(state, start, end)) == expected
 
 
-def test_keys_and_values_of_every_allowed_size_come_back(state: LayeredState, reopen: Make) -> None:
+def test_keys_and_values_of_every_allowed_size_round_trip(state: LayeredState, reopen: Make) -> None:
     keys = (b"\x00", b"\xff", b"k" * 511, b"\xff" * 511, b"\x00" * 511, b"k")
     values = (b"", bytes(1 << 20), b"", b"v" * 2039, b"v" * 5000, b"v")
     expected = dict(zip(keys, values, strict=True))
@@ -159,7 +159,7 @@ def test_a_restart_begins_from_the_last_flush(state: LayeredState, reopen: Make)
     again.close()
 
 
-def test_an_index_that_rose_over_unchanged_rows_is_flushed_as_well(state: LayeredState, reopen: Make) -> None:
+def test_applied_index_is_flushed_without_row_changes(state: LayeredState, reopen: Make) -> None:
     apply(state)
     flush(state)
     assert not state.freeze()
@@ -169,7 +169,7 @@ def test_an_index_that_rose_over_unchanged_rows_is_flushed_as_well(state: Layere
     again.close()
 
 
-def test_the_digest_is_the_sum_of_the_rows_whatever_led_to_them(state: LayeredState) -> None:
+def test_digest_depends_only_on_the_current_rows(state: LayeredState) -> None:
     apply(state, a=b"1", b=b"2", c=b"3")
     flush(state)
     apply(state, c=None, a=b"9", b=b"7")
@@ -195,7 +195,7 @@ def test_memory_is_counted_until_it_is_flushed(state: LayeredState) -> None:
     assert state.memory_bytes == one
 
 
-def test_what_is_applied_during_a_flush_stays_for_the_next(state: LayeredState, reopen: Make) -> None:
+def test_rows_applied_during_a_flush_wait_for_the_next(state: LayeredState, reopen: Make) -> None:
     apply(state, a=b"1")
     assert state.freeze()
     apply(state, b=b"2")
@@ -213,7 +213,7 @@ def test_what_is_applied_during_a_flush_stays_for_the_next(state: LayeredState, 
     again.close()
 
 
-def test_a_flush_without_rows_lets_go_of_none(state: LayeredState) -> None:
+def test_empty_flush_keeps_newer_unflushed_rows(state: LayeredState) -> None:
     apply(state)
     assert state.freeze()
     apply(state, a=b"1")
@@ -242,7 +242,7 @@ def test_one_flush_takes_all_tables_that_were_frozen(state: LayeredState, reopen
     again.close()
 
 
-def test_a_flush_that_ended_untold_does_not_stop_the_next(state: LayeredState, reopen: Make) -> None:
+def test_unacknowledged_flush_does_not_block_the_next(state: LayeredState, reopen: Make) -> None:
     """A stopping node waits for the flush thread, but handles its completion only afterwards."""
     apply(state, a=b"1")
     assert state.freeze()
@@ -257,7 +257,7 @@ def test_a_flush_that_ended_untold_does_not_stop_the_next(state: LayeredState, r
     again.close()
 
 
-def test_no_flush_begins_within_an_entry(state: LayeredState) -> None:
+def test_flush_does_not_begin_within_an_entry(state: LayeredState) -> None:
     state.put(b"a", b"1", None)
     with pytest.raises(AssertionError, match="half applied"):
         state.freeze()
@@ -334,7 +334,7 @@ def test_many_views_leave_no_more_than_one_small_table(state: LayeredState) -> N
         view.close()
 
 
-def test_a_table_on_its_way_to_disk_is_not_joined_with_newer_ones(state: LayeredState, reopen: Make) -> None:
+def test_table_being_flushed_is_not_merged_with_newer_ones(state: LayeredState, reopen: Make) -> None:
     apply(state, a=b"1", b=b"1")
     assert state.freeze()
     apply(state, b=None, c=b"2")
@@ -346,7 +346,7 @@ def test_a_table_on_its_way_to_disk_is_not_joined_with_newer_ones(state: Layered
     again.close()
 
 
-def test_a_closed_view_refuses_rather_than_end_early(state: LayeredState) -> None:
+def test_closed_view_raises_instead_of_ending_a_scan_early(state: LayeredState) -> None:
     apply(state, a=b"1", b=b"2")
     view = state.view()
     half_read = view.scan(b"", None)
@@ -358,7 +358,7 @@ def test_a_closed_view_refuses_rather_than_end_early(state: LayeredState) -> Non
         view.get(b"a")
 
 
-def test_a_view_is_closed_under_the_hands_of_a_reading_thread(state: LayeredState) -> None:
+def test_closing_a_view_fails_a_concurrent_reader_safely(state: LayeredState) -> None:
     for number in range(2000):
         state.put(b"%04d" % number, bytes(3000), None)
     state.mark_applied(Index(1), Term(1))
@@ -416,7 +416,7 @@ def test_a_thread_reads_a_view_while_the_owner_writes_and_another_flushes(state:
     state.verify()
 
 
-def test_the_members_are_those_of_the_last_entry_that_names_them(state: LayeredState) -> None:
+def test_state_keeps_the_last_applied_configuration(state: LayeredState) -> None:
     members = Configuration.of((1, 2), (7,))
     state.mark_applied(Index(1), Term(1), members)
     state.mark_applied(Index(2), Term(1))

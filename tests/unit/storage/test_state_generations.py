@@ -79,14 +79,14 @@ def test_a_first_state_that_a_power_cut_left_half_written_is_made_again(tmp_path
     assert names(tmp_path) == ["00000001"]
 
 
-def test_voters_are_those_of_the_first_opening(tmp_path: Path) -> None:
+def test_reopening_keeps_the_initial_voters(tmp_path: Path) -> None:
     open_first(tmp_path).close()
     state = open_state(tmp_path, FIRST_GENERATION, configuration=Configuration.of((8, 9)))
     assert state.applied.configuration.voters == (1, 2, 3)
     state.close()
 
 
-def test_a_start_deletes_every_other_state_and_nothing_else(tmp_path: Path) -> None:
+def test_startup_deletes_only_other_state_generations(tmp_path: Path) -> None:
     open_first(tmp_path).close()
     receive(tmp_path, ROWS)
     current = receive(tmp_path, ROWS)
@@ -96,14 +96,14 @@ def test_a_start_deletes_every_other_state_and_nothing_else(tmp_path: Path) -> N
     assert names(tmp_path) == ["00000003", "lost+found"]
 
 
-def test_a_state_that_the_log_names_must_be_there(tmp_path: Path) -> None:
+def test_missing_state_generation_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(DataDirectoryError, match=r"00000004 referenced by the log is missing; .* reseed"):
         open_state(tmp_path, 4)
     with pytest.raises(DataDirectoryError, match="is missing"):
         open_received(tmp_path, 4)
 
 
-def test_a_received_state_is_what_was_sent(tmp_path: Path) -> None:
+def test_received_state_equals_the_sent_one(tmp_path: Path) -> None:
     open_first(tmp_path).close()
     receiver = receive_state(tmp_path)
     for row in ROWS:
@@ -150,7 +150,7 @@ def test_an_empty_state_can_be_received(tmp_path: Path) -> None:
         ([(b"k" * 512, b"1")], "a key has 512 bytes; the limit is 511"),
     ],
 )
-def test_rows_that_cannot_be_a_state_are_refused(
+def test_invalid_snapshot_rows_are_refused(
     tmp_path: Path, rows: list[tuple[bytes, bytes]], message: str
 ) -> None:
     receiver = receive_state(tmp_path)
@@ -175,7 +175,7 @@ def test_a_state_with_another_digest_is_refused(tmp_path: Path) -> None:
     assert names(tmp_path) == []
 
 
-def test_a_state_that_was_not_finished_is_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unfinished_state_cannot_be_opened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(generations, "COMMIT_BYTES", 1)
     receiver = receive_state(tmp_path)
     receiver.write_rows(ROWS)
@@ -227,7 +227,7 @@ def test_a_transfer_is_abandoned_while_a_thread_still_writes(
     assert names(tmp_path) == ["00000001"]
 
 
-def test_a_disk_that_refuses_is_a_storage_error(tmp_path: Path) -> None:
+def test_disk_failure_raises_storage_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"")
     with pytest.raises(StorageError, match="Not a directory"):
         receive_state(tmp_path / "file")
@@ -235,7 +235,7 @@ def test_a_disk_that_refuses_is_a_storage_error(tmp_path: Path) -> None:
         open_first(tmp_path / "file")
 
 
-def test_what_arrives_just_now_is_not_superseded(tmp_path: Path) -> None:
+def test_state_being_received_is_not_discarded_as_superseded(tmp_path: Path) -> None:
     open_first(tmp_path).close()
     second = receive(tmp_path, ROWS)
     arriving = receive_state(tmp_path)
@@ -278,7 +278,7 @@ def test_superseded_states_are_gone_after_a_crash_at_any_point_of_their_deletion
     assert crashes > 3
 
 
-def test_views_of_an_exchanged_state_stay_good(tmp_path: Path) -> None:
+def test_views_of_a_replaced_state_stay_valid(tmp_path: Path) -> None:
     old = open_first(tmp_path)
     old.put(b"old", bytes(5000), None)
     old.mark_applied(Index(1), Term(1))

@@ -197,9 +197,7 @@ def test_a_flush_for_which_there_is_no_space_is_retried_and_nothing_is_lost(tmp_
     assert check(tmp_path) == (3, 3)
 
 
-def test_memory_that_lmdb_writes_to_has_its_space_on_the_disk_before(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_lmdb_mapped_memory_is_preallocated_on_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Writing to a mapped page without disk space would kill the process."""
     real_open = lmdb_engine.lmdb.open
     sizes: list[int] = []
@@ -224,7 +222,7 @@ def test_memory_that_lmdb_writes_to_has_its_space_on_the_disk_before(
     assert [path.name for path in tmp_path.iterdir()] == ["00000001"], "room is kept for nothing"
 
 
-def test_a_write_that_was_cut_short_on_a_nearly_full_disk_is_retried_though_there_is_space_by_now(
+def test_short_write_on_a_nearly_full_disk_is_retried_even_if_space_returns(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """LMDB reports a short write as EIO, like a disk failure."""
@@ -242,7 +240,7 @@ def no_room(*_: object) -> None:
     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-def test_a_full_map_is_a_lack_of_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_lmdb_map_is_reported_as_out_of_space(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(map_size, "INITIAL_BYTES", 64 * PAGE_BYTES)
     state = open_first(tmp_path)
     fill(state, a=b"1")
@@ -372,7 +370,7 @@ def test_a_stale_row_is_found_by_the_digest(tmp_path: Path) -> None:
         check(tmp_path)
 
 
-def test_a_file_cut_short_is_damage_and_does_not_kill_the_process(tmp_path: Path) -> None:
+def test_truncated_state_file_is_corruption_and_causes_no_crash(tmp_path: Path) -> None:
     state = open_first(tmp_path)
     fill(state, **{f"k{number:03}": VALUE * (1 + number % 200) for number in range(400)})
     state.close()
@@ -383,7 +381,7 @@ def test_a_file_cut_short_is_damage_and_does_not_kill_the_process(tmp_path: Path
             check(tmp_path)
 
 
-def test_a_file_that_is_gone_is_damage(tmp_path: Path, raw: bytes) -> None:
+def test_missing_state_file_is_corruption(tmp_path: Path, raw: bytes) -> None:
     data_file(tmp_path).unlink()
     with pytest.raises(CorruptionError, match=r"data\.mdb is empty or missing; .* reseed"):
         open_first(tmp_path)

@@ -100,9 +100,7 @@ def test_deleted_bytes_stay_in_the_old_files_and_are_not_in_the_new_ones(
     assert state.cleaned == Cleaned(revision=5, time_ms=2_000, duration_ms=1_000)
 
 
-def test_what_is_written_during_the_copy_is_in_it_whether_before_or_behind_it(
-    state: LayeredState, tmp_path: Path
-) -> None:
+def test_rewrite_includes_writes_on_both_sides_of_its_cursor(state: LayeredState, tmp_path: Path) -> None:
     chance = random.Random(7)
     for number in range(300):
         put(state, b"row%03d" % number, bytes(20))
@@ -132,7 +130,7 @@ def test_what_is_written_during_the_copy_is_in_it_whether_before_or_behind_it(
     reopened.close()
 
 
-def test_views_of_the_old_files_stay_good(state: LayeredState, tmp_path: Path) -> None:
+def test_views_of_the_old_files_stay_valid(state: LayeredState, tmp_path: Path) -> None:
     put(state, b"a", b"1")
     flush(state)
     view = state.view()
@@ -143,7 +141,7 @@ def test_views_of_the_old_files_stay_good(state: LayeredState, tmp_path: Path) -
     assert rows_of(state) == [(b"a", b"2")]
 
 
-def test_the_history_restarts_but_for_what_was_not_flushed(state: LayeredState, tmp_path: Path) -> None:
+def test_rewrite_discards_flushed_history(state: LayeredState, tmp_path: Path) -> None:
     put(state, b"a", SECRET)
     state.history.record([(4, [(b"a", SECRET, None)])], 1)
     flush(state)
@@ -173,7 +171,7 @@ def test_an_abandoned_copy_leaves_the_state_as_it_is(state: LayeredState, tmp_pa
     reopened.close()
 
 
-def test_keys_as_long_as_they_may_be_are_copied(state: LayeredState, tmp_path: Path) -> None:
+def test_rewrite_copies_keys_of_maximum_length(state: LayeredState, tmp_path: Path) -> None:
     rows = [(bytes((letter,)) * 511, bytes(600)) for letter in b"abcdef"]
     for key, value in rows:
         put(state, key, value)

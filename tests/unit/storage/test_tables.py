@@ -57,7 +57,7 @@ def test_scans_between_writes_are_in_order(below, steps, start: bytes, end: byte
 
 
 @pytest.mark.parametrize("scan_share", [0, 0.02])
-def test_a_table_of_many_blocks(scan_share: float) -> None:
+def test_table_with_many_blocks_scans_like_the_model(scan_share: float) -> None:
     random, table = Random(1), Table()
 
     def any_key() -> bytes:
@@ -92,7 +92,7 @@ def test_rewriting_a_row_takes_no_further_memory() -> None:
 
 
 @given(ROWS, STEPS, STEPS)
-def test_one_over_another_is_their_rows_in_order(below, lower_steps, upper_steps) -> None:
+def test_overlaid_tables_scan_as_their_merged_rows(below, lower_steps, upper_steps) -> None:
     lower, upper, model = Table(), Table(), dict(below)
     for table, steps in ((lower, lower_steps), (upper, upper_steps)):
         for key, value, _ in steps:
@@ -102,7 +102,7 @@ def test_one_over_another_is_their_rows_in_order(below, lower_steps, upper_steps
 
 @pytest.mark.parametrize("freezes_for", ["flush", "view"])
 @pytest.mark.skipif(compiled.in_use(), reason="reads an attribute that is private to the C type")
-def test_a_frozen_table_is_in_order_before_another_thread_looks(freezes_for: str) -> None:
+def test_frozen_table_is_sorted_before_another_thread_reads_it(freezes_for: str) -> None:
     """Otherwise two threads could sort it concurrently."""
     state = LayeredState(MemoryEngine(), configuration=Configuration.of((1,)))
     for key in (b"k3", b"k1", b"k2"):

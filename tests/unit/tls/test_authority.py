@@ -20,13 +20,13 @@ from kvraft.tls.files import TlsError
 from kvraft.tls.peer_names import ALTERNATIVE_NAMES, matches_host
 
 
-def test_a_second_cluster_does_not_take_over_the_authorities_of_the_first(tmp_path: Path) -> None:
+def test_second_cluster_does_not_reuse_the_cas_of_the_first(tmp_path: Path) -> None:
     Authorities.create(tmp_path, "chat")
     with pytest.raises(TlsError, match="already contains CAs"):
         Authorities.create(tmp_path, "chat")
 
 
-def test_a_certificate_says_whose_it_is_and_how_long(tmp_path: Path) -> None:
+def test_certificate_description_has_subject_hosts_and_expiry(tmp_path: Path) -> None:
     node = Authorities.create(tmp_path, "chat").certify_node(3, ["node3", "::1"], timedelta(days=30))
     lines = "\n".join(describe(node / "peer.pem"))
     for part in ("CN=node 3", "CN=kvraft chat peers", "node3, ::1", "serverAuth, clientAuth", "29 days left"):
@@ -108,7 +108,7 @@ def test_a_running_node_keeps_its_certificates(tmp_path: Path) -> None:
     handshake(node, "peer", "moved")
 
 
-def test_what_the_command_prints_is_a_configuration(tmp_path: Path) -> None:
+def test_certs_command_prints_a_loadable_configuration(tmp_path: Path) -> None:
     def certs(*words: str) -> str:
         result = CliRunner().invoke(main, ["certs", *words])
         assert result.exit_code == 0, result.output
@@ -142,7 +142,7 @@ def test_what_the_command_prints_is_a_configuration(tmp_path: Path) -> None:
     ],
     ids=str,
 )
-def test_what_cannot_be_named_is_refused_and_nothing_is_written(
+def test_invalid_certificate_name_is_refused_and_nothing_is_written(
     words: tuple[str, ...], reason: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

@@ -17,7 +17,7 @@ def authorities(tmp_path: Path) -> Authorities:
     return Authorities.create(tmp_path / "certs", "chat")
 
 
-def test_a_renewed_certificate_is_taken_once(authorities: Authorities) -> None:
+def test_renewed_certificate_is_loaded_once(authorities: Authorities) -> None:
     watched = WatchedFiles(authorities.certify_caller("billing"))
     before = watched.pem
     assert not watched.renew()
@@ -34,7 +34,7 @@ def test_a_renewal_never_shortens_a_certificate(authorities: Authorities) -> Non
     assert x509.load_pem_x509_certificate(file.read_bytes()).not_valid_after_utc == end
 
 
-def test_half_a_renewal_is_refused_once_and_leaves_what_was_there(authorities: Authorities) -> None:
+def test_partial_renewal_is_refused_once_and_keeps_the_old_certificate(authorities: Authorities) -> None:
     files = authorities.certify_caller("billing")
     other = authorities.certify_caller("other")
     watched = WatchedFiles(files)
@@ -52,7 +52,7 @@ def test_half_a_renewal_is_refused_once_and_leaves_what_was_there(authorities: A
     assert watched.renew()
 
 
-def test_files_that_are_gone_are_named_once(authorities: Authorities) -> None:
+def test_missing_certificate_files_are_reported_once(authorities: Authorities) -> None:
     files = authorities.certify_caller("billing")
     watched = WatchedFiles(files)
     assert files.ca_file is not None
@@ -66,14 +66,14 @@ def test_files_that_are_gone_are_named_once(authorities: Authorities) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"nonsense", b"-----BEGIN CERTIFICATE-----\n"])
-def test_what_is_no_certificate_is_named(tmp_path: Path, content: bytes) -> None:
+def test_invalid_certificate_file_is_reported(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "ca.pem"
     path.write_bytes(content)
     with pytest.raises(TlsError, match=r"ca\.pem contains no CA certificates"):
         WatchedFiles(TlsFiles(ca_file=path))
 
 
-def test_half_of_a_pair_is_refused(tmp_path: Path) -> None:
+def test_certificate_and_key_are_required_together(tmp_path: Path) -> None:
     for half in ({"cert_file": tmp_path / "my.pem"}, {"key_file": tmp_path / "my.pem"}):
         with pytest.raises(TlsError, match=r"my\.pem: a certificate and its key must be given together"):
             TlsFiles(**half)

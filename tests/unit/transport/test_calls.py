@@ -233,7 +233,7 @@ async def test_the_header_cache_is_bounded():
     ("text", "seconds"),
     [("1H", 3_600), ("2M", 120), ("3S", 3), ("400m", 0.4), ("500000u", 0.5), ("60000000n", 0.06)],
 )
-async def test_each_timeout_unit(text, seconds):
+async def test_every_grpc_timeout_unit_is_parsed(text, seconds):
     async with serving() as port:
         await (await port.peer()).call("Hold", HELLO, ("grpc-timeout", text))
         assert port.service.held[0][1].deadline_s == pytest.approx(seconds, abs=0.001)

@@ -59,7 +59,7 @@ async def start(channel, **options):
     return call
 
 
-async def test_goaway():
+async def test_goaway_finishes_accepted_calls_and_fails_the_rest():
     async with scripted() as (channel, peers):
         accepted, refused = await start(channel), await start(channel)
         await peers[0].send(goaway(1))
@@ -97,7 +97,7 @@ async def test_an_invalid_response_fails_only_its_call(name):
         assert ((await status_of(failed))[0], await other) == (code, b"hello")
 
 
-async def test_an_undecodable_response():
+async def test_undecodable_response_fails_with_internal():
     async with scripted() as (channel, peers):
         call = channel.unary_unary("/test/Get", response_deserializer=kv_pb2.GetResponse.FromString)(b"")
         await settle()
@@ -105,7 +105,7 @@ async def test_an_undecodable_response():
         assert await status_of(call) == (StatusCode.INTERNAL, "cannot decode a message")
 
 
-async def test_ping():
+async def test_channel_acknowledges_pings_during_a_call():
     ping = frame(PING, 0, 0, bytes(8))
     async with scripted() as (channel, peers):
         call = await start(channel)
@@ -113,7 +113,7 @@ async def test_ping():
         assert (await call, peers[0].ping_acks) == (b"hello", 4)
 
 
-async def test_max_streams():
+async def test_calls_queue_at_the_max_streams_limit():
     async with scripted(settings({MAX_STREAMS: 1})) as (channel, peers):
         calls = [await start(channel) for _ in range(11)]
         calls.pop(5).cancel()
@@ -203,7 +203,7 @@ async def test_a_lost_connection_fails_its_calls_and_is_replaced(how):
         assert ([await each for each in calls], len(peers)) == ([b"hello"] * 2, 2)
 
 
-async def test_a_server_that_sends_no_settings():
+async def test_handshake_times_out_without_server_settings():
     async with scripted(b"") as (channel, _):
         assert await status_of(await start(channel)) == (
             StatusCode.UNAVAILABLE,

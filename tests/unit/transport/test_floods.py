@@ -47,7 +47,7 @@ def cancelled_calls(peer, count: int) -> bytes:
 
 
 @pytest.mark.parametrize("name", CONTROL_FRAMES)
-async def test_a_flood_of_frames_without_work(name, monkeypatch):
+async def test_control_frame_flood_closes_only_its_connection(name, monkeypatch):
     monkeypatch.setattr(floods, "CONTROL_BURST", 500)
     async with serving() as port:
         peer, other = await port.peer(), await port.peer()
@@ -73,7 +73,7 @@ async def test_pings_are_allowed_at_a_steady_rate_and_in_proportion_to_work(monk
         assert peer.ping_acks == 10 * floods.CONTROL_PER_S + 300
 
 
-async def test_rapid_resets():
+async def test_rapid_resets_close_the_connection():
     async with serving() as port:
         peer = await port.peer()
         await peer.send(cancelled_calls(peer, floods.RESETS_BURST))
@@ -113,7 +113,7 @@ async def test_a_busy_client_may_cancel_half_of_its_calls_at_any_rate(monkeypatc
         assert (peer.is_closed, sum(port.service.batches)) == (False, 500)
 
 
-async def test_continuation_frames():
+async def test_too_many_continuation_frames_close_the_connection():
     block = headers("/test/Echo").ljust(10 * (CONTINUATIONS_MAX + 1), b"\x83")  # repeats `:method: POST`
     async with serving() as port:
         peer = await port.peer()
@@ -135,7 +135,7 @@ async def test_a_header_compression_bomb_is_not_expanded():
         assert max(map(len, port.server.heads)) < 40_000
 
 
-async def test_a_client_that_does_not_read_its_acknowledgements():
+async def test_client_that_reads_no_ping_acks_is_disconnected():
     async with serving() as port:
         peer = await port.peer()
         peer.stop_reading()
@@ -146,7 +146,7 @@ async def test_a_client_that_does_not_read_its_acknowledgements():
         assert peer.is_closed
 
 
-async def test_a_client_that_does_not_read_its_responses():
+async def test_client_that_reads_no_responses_is_disconnected():
     async with serving() as port:
         peer = await port.peer()
         peer.stop_reading()

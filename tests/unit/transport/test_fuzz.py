@@ -13,7 +13,7 @@ from tests.unit.transport import fuzzing
 @pytest.mark.parametrize(
     ("target", "runs"), [(0, 1_000), (1, 150), (2, 150)], ids=["binding", "server", "client"]
 )
-def test_random_input(target, runs):
+def test_random_transport_input_logs_no_errors(target, runs):
     source = random.Random(target)
     with capture_logs() as logs:
         for _ in range(runs):

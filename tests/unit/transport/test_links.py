@@ -88,7 +88,7 @@ async def test_a_slow_link_is_kept_full(direction):
 
 
 @pytest.mark.parametrize("slow", ["link", "reader"])
-async def test_a_window_returns_to_its_initial_size_on_a_slow(slow):
+async def test_window_returns_to_its_initial_size_on_a_slow_link_or_reader(slow):
     source, read_bytes = Source(1_000, CHUNK), 0
     async with serving() as port:
         port.method(source.messages)

@@ -186,14 +186,14 @@ async def test_a_missing_tls_handshake_times_out():
 
 
 @needs_ipv6
-async def test_ipv6():
+async def test_mtls_over_ipv6_reports_the_peer_and_its_names():
     server = pem(host="::1")
     async with listening(lambda: server, "[::1]") as (_, address):
         peer, names = await who(address, pem(host="2001:db8::1"))
     assert (peer.rpartition(":")[0], names[ALTERNATIVE_NAMES]) == ("ipv6:%5B::1%5D", ["2001:db8::1"])
 
 
-def test_peer_names():
+def test_peer_addresses_are_formatted_as_grpc_peer_names():
     assert peer_name(("::ffff:10.0.0.1", 5, 0, 0)) == "ipv4:10.0.0.1:5"
     assert peer_name(("fe80::1%eth0.7", 5, 0, 2)).startswith("ipv6:")
     assert peer_name(None) == "unknown"

@@ -22,12 +22,12 @@ def test_the_range_of_a_prefix_ends_before_the_next_prefix(prefix: bytes, end: b
 
 
 @given(keys, keys)
-def test_the_range_of_a_prefix_holds_exactly_what_starts_with_it(prefix: bytes, key: bytes) -> None:
+def test_prefix_range_contains_exactly_the_keys_with_that_prefix(prefix: bytes, key: bytes) -> None:
     assert holds(KeyRange.prefix(prefix), key) == key.startswith(prefix)
 
 
 @given(keys, keys, st.binary(min_size=1, max_size=4), keys, st.booleans())
-def test_after_a_key_comes_exactly_what_was_not_read(
+def test_range_after_a_key_contains_exactly_the_unread_keys(
     start: bytes, end: bytes, reached: bytes, key: bytes, reverse: bool
 ) -> None:
     whole = KeyRange(start, end)

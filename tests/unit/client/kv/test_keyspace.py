@@ -23,7 +23,7 @@ def header(revision: int) -> Header:
     return Header(cluster_id=CLUSTER_ID, member_id=1, leader_id=1, term=3, revision=revision)
 
 
-def test_put_get_delete(server: FakeServer) -> None:
+def test_client_puts_gets_and_deletes_a_key(server: FakeServer) -> None:
     async def run() -> None:
         async with Client(server.endpoint) as client:
             missing = await client.kv.get(b"k")
@@ -44,7 +44,7 @@ def test_put_get_delete(server: FakeServer) -> None:
     asyncio.run(run())
 
 
-def test_compare_and_set(server: FakeServer, node: FakeNode) -> None:
+def test_compare_and_set_writes_only_at_the_expected_revision(server: FakeServer, node: FakeNode) -> None:
     async def run() -> None:
         async with Client(server.endpoint) as client:
             created = await client.kv.compare_and_set(b"k", b"", expected_revision=0)
@@ -69,7 +69,7 @@ def test_batch_write_applies_in_order(server: FakeServer, node: FakeNode) -> Non
     asyncio.run(run())
 
 
-def test_range_in_pages_counted_and_deleted(server: FakeServer, node: FakeNode) -> None:
+def test_range_is_paged_counted_and_deleted(server: FakeServer, node: FakeNode) -> None:
     for name in (b"a/1", b"a/2", b"a/3", b"b"):
         node.put(name, b"v")
 

@@ -30,7 +30,7 @@ def read(endpoints: str, keys: KeyRange = EVERY_KEY, *, timeout_s: float = 5.0, 
     return asyncio.run(run())
 
 
-def test_a_whole_range_in_both_directions(server: FakeServer, node: FakeNode) -> None:
+def test_range_streams_in_both_directions(server: FakeServer, node: FakeNode) -> None:
     fill(node)
     assert read(server.endpoint) == ALL
     assert read(server.endpoint, reverse=True) == ALL[::-1]
@@ -39,7 +39,7 @@ def test_a_whole_range_in_both_directions(server: FakeServer, node: FakeNode) ->
     assert read(server.endpoint, KeyRange.prefix(b"x")) == []
 
 
-def test_keys_alone_come_without_values(server: FakeServer, node: FakeNode) -> None:
+def test_keys_only_stream_omits_values(server: FakeServer, node: FakeNode) -> None:
     fill(node)
 
     async def run() -> None:
@@ -75,7 +75,7 @@ def test_a_stream_continues_at_the_same_revision_or_a_later_one(pair: Pair) -> N
     assert (request.range.start, request.limit) == (b"05\0", 2)
 
 
-def test_a_stream_that_never_began_begins_elsewhere_as_asked(pair: Pair) -> None:
+def test_unstarted_stream_fails_over_with_the_same_request(pair: Pair) -> None:
     first, second = pair
     fill(first.node, second.node)
     first.node.fail("StreamRange", Failure(code=Code.UNAVAILABLE, reason="NO_LEADER"))
@@ -83,7 +83,7 @@ def test_a_stream_that_never_began_begins_elsewhere_as_asked(pair: Pair) -> None
     assert second.node.calls[0][1] == first.node.calls[0][1]
 
 
-def test_each_page_renews_the_deadline_and_a_hanging_node_is_left(pair: Pair) -> None:
+def test_each_page_renews_the_deadline_and_a_hung_node_causes_failover(pair: Pair) -> None:
     first, second = pair
     fill(first.node, second.node)
     first.node.hanging.add("StreamRange page 1")
@@ -91,7 +91,7 @@ def test_each_page_renews_the_deadline_and_a_hanging_node_is_left(pair: Pair) ->
     assert second.node.calls[0][1].range.start == b"02\0"
 
 
-def test_a_stream_without_progress_ends(server: FakeServer, node: FakeNode) -> None:
+def test_stream_without_progress_times_out(server: FakeServer, node: FakeNode) -> None:
     fill(node)
     node.hanging.add("StreamRange page 1")
     with pytest.raises(DeadlineExceeded) as failed:
@@ -100,7 +100,7 @@ def test_a_stream_without_progress_ends(server: FakeServer, node: FakeNode) -> N
     assert server.endpoint in str(failed.value)
 
 
-def test_failures_that_repeating_does_not_mend_end_the_stream(server: FakeServer, node: FakeNode) -> None:
+def test_non_retryable_errors_end_the_stream(server: FakeServer, node: FakeNode) -> None:
     fill(node)
     node.fail("StreamRange", Failure(code=Code.INTERNAL, after_pages=1))
     with pytest.raises(InternalError):

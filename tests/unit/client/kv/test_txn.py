@@ -74,12 +74,12 @@ EVERY_KEY, FROM_A = kv_pb2.KeyRange(), kv_pb2.KeyRange(start=b"a", end=b"b")
         ),
     ],
 )
-def test_a_comparison_is_written_as_one(compare: Compare, message: kv_pb2.Compare) -> None:
+def test_comparison_operators_build_the_compare_message(compare: Compare, message: kv_pb2.Compare) -> None:
     assert compare.message == message
     assert compare.message.WhichOneof("target") == message.WhichOneof("target")
 
 
-def test_a_comparison_is_neither_true_nor_false_here() -> None:
+def test_comparison_used_as_a_bool_raises_type_error() -> None:
     with pytest.raises(TypeError, match="as a list"):
         bool(Compare.version(b"a") == 0)
 
@@ -87,7 +87,7 @@ def test_a_comparison_is_neither_true_nor_false_here() -> None:
 # --- transactions -----------------------------------------------------------------------------------
 
 
-def test_every_operation_has_its_result(endpoint: str) -> None:
+def test_every_txn_operation_has_its_result(endpoint: str) -> None:
     async def story(client: Client) -> None:
         await client.kv.batch_write([Put(b"a", b"1"), Put(b"b", b"2"), Put(b"c", b"3")])
         result = await client.kv.txn(
@@ -136,7 +136,7 @@ def test_every_operation_has_its_result(endpoint: str) -> None:
     run(endpoint, story)
 
 
-def test_the_other_branch_is_done_when_a_comparison_fails(endpoint: str) -> None:
+def test_failed_comparison_runs_the_failure_branch(endpoint: str) -> None:
     async def story(client: Client) -> None:
         take = {"compare": [Compare.missing(b"lock")], "failure": [Get(b"lock")]}
         mine = await client.kv.txn(success=[Put(b"lock", b"mine")], **take)
@@ -151,7 +151,7 @@ def test_the_other_branch_is_done_when_a_comparison_fails(endpoint: str) -> None
     run(endpoint, story)
 
 
-def test_many_at_once_share_messages_and_each_has_its_own_answer(endpoint: str) -> None:
+def test_concurrent_txns_each_get_their_own_result(endpoint: str) -> None:
     async def story(client: Client) -> None:
         async def increment() -> int:
             while True:
@@ -169,7 +169,7 @@ def test_many_at_once_share_messages_and_each_has_its_own_answer(endpoint: str) 
     run(endpoint, story)
 
 
-def test_a_missing_lease_changes_nothing(endpoint: str) -> None:
+def test_txn_with_a_missing_lease_changes_nothing(endpoint: str) -> None:
     async def story(client: Client) -> None:
         with pytest.raises(LeaseNotFound) as refused:
             await client.kv.txn(success=[Put(b"a", b"1"), Put(b"b", b"2", lease_id=99)])
@@ -190,13 +190,13 @@ def test_a_wrong_request_names_its_field(endpoint: str) -> None:
     run(endpoint, story)
 
 
-def test_a_batch_refuses_what_only_a_transaction_answers() -> None:
+def test_batch_write_rejects_return_previous() -> None:
     for operation in (Put(b"a", b"1", return_previous=True), Delete(b"a", return_previous=True)):
         with pytest.raises(ValueError, match="use `txn`"):
             operation.to_message()
 
 
-def test_without_an_event_loop(endpoint: str) -> None:
+def test_sync_client_runs_transactions(endpoint: str) -> None:
     with SyncClient(endpoint) as client:
         result = client.kv.txn(compare=[Compare.missing(b"k")], success=[Put(b"k", b"v"), Get(b"k")])
         _, got = result.results

@@ -83,7 +83,7 @@ def starts(node: FakeNode) -> list[int]:
     return [request.start_revision for method, request in node.calls if method == "Watch"]
 
 
-def test_what_is_asked_for(server: FakeServer, node: FakeNode) -> None:
+def test_watch_options_reach_the_request(server: FakeServer, node: FakeNode) -> None:
     node.watches.append([created(), sent(put(7))])
 
     async def run() -> None:
@@ -101,7 +101,7 @@ def test_what_is_asked_for(server: FakeServer, node: FakeNode) -> None:
     assert list(request.exclude) == [kv_pb2.EVENT_KIND_DELETE]
 
 
-def test_a_batch_is_a_revision_however_it_came(server: FakeServer, node: FakeNode) -> None:
+def test_watch_yields_one_batch_per_revision_despite_fragments(server: FakeServer, node: FakeNode) -> None:
     node.watches.append(
         [
             created(),
@@ -123,7 +123,7 @@ def test_a_batch_is_a_revision_however_it_came(server: FakeServer, node: FakeNod
     asyncio.run(run())
 
 
-def test_it_fails_over_to_the_next_node_behind_the_last_whole_revision(pair: Pair) -> None:
+def test_watch_fails_over_after_the_last_complete_revision(pair: Pair) -> None:
     first, second = pair
     first.node.watches += [[created(4), sent(put(5)), sent(put(6, b"a"), fragment=True)], []]
     second.node.watches.append([created(4), sent(put(6, b"a"), put(6, b"b")), sent(put(7))])
@@ -139,7 +139,7 @@ def test_a_watch_from_now_on_misses_nothing_when_its_first_node_dies(pair: Pair)
     assert (starts(first.node), starts(second.node)) == ([0], [42])
 
 
-def test_progress_moves_the_place_to_resume_from(pair: Pair) -> None:
+def test_progress_notification_advances_the_resume_revision(pair: Pair) -> None:
     first, second = pair
     first.node.watches += [[created(4), progress(90), progress(89)], []]
     second.node.watches.append([created(95), sent(put(95))])
@@ -156,27 +156,27 @@ def test_a_watch_that_a_node_ends_continues_elsewhere(pair: Pair, reason: str) -
     assert starts(second.node) == [6]
 
 
-def test_a_node_that_has_lost_its_leader_is_left(pair: Pair) -> None:
+def test_watch_fails_over_from_a_leaderless_node(pair: Pair) -> None:
     first, second = pair
     first.node.watches.append([created(4), progress(4, leader_id=0)])
     second.node.watches.append([created(9), sent(put(5))])
     assert watch(endpoints(first, second), 1) == [(5, b"key")]
 
 
-def test_where_no_node_follows_a_leader_it_ends_after_the_timeout(server: FakeServer, node: FakeNode) -> None:
+def test_watch_times_out_if_no_node_has_a_leader(server: FakeServer, node: FakeNode) -> None:
     node.watches += [[Response(header=header(4, leader_id=0), watch_id=1, created=True)]]
     with pytest.raises(Unavailable, match="has no leader"):
         watch(server.endpoint, 1, timeout_s=0.15)
 
 
-def test_history_that_is_gone_on_one_node_may_be_on_another(pair: Pair) -> None:
+def test_compacted_watch_tries_another_node(pair: Pair) -> None:
     first, second = pair
     first.node.watches.append([canceled("COMPACTED", oldest_revision=50)])
     second.node.watches.append([created(60), sent(put(7))])
     assert watch(endpoints(first, second), 1, start_revision=7) == [(7, b"key")]
 
 
-def test_history_that_is_gone_everywhere_is_an_error_that_says_what_is_left(pair: Pair) -> None:
+def test_watch_compacted_on_all_nodes_reports_the_oldest_revision(pair: Pair) -> None:
     first, second = pair
     first.node.watches.append([canceled("COMPACTED", oldest_revision=50)])
     second.node.watches.append([created(3), sent(put(7)), canceled("COMPACTED", oldest_revision=40)])
@@ -189,7 +189,7 @@ def test_history_that_is_gone_everywhere_is_an_error_that_says_what_is_left(pair
 @pytest.mark.parametrize(
     ("reason", "kind"), [("INVALID_ARGUMENT", InvalidArgument), ("TOO_MANY_WATCHES", ResourceExhausted)]
 )
-def test_what_another_node_would_refuse_as_well_ends_it(
+def test_non_retryable_error_ends_the_watch(
     server: FakeServer, node: FakeNode, reason: str, kind: type[Exception]
 ) -> None:
     node.watches.append([canceled(reason)])
@@ -197,7 +197,7 @@ def test_what_another_node_would_refuse_as_well_ends_it(
         watch(server.endpoint, 1)
 
 
-def test_without_a_node_it_ends_after_the_timeout(server: FakeServer, node: FakeNode) -> None:
+def test_watch_times_out_without_a_reachable_node(server: FakeServer, node: FakeNode) -> None:
     node.fail("Watch", Failure(code=grpc.StatusCode.UNAVAILABLE, reason="SHUTTING_DOWN"), times=1_000)
     with pytest.raises(Unavailable):
         watch(server.endpoint, 1, timeout_s=0.15)
@@ -207,12 +207,12 @@ def test_without_a_node_it_ends_after_the_timeout(server: FakeServer, node: Fake
         watch(server.endpoint, 1, timeout_s=0.15)
 
 
-def test_leaving_early_ends_the_call(server: FakeServer, node: FakeNode) -> None:
+def test_leaving_a_watch_early_ends_the_call(server: FakeServer, node: FakeNode) -> None:
     node.watches.append([created(), sent(put(1), put(2))])
     assert watch(server.endpoint, 1) == [(1, b"key")]
 
 
-def test_the_blocking_client_iterates_as_well(server: FakeServer, node: FakeNode) -> None:
+def test_sync_client_iterates_over_a_watch(server: FakeServer, node: FakeNode) -> None:
     responses = [created(), sent(put(1, b"a"), put(1, b"b"), put(2))]
     node.watches += [responses]
     with SyncClient(server.endpoint) as client:

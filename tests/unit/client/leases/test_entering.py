@@ -32,7 +32,9 @@ def with_endpoints(scenario: Callable[[str], Awaitable[None]]) -> None:
 
 
 @each_kind
-def test_one_of_many_tasks_enters(make: Callable[[Client], AbstractAsyncContextManager[Any]]) -> None:
+def test_only_one_task_can_enter_a_lease_context(
+    make: Callable[[Client], AbstractAsyncContextManager[Any]],
+) -> None:
     async def scenario(endpoints: str) -> None:
         async with Client(endpoints) as client:
             entered = make(client)
@@ -50,7 +52,9 @@ def test_one_of_many_tasks_enters(make: Callable[[Client], AbstractAsyncContextM
 
 
 @each_kind
-def test_one_of_many_threads_enters(make: Callable[[SyncClient], AbstractContextManager[Any]]) -> None:
+def test_only_one_thread_can_enter_a_lease_context(
+    make: Callable[[SyncClient], AbstractContextManager[Any]],
+) -> None:
     def enter(entered: AbstractContextManager[Any]) -> type:
         try:
             with entered as held:
@@ -69,7 +73,7 @@ def test_one_of_many_threads_enters(make: Callable[[SyncClient], AbstractContext
 
 
 @each_kind
-def test_what_is_not_entered_says_so(make: Callable[[Client], Any]) -> None:
+def test_lease_context_raises_if_used_before_entry(make: Callable[[Client], Any]) -> None:
     async def scenario(endpoints: str) -> None:
         async with Client(endpoints) as client:
             with pytest.raises(RuntimeError, match="until the `with` block is entered"):

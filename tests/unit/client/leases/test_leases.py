@@ -87,7 +87,7 @@ def test_leases_are_listed_in_pages() -> None:
     with_client(scenario)
 
 
-def test_what_is_wrong_is_told_by_class() -> None:
+def test_lease_errors_raise_specific_exception_classes() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         await client.lease.grant(5, lease_id=9)
         with pytest.raises(LeaseExists) as exists:
@@ -131,7 +131,7 @@ def test_a_held_lease_is_renewed_and_revoked_in_the_end() -> None:
     with_client(scenario)
 
 
-def test_the_end_of_a_held_lease_is_noticed() -> None:
+def test_loss_of_a_held_lease_is_detected() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         called = asyncio.Event()
         with pytest.raises(LeaseLost):  # noqa: PT012 - at its end too
@@ -160,7 +160,7 @@ def test_a_lease_that_cannot_be_renewed_counts_as_lost_when_its_time_is_over() -
     with_client(scenario)
 
 
-def test_a_short_trouble_is_survived() -> None:
+def test_held_lease_survives_a_short_outage() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         async with client.lease.hold(TTL_S) as lease:
             served.node.failure = errors.no_leader(600)
@@ -172,7 +172,7 @@ def test_a_short_trouble_is_survived() -> None:
     with_client(scenario)
 
 
-def test_another_endpoint_is_asked_when_one_is_gone() -> None:
+def test_lease_renewal_fails_over_to_another_endpoint() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         async with client.lease.hold(TTL_S) as lease:
             await served.servers[0].stop(None)
@@ -191,7 +191,7 @@ def test_entering_fails_where_no_lease_can_be_granted() -> None:
     with_client(scenario)
 
 
-def test_leases_without_an_event_loop() -> None:
+def test_sync_client_manages_leases() -> None:
     def scenario(endpoints: str) -> int:
         with SyncClient(endpoints) as client:
             lease_id = client.lease.grant(5).lease_id

@@ -87,7 +87,7 @@ each_thing = pytest.mark.parametrize("enter", THINGS.values(), ids=THINGS)
 
 
 @each_thing
-def test_a_blocked_loop_has_lost_it_by_the_clock(enter: Callable, clock: Clock) -> None:
+def test_lease_is_lost_after_its_ttl_even_if_the_loop_was_blocked(enter: Callable, clock: Clock) -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         told: list[str] = []
         with pytest.raises(LeaseLost):  # noqa: PT012 - at the end of the block
@@ -112,7 +112,7 @@ def test_a_blocked_loop_has_lost_it_by_the_clock(enter: Callable, clock: Clock) 
 
 
 @each_thing
-def test_who_asks_to_be_told_of_a_loss_is_told_whenever_that_was(enter: Callable, clock: Clock) -> None:
+def test_loss_callbacks_run_whenever_they_were_registered(enter: Callable, clock: Clock) -> None:
     """And whatever becomes of the others."""
 
     async def scenario(_: OneNode, client: Client) -> None:
@@ -140,7 +140,7 @@ def test_who_asks_to_be_told_of_a_loss_is_told_whenever_that_was(enter: Callable
 
 
 @each_thing
-def test_it_is_held_as_long_as_the_clock_says_so(enter: Callable, clock: Clock) -> None:
+def test_lease_is_held_until_its_ttl_or_release(enter: Callable, clock: Clock) -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         async with enter(client, TTL_S) as held:
             clock.now_s += TTL_S * 0.99
@@ -152,7 +152,7 @@ def test_it_is_held_as_long_as_the_clock_says_so(enter: Callable, clock: Clock) 
     with_client(scenario)
 
 
-def test_a_lock_around_a_blocked_loop() -> None:
+def test_lock_raises_lease_lost_after_the_loop_blocks_past_its_ttl() -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         with pytest.raises(LeaseLost):
             async with client.lock("l", ttl_s=1):
@@ -162,7 +162,7 @@ def test_a_lock_around_a_blocked_loop() -> None:
 
 
 @each_thing
-def test_who_cancels_every_task_ends_no_renewals(enter: Callable) -> None:
+def test_renewals_survive_cancellation_of_all_tasks(enter: Callable) -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         async with enter(client, 1.0) as held:
             before, cancelled = len(served.node.log), 0
@@ -182,7 +182,7 @@ def test_who_cancels_every_task_ends_no_renewals(enter: Callable) -> None:
 
 
 @each_thing
-def test_a_cancelled_release_is_sent_all_the_same(enter: Callable) -> None:
+def test_canceled_release_is_still_sent(enter: Callable) -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         entered = asyncio.Event()
 
@@ -211,7 +211,7 @@ def test_a_cancelled_release_is_sent_all_the_same(enter: Callable) -> None:
 
 
 @each_thing
-def test_a_client_that_is_closed_gives_back_what_is_held(enter: Callable) -> None:
+def test_closing_the_client_releases_held_leases(enter: Callable) -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         other = Client(served.endpoints)
         with pytest.raises(LeaseLost):  # noqa: PT012 - at the end of the block
@@ -312,12 +312,12 @@ class Granting(Leases):
         return GrantLeaseResult(Header(1, 1, 1, 1, 1), Lease(lease_id, ttl_s, ttl_s, 1))
 
 
-def test_nodes_that_take_long_to_answer_keep_a_lease(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lease_survives_slow_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     """As they do when their disks are busy: each renewal is applied, and counts when that is heard."""
     assert SlowNodes(monkeypatch, {"a:1": 5.0, "b:1": 5.0}).hold_for(1_000, ttl_s=10)
 
 
-def test_a_node_that_does_not_answer_costs_a_lease_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lease_survives_an_unresponsive_node(monkeypatch: pytest.MonkeyPatch) -> None:
     nodes = SlowNodes(monkeypatch, {"a:1": 1e9, "b:1": 0.0})
     assert nodes.hold_for(1_000, ttl_s=10)
     assert nodes.asked[:3] == ["a:1", "b:1", "b:1"]

@@ -134,7 +134,7 @@ def test_a_receiver_gets_typed_events() -> None:
     with_client(scenario)
 
 
-def test_conversation_controls_and_their_events() -> None:
+def test_conversation_controls_apply_and_emit_events() -> None:
     async def scenario(client: Client) -> None:
         until = datetime(2099, 1, 1, tzinfo=UTC)
         chat, both = client.settings.update_conversation, ConversationSettings(until, 90)

@@ -78,7 +78,7 @@ async def without_an_event_loop(endpoints: str) -> None:
 @pytest.mark.parametrize(
     "receive", [by_the_end_of_the_client, with_a_session_of_a_gateway, without_an_event_loop]
 )
-def test_a_client_that_is_closed_detaches_what_receives(receive: Callable[[str], Awaitable[None]]) -> None:
+def test_closing_the_client_detaches_receivers(receive: Callable[[str], Awaitable[None]]) -> None:
     async def scenario() -> None:
         async with mail_for_bob() as (served, client):
             await receive(served.endpoints)

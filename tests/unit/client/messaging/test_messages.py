@@ -71,7 +71,7 @@ async def live(client: Client) -> int:
     return (await client.messages.queue("bob", "phone")).queue.live
 
 
-def test_a_message_is_what_was_sent() -> None:
+def test_received_message_equals_the_sent_one() -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         picture = Media(uri="s3://pictures/1", size_bytes=5, mime_type="image/png", sha256=bytes(32))
         sent = await client.messages.send(
@@ -100,7 +100,7 @@ def test_a_message_is_what_was_sent() -> None:
     with_client(scenario)
 
 
-def test_the_same_message_is_sent_once_and_ids_are_chosen() -> None:
+def test_sends_are_deduplicated_and_ids_are_generated() -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         first = await client.messages.send("alice", to="bob", text="hi", message_id="m")
         second = await client.messages.send("alice", to="bob", text="hi", message_id="m")
@@ -112,7 +112,7 @@ def test_the_same_message_is_sent_once_and_ids_are_chosen() -> None:
     with_client(scenario)
 
 
-def test_what_a_sender_is_not_told_is_not_shown_as_a_fact() -> None:
+def test_send_result_leaves_undisclosed_fields_unset() -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         sent = await client.messages.send("alice", to="bob", text="hi")
         assert (sent.outcome, sent.queued_devices, sent.device_results) == (SendOutcome.NOT_TOLD, None, None)
@@ -122,7 +122,7 @@ def test_what_a_sender_is_not_told_is_not_shown_as_a_fact() -> None:
     with_client(scenario)
 
 
-def test_many_are_told_of_one_by_one() -> None:
+def test_send_many_returns_one_outcome_per_message() -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         outcomes = await client.messages.send_many(
             [
@@ -140,7 +140,7 @@ def test_many_are_told_of_one_by_one() -> None:
     with_client(scenario)
 
 
-def test_a_batch_in_order_whose_answer_was_lost_is_sent_again_and_accepted_once() -> None:
+def test_ordered_batch_with_a_lost_response_is_retried_and_accepted_once() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         outgoing = [OutgoingMessage(sender_id="alice", to="bob", text=text) for text in "12"]
         served.node.lost_answers = 1
@@ -154,7 +154,7 @@ def test_a_batch_in_order_whose_answer_was_lost_is_sent_again_and_accepted_once(
 
 
 @pytest.mark.parametrize("then", [None, errors.no_leader(600), errors.overloaded("writes")])
-def test_a_batch_in_order_whose_answers_are_all_lost_may_have_been_applied(
+def test_ordered_batch_with_all_responses_lost_has_an_unknown_outcome(
     then: errors.RequestError | None,
 ) -> None:
     async def scenario(served: OneNode, client: Client) -> None:
@@ -169,7 +169,7 @@ def test_a_batch_in_order_whose_answers_are_all_lost_may_have_been_applied(
     with_client(scenario)
 
 
-def test_messages_come_in_order_and_leave_when_they_are_acknowledged() -> None:
+def test_messages_arrive_in_order_and_are_removed_when_acknowledged() -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         await send(client, "1", "2", "3")
         async with receiving(client) as messages:
@@ -192,7 +192,7 @@ def test_messages_come_in_order_and_leave_when_they_are_acknowledged() -> None:
     with_client(scenario)
 
 
-def test_it_ends_when_the_queue_is_empty_if_that_is_wanted() -> None:
+def test_receiver_can_stop_when_the_queue_is_empty() -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         await send(client, *map(str, range(30)))
         receiver = client.messages.receive("bob", "phone", window_messages=7, until_empty=True)
@@ -207,7 +207,7 @@ def test_it_ends_when_the_queue_is_empty_if_that_is_wanted() -> None:
     with_client(scenario)
 
 
-def test_a_refused_message_is_handed_out_again() -> None:
+def test_nacked_message_is_redelivered() -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         await send(client, "1", "2", "3")
         async with receiving(client, window_messages=2) as messages:
@@ -238,7 +238,7 @@ def test_a_refused_message_is_handed_out_again() -> None:
         ({"delay_s": float("nan")}, "finite"),
     ],
 )
-def test_a_refusal_that_breaks_a_limit_is_a_mistake_of_the_call(arguments: Any, limit: str) -> None:
+def test_nack_beyond_a_limit_raises_value_error(arguments: Any, limit: str) -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         await send(client, "1", "2")
         async with receiving(client) as messages:
@@ -282,7 +282,7 @@ def test_a_receiver_that_breaks_a_limit_never_reaches_the_stream_of_the_others(a
     with_client(scenario)
 
 
-def test_a_device_whose_commands_cannot_be_made_ends_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unencodable_attach_command_fails_only_its_receiver(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         await client.sessions.register_device("bob", "laptop")
         await send(client, "1")
@@ -348,7 +348,7 @@ def test_a_receiver_whose_own_session_may_have_ended_hands_out_nothing_more(
     with_client(scenario)
 
 
-def test_after_a_change_of_leader_nothing_comes_twice_and_acknowledgements_work() -> None:
+def test_leader_change_causes_no_duplicates_and_acknowledgements_work() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         await send(client, "1", "2", "3")
         async with receiving(client) as messages:
@@ -371,7 +371,7 @@ def test_after_a_change_of_leader_nothing_comes_twice_and_acknowledgements_work(
 
 
 @pytest.mark.parametrize("is_late", [False, True])
-def test_a_message_that_is_gone_is_acknowledged_though_none_comes_behind_it(*, is_late: bool) -> None:
+def test_ack_of_an_already_removed_last_message_completes_after_failover(*, is_late: bool) -> None:
     """Its acknowledgement was applied, and the word of it lost. Or it is acknowledged only then."""
 
     async def scenario(served: OneNode, client: Client) -> None:
@@ -392,7 +392,7 @@ def test_a_message_that_is_gone_is_acknowledged_though_none_comes_behind_it(*, i
     with_client(scenario)
 
 
-def test_a_broken_connection_is_made_again() -> None:
+def test_receiver_reconnects_after_a_broken_connection() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         await send(client, "1")
         async with receiving(client) as messages:
@@ -421,7 +421,7 @@ def test_a_broken_connection_is_made_again() -> None:
     asyncio.run(run())
 
 
-def test_without_a_leader_it_fails_in_time() -> None:
+def test_receiver_times_out_without_a_leader() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         served.node.leads = False
         served.node.leader_id = 0
@@ -513,7 +513,7 @@ def test_all_receivers_of_a_client_share_a_stream() -> None:
     with_client(scenario)
 
 
-def test_a_client_that_is_closed_ends_what_receives() -> None:
+def test_closing_the_client_ends_receivers() -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         await send(client, "one")
         async with receiving(client) as messages:
@@ -529,7 +529,7 @@ def test_a_client_that_is_closed_ends_what_receives() -> None:
     with_client(scenario)
 
 
-def test_on_a_full_disk_a_put_fails_alone_among_those_that_free_space() -> None:
+def test_full_disk_fails_a_put_but_not_batched_writes_that_free_space() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         await send(client, "1", "2")
         kept = await client.kv.put(b"kept", b"")
@@ -554,7 +554,7 @@ def test_on_a_full_disk_a_put_fails_alone_among_those_that_free_space() -> None:
     with_client(scenario)
 
 
-def test_ephemeral_messages() -> None:
+def test_ephemeral_messages_reach_only_connected_devices() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         typing = OutgoingMessage(
             sender_id="alice", to="bob", text="is typing", ephemeral=True, for_service=True
@@ -619,7 +619,7 @@ def test_ephemeral_messages_to_a_group_go_to_its_members_that_are_connected() ->
     with_client(scenario)
 
 
-def test_pulling() -> None:
+def test_messages_are_pulled_and_acknowledged() -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         pulled = await client.messages.pull("bob", "phone")
         assert (pulled.deliveries, pulled.more) == ((), False)
@@ -641,7 +641,7 @@ def test_pulling() -> None:
     with_client(scenario)
 
 
-def test_queues_and_dead_letters() -> None:
+def test_client_manages_queues_and_dead_letters() -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         await client.sessions.register_device("carol", "phone")
         await send(client, "poison", "2", "3")
@@ -667,7 +667,7 @@ def test_queues_and_dead_letters() -> None:
     with_client(scenario)
 
 
-def test_replies_silent_and_system_messages() -> None:
+def test_reply_silent_and_system_fields_round_trip() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         served.node.told.feature_level = 4
         await client.sessions.register_device("alice", "laptop")
@@ -707,7 +707,7 @@ def test_only_a_receiver_that_asks_gets_silent_messages(options: dict[str, Any])
     with_client(scenario)
 
 
-def test_receipts() -> None:
+def test_sender_receives_a_delivery_receipt() -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         await client.sessions.register_device("alice", "laptop")
         sent = await client.messages.send("alice", to="bob", text="hi", request_receipt=True)

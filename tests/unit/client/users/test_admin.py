@@ -49,7 +49,7 @@ def with_client(scenario: Scenario) -> None:
     asyncio.run(run())
 
 
-def test_a_user_is_exported_and_erased_and_both_are_remembered() -> None:
+def test_user_export_and_erasure_are_audited() -> None:
     async def scenario(_served: OneNode, client: Client) -> None:
         lines = [line async for line in client.admin.export_user("alice", note="asked")]
         assert [line["kind"] for line in lines] == ["user", "device", "contact", "end"]
@@ -77,7 +77,7 @@ def test_a_user_is_exported_and_erased_and_both_are_remembered() -> None:
     with_client(scenario)
 
 
-def test_every_endpoint_is_asked_for_an_erasure() -> None:
+def test_erasure_status_queries_every_endpoint() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         served.node.erasures[9] = DIRTY
         (answer,) = (await client.admin.erasure(9)).values()
@@ -95,7 +95,7 @@ def test_every_endpoint_is_asked_for_an_erasure() -> None:
     with_client(scenario)
 
 
-def test_a_check_is_followed_to_its_end() -> None:
+def test_state_check_is_streamed_to_completion() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         steps = [step async for step in client.admin.check()]
         assert steps[-1].done
@@ -109,7 +109,7 @@ def test_a_check_is_followed_to_its_end() -> None:
     with_client(scenario)
 
 
-def test_a_stream_goes_to_the_endpoint_that_works() -> None:
+def test_admin_stream_fails_over_to_a_working_endpoint() -> None:
     async def scenario(served: OneNode, _client: Client) -> None:
         async with Client(f"127.0.0.1:1,{served.endpoints}", timeout_s=2) as client:
             assert [line async for line in client.admin.export_user("alice")]
@@ -120,7 +120,7 @@ def test_a_stream_goes_to_the_endpoint_that_works() -> None:
     with_client(scenario)
 
 
-def test_the_same_without_an_event_loop() -> None:
+def test_sync_client_supports_admin_calls() -> None:
     async def scenario(served: OneNode, _client: Client) -> None:
         def use() -> None:
             with SyncClient(served.endpoints, timeout_s=5.0) as client:

@@ -84,7 +84,7 @@ def test_a_contact_is_created_changed_shown_and_deleted() -> None:
     with_client(scenario)
 
 
-def test_an_update_that_is_wrong_is_refused_here_or_by_the_cluster() -> None:
+def test_invalid_contact_update_is_refused_by_the_client_or_cluster() -> None:
     async def scenario(_served: OneNode, client: Client) -> None:
         with pytest.raises(ValueError, match="sets no fields"):
             await client.contacts.update("alice", ContactUpdate(contact_id="bob"))
@@ -118,7 +118,7 @@ def test_lists_are_read_in_pages_or_whole() -> None:
     with_client(scenario)
 
 
-def test_a_copy_follows_what_changes() -> None:
+def test_contact_replica_follows_changes() -> None:
     async def scenario(_served: OneNode, client: Client) -> None:
         contact_ids = await fill(client, PAGE_SIZE + 1)
         first = await client.contacts.sync("alice")
@@ -139,7 +139,7 @@ def test_a_copy_follows_what_changes() -> None:
     with_client(scenario)
 
 
-def test_what_changes_while_a_copy_is_brought_up_to_date() -> None:
+def test_contact_sync_includes_changes_made_between_pages() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         contact_ids = await fill(client, 2 * PAGE_SIZE)
         revision = served.node.revision
@@ -164,7 +164,7 @@ def test_what_changes_while_a_copy_is_brought_up_to_date() -> None:
     with_client(scenario)
 
 
-def test_a_copy_that_is_too_old_begins_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_outdated_contact_replica_requires_a_full_resync(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "DELETIONS_MAX", 1)
 
     async def scenario(_served: OneNode, client: Client) -> None:
@@ -183,7 +183,7 @@ def test_a_copy_that_is_too_old_begins_again(monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_copies_that_follow_while_others_write_equal_the_list(
+def test_contact_replicas_converge_under_concurrent_writes(
     monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     monkeypatch.setattr(machine, "DELETIONS_MAX", 2)
@@ -236,7 +236,7 @@ def test_a_block_shows_when_it_was_widened() -> None:
     with_client(scenario)
 
 
-def test_blocks_begin_and_end() -> None:
+def test_users_are_blocked_and_unblocked() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         served.node.wall_ms = 1_900_000_000_000
         blocked = await client.contacts.block("alice", "eve")
@@ -260,7 +260,7 @@ def test_blocks_begin_and_end() -> None:
     with_client(scenario)
 
 
-def test_the_same_without_an_event_loop() -> None:
+def test_sync_client_manages_contacts() -> None:
     def blocking(endpoints: str) -> None:
         with SyncClient(endpoints) as client:
             updates = [ContactUpdate(contact_id=f"{number:05}", favorite=True) for number in range(500)]

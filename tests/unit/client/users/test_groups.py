@@ -43,7 +43,7 @@ def with_client(scenario: Callable[[OneNode, Client], Awaitable[None]]) -> None:
     asyncio.run(run())
 
 
-def test_a_group_from_its_creation_to_its_end() -> None:
+def test_group_is_created_updated_and_deleted() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         served.node.wall_ms = 1_900_000_000_000
         created = await client.groups.create("g", "ada", member_ids=["bob"], title="Title", data=b"x")
@@ -76,7 +76,7 @@ def test_a_group_from_its_creation_to_its_end() -> None:
     with_client(scenario)
 
 
-def test_the_groups_of_a_user() -> None:
+def test_groups_of_a_user_are_listed_with_roles() -> None:
     async def scenario(_served: OneNode, client: Client) -> None:
         first = await client.groups.create("a", "ada", member_ids=["bob"])
         second = await client.groups.create("b", "bob")
@@ -92,7 +92,7 @@ def test_the_groups_of_a_user() -> None:
     with_client(scenario)
 
 
-def test_failures_have_their_classes() -> None:
+def test_group_errors_raise_specific_exception_classes() -> None:
     async def scenario(_served: OneNode, client: Client) -> None:
         groups = client.groups
         await groups.create("g", "ada", member_ids=["bob"])
@@ -117,7 +117,7 @@ def test_failures_have_their_classes() -> None:
     with_client(scenario)
 
 
-def test_a_thousand_members() -> None:
+def test_group_holds_at_most_1000_members() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         user_ids = [f"{number:04}" for number in range(1_000)]
         await register(served, *user_ids)
@@ -133,7 +133,7 @@ def test_a_thousand_members() -> None:
     with_client(scenario)
 
 
-def test_the_same_without_an_event_loop() -> None:
+def test_sync_client_manages_groups() -> None:
     def blocking(endpoints: str) -> None:
         with SyncClient(endpoints) as client:
             client.groups.create("g", "ada", member_ids=["bob"])

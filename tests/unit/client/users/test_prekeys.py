@@ -50,7 +50,7 @@ def test_a_device_receives_low_prekeys() -> None:
     with_client(scenario, level=4)
 
 
-def test_bad_requests_are_refused() -> None:
+def test_invalid_prekey_requests_are_refused() -> None:
     async def scenario(client: Client) -> None:
         for target in ({"peer": "nobody"}, {"group": "none"}):
             with pytest.raises(NotFound):

@@ -111,7 +111,7 @@ def test_a_session_is_opened_found_taken_over_and_closed() -> None:
     with_client(scenario)
 
 
-def test_who_logs_out_is_offline_and_was_seen_today() -> None:
+def test_logged_out_user_is_offline_and_last_seen_today() -> None:
     async def scenario(_: OneNode, client: Client) -> None:
         await client.sessions.register_device("alice", "phone")
         async with client.sessions.gateway("here", ttl_s=1) as gateway:
@@ -156,7 +156,7 @@ def test_sessions_are_listed_by_user_and_by_lease() -> None:
 
 
 class TestGateway:
-    def test_it_opens_many_sessions_and_they_end_with_it(self) -> None:
+    def test_gateway_sessions_end_when_the_gateway_closes(self) -> None:
         async def scenario(_: OneNode, client: Client) -> None:
             for user_id in ("alice", "bob"):
                 await client.sessions.register_device(user_id, "phone")
@@ -174,7 +174,7 @@ class TestGateway:
 
         with_client(scenario)
 
-    def test_one_that_has_lost_its_lease_opens_nothing_more(self) -> None:
+    def test_gateway_with_a_lost_lease_opens_no_sessions(self) -> None:
         async def scenario(served: OneNode, client: Client) -> None:
             await client.sessions.register_device("alice", "phone")
             with pytest.raises(LeaseLost):  # noqa: PT012 - at its end too
@@ -215,7 +215,7 @@ class TestGateway:
 
         with_client(scenario)
 
-    def test_another_one_takes_the_session_over(self) -> None:
+    def test_second_gateway_takes_over_a_session(self) -> None:
         async def scenario(_: OneNode, client: Client) -> None:
             await client.sessions.register_device("alice", "phone")
             async with (
@@ -235,7 +235,7 @@ class TestGateway:
 
 
 class TestWatch:
-    def test_what_happens_comes_in_order_and_by_revision(self) -> None:
+    def test_session_events_arrive_in_revision_order(self) -> None:
         async def scenario(_: OneNode, client: Client) -> None:
             for user_id in ("alice", "bob"):
                 await client.sessions.register_device(user_id, "phone")
@@ -264,7 +264,7 @@ class TestWatch:
 
         with_client(scenario)
 
-    def test_it_fails_over_to_another_node_where_it_was(self) -> None:
+    def test_session_watch_resumes_on_another_node(self) -> None:
         async def scenario(served: OneNode, client: Client) -> None:
             await client.sessions.register_device("alice", "phone")
             lease_id = (await client.lease.grant(10)).lease_id
@@ -282,7 +282,7 @@ class TestWatch:
 
         with_client(scenario, addresses=2)
 
-    def test_history_that_is_gone_everywhere_is_an_error_that_says_what_is_left(self) -> None:
+    def test_session_watch_compacted_on_all_nodes_reports_the_oldest_revision(self) -> None:
         async def scenario(served: OneNode, client: Client) -> None:
             node = served.node
             node.state.history = History(None)
@@ -295,7 +295,7 @@ class TestWatch:
 
         with_client(scenario, addresses=2)
 
-    def test_a_node_that_lost_patience_with_it_is_left(self) -> None:
+    def test_session_watch_fails_over_when_a_node_ends_its_stream(self) -> None:
         async def scenario() -> None:
             servers = [grpc.aio.server() for _ in range(2)]
             nodes = [Impatient(), Impatient()]
@@ -315,7 +315,7 @@ class TestWatch:
 
         asyncio.run(scenario())
 
-    def test_it_watches_users_or_a_lease(self) -> None:
+    def test_session_watch_takes_either_users_or_a_lease(self) -> None:
         async def scenario(_: OneNode, client: Client) -> None:
             for wrong in ({}, {"user_ids": ["alice"], "lease_id": 1}):
                 with pytest.raises(ValueError, match="user_ids or a lease_id"):
@@ -345,7 +345,7 @@ class Impatient(session_pb2_grpc.SessionServiceServicer):
         await context.abort(status.code, status.details, status.trailing_metadata)
 
 
-def test_without_an_event_loop() -> None:
+def test_sync_client_manages_sessions() -> None:
     async def scenario(served: OneNode, _: Client) -> None:
         await asyncio.to_thread(_blocking, served.endpoints)
 

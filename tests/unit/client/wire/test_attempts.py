@@ -55,7 +55,7 @@ def with_attempts(scenario: Callable[[Attempts], Awaitable[None]], *, repeatable
 
 
 @pytest.mark.parametrize("error", [GONE, LATE, UNKNOWN, FailedPrecondition("no", reason="NOT_LEADER")])
-def test_what_another_endpoint_may_do_is_sent_there(error: KvraftError) -> None:
+def test_retryable_error_moves_to_the_next_endpoint(error: KvraftError) -> None:
     async def scenario(attempts: Attempts) -> None:
         asked = []
         for _ in range(3):
@@ -77,7 +77,7 @@ def test_a_response_that_is_too_large_is_requested_once_more() -> None:
     with_attempts(scenario)
 
 
-def test_an_answer_goes_to_the_caller() -> None:
+def test_application_error_is_raised_without_a_retry() -> None:
     async def scenario(attempts: Attempts) -> None:
         await attempts.next()
         attempts.failed(NotFound("no such user", reason="USER_NOT_FOUND"))
@@ -87,7 +87,7 @@ def test_an_answer_goes_to_the_caller() -> None:
     with_attempts(scenario)
 
 
-def test_what_may_have_been_applied_is_sent_again_only_if_that_is_safe() -> None:
+def test_unknown_outcome_is_retried_only_if_safe() -> None:
     async def scenario(attempts: Attempts) -> None:
         await attempts.next()
         attempts.failed(GONE)
@@ -114,7 +114,7 @@ def test_one_attempt_of_unknown_outcome_leaves_the_call_unknown(
     with_attempts(scenario)
 
 
-def test_a_refusal_after_an_attempt_of_unknown_outcome_does_not_say_that_nothing_was_applied() -> None:
+def test_refusal_after_an_unknown_outcome_stays_unknown() -> None:
     """As of a member that the first attempt has removed."""
 
     async def scenario(attempts: Attempts) -> None:
@@ -129,7 +129,7 @@ def test_a_refusal_after_an_attempt_of_unknown_outcome_does_not_say_that_nothing
     with_attempts(scenario)
 
 
-def test_a_stream_that_brings_something_has_all_its_time_again() -> None:
+def test_stream_progress_resets_the_timeout() -> None:
     async def scenario(attempts: Attempts) -> None:
         for _ in range(1_000):
             await attempts.next()

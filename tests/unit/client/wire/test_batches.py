@@ -8,7 +8,7 @@ from kvraft.client.wire.batches import WriteBatch, WriteCall
 from kvraft.v1 import common_pb2, kv_pb2, pipeline_pb2
 
 
-def test_commands_for_which_a_batch_was_too_much_go_in_the_next_one() -> None:
+def test_commands_over_the_work_budget_go_in_the_next_batch() -> None:
     """They were not applied; the others have their answers."""
 
     async def scenario() -> None:

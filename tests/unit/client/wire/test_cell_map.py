@@ -26,7 +26,7 @@ LOOPBACK, REMOTE, SOCKET = "127.0.0.1:7001", "192.0.2.1:7001", "unix:/run/kvraft
         (SOCKET, [SOCKET], False, False),
     ],
 )
-def test_which_addresses_may_be_contacted(
+def test_advertised_addresses_are_filtered_before_use(
     address: str, configured: list[str], exposes_token: bool, is_allowed: bool
 ) -> None:
     assert may_contact(address, configured, exposes_token=exposes_token) == is_allowed

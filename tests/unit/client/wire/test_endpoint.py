@@ -18,7 +18,7 @@ STATUS = Method("/kvraft.v1.ClusterService/Status", cluster_pb2.StatusResponse.F
 WATCH = Method("/kvraft.v1.KvService/Watch", kv_pb2.WatchResponse.FromString)
 
 
-def test_a_list_of_endpoints() -> None:
+def test_endpoint_list_is_parsed() -> None:
     assert parse_endpoints("a:1, 10.0.0.2:7001,[::1]:65535") == ("a:1", "10.0.0.2:7001", "[::1]:65535")
 
 
@@ -30,7 +30,7 @@ def test_the_path_of_a_socket_may_be_relative(tmp_path, monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize("text", ["", "a", "a:", ":1", "a:0", "a:65536", "a:x", ",", "::1:7001", "a:²"])
-def test_what_is_not_an_endpoint_is_named(text: str) -> None:
+def test_invalid_endpoint_is_named_in_the_error(text: str) -> None:
     with pytest.raises(ValueError, match=r"is not an endpoint: (expected|write)"):
         parse_endpoints(text)
 

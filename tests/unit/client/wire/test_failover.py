@@ -46,7 +46,7 @@ def both(pair: Pair) -> str:
     return f"{pair[0].endpoint},{pair[1].endpoint}"
 
 
-def test_a_dead_first_endpoint_costs_nothing_but_the_attempt(server: FakeServer, node: FakeNode) -> None:
+def test_dead_first_endpoint_costs_only_one_attempt(server: FakeServer, node: FakeNode) -> None:
     async def run() -> None:
         async with Client(f"{dead_endpoint()},{server.endpoint}") as client:
             await client.kv.put(b"k", b"v")
@@ -56,7 +56,7 @@ def test_a_dead_first_endpoint_costs_nothing_but_the_attempt(server: FakeServer,
     assert node.methods() == ["Put", "Get"]
 
 
-def test_one_endpoint_is_kept_while_it_works_and_the_next_one_after_that(pair: Pair) -> None:
+def test_client_sticks_to_an_endpoint_until_it_fails(pair: Pair) -> None:
     first, second = pair
 
     async def run() -> None:
@@ -87,7 +87,7 @@ def test_a_write_that_was_certainly_not_applied_is_sent_again(pair: Pair, failur
 
 
 @pytest.mark.parametrize("registers", [True, False])
-def test_a_write_that_was_given_up_is_not_sent_again_for_the_sake_of_others(
+def test_abandoned_write_is_not_retried_with_its_batch(
     server: FakeServer, node: FakeNode, monkeypatch: pytest.MonkeyPatch, *, registers: bool
 ) -> None:
     """One caller is told that nothing was applied, one is cancelled, and one goes on."""
@@ -112,7 +112,7 @@ def test_a_write_that_was_given_up_is_not_sent_again_for_the_sake_of_others(
     assert list(node.keys) == [b"patient"]
 
 
-def test_what_was_not_applied_keeps_its_order_and_gets_another_number(pair: Pair) -> None:
+def test_unapplied_writes_are_retried_in_order_with_a_new_request_id(pair: Pair) -> None:
     """A number belongs to the request that it was first used for."""
     first, second = pair
     first.node.fail("Put", NO_LEADER)
@@ -129,7 +129,7 @@ def test_what_was_not_applied_keeps_its_order_and_gets_another_number(pair: Pair
 
 
 @pytest.mark.parametrize("failure", [OUTCOME_UNKNOWN, LOST_REPLY])
-def test_a_write_whose_answer_was_lost_is_sent_again_and_applied_once(pair: Pair, failure: Failure) -> None:
+def test_write_with_a_lost_response_is_retried_and_applied_once(pair: Pair, failure: Failure) -> None:
     first, second = pair
     first.node.fail("Put", failure)
 
@@ -153,7 +153,7 @@ def test_a_write_whose_answer_was_lost_is_sent_again_and_applied_once(pair: Pair
         Failure(code=Code.RESOURCE_EXHAUSTED, reason="ANSWER_TOO_LARGE", applied="unknown"),
     ],
 )
-def test_a_write_whose_answer_is_gone_when_it_is_asked_again_ends_at_once(pair: Pair, gone: Failure) -> None:
+def test_retry_fails_at_once_if_the_stored_response_is_gone(pair: Pair, gone: Failure) -> None:
     first, second = pair
     first.node.answers = second.node.answers = Forgetful()
     first.node.fail("Put", LOST_REPLY)
@@ -172,7 +172,7 @@ def test_a_write_whose_answer_is_gone_when_it_is_asked_again_ends_at_once(pair: 
     assert (first.node.methods(), second.node.methods()) == (["Put"], ["Put", "Get"])
 
 
-def test_a_write_without_any_answer_has_an_unknown_outcome(server: FakeServer, node: FakeNode) -> None:
+def test_write_without_any_response_has_an_unknown_outcome(server: FakeServer, node: FakeNode) -> None:
     node.fail("Put", LOST_REPLY)
     node.fail("Put", OUTCOME_UNKNOWN, times=1_000)
     node.answers = Forgetful()
@@ -201,7 +201,7 @@ def test_a_write_that_was_refused_after_an_unknown_attempt_stays_unknown(pair: P
     assert second.node.calls
 
 
-def test_a_server_that_dies_with_a_write_is_replaced(pair: Pair) -> None:
+def test_write_fails_over_when_its_server_dies(pair: Pair) -> None:
     first, second = pair
     first.node.hanging.add("Put")
 
@@ -216,7 +216,7 @@ def test_a_server_that_dies_with_a_write_is_replaced(pair: Pair) -> None:
     assert second.node.methods() == ["Put"]
 
 
-def test_a_forgotten_client_registers_again(server: FakeServer, node: FakeNode) -> None:
+def test_expired_client_registers_again(server: FakeServer, node: FakeNode) -> None:
     async def run() -> None:
         async with Client(server.endpoint) as client:
             await client.kv.put(b"k", b"v")
@@ -229,7 +229,7 @@ def test_a_forgotten_client_registers_again(server: FakeServer, node: FakeNode) 
     assert node.keys[b"k"].version == 2
 
 
-def test_a_forgotten_client_does_not_repeat_what_may_have_been_applied(pair: Pair) -> None:
+def test_expired_client_does_not_retry_a_write_of_unknown_outcome(pair: Pair) -> None:
     first, second = pair
 
     async def run() -> None:
@@ -264,7 +264,7 @@ def test_calls_that_run_together_are_batched(server: FakeServer, node: FakeNode)
 
 
 @pytest.mark.parametrize(("callers", "largest"), [(200, 200), (600, 300), (3_000, 1_000)])
-def test_a_crowd_is_shared_evenly_by_the_batches_in_flight(
+def test_concurrent_calls_are_spread_evenly_over_batches_in_flight(
     server: FakeServer, node: FakeNode, callers: int, largest: int
 ) -> None:
     async def caller(client: Client) -> None:
@@ -303,7 +303,7 @@ def test_one_bad_command_does_not_spoil_the_others(server: FakeServer, node: Fak
     assert sorted(node.keys) == [b"a", b"c"]
 
 
-def test_a_server_that_dies_with_a_read_is_replaced(pair: Pair) -> None:
+def test_read_fails_over_when_its_server_dies(pair: Pair) -> None:
     first, _ = pair
     first.node.hanging.add("Get")
 
@@ -317,7 +317,7 @@ def test_a_server_that_dies_with_a_read_is_replaced(pair: Pair) -> None:
     asyncio.run(run())
 
 
-def test_reads_are_repeated_after_any_failure_of_availability(pair: Pair) -> None:
+def test_reads_are_retried_after_any_availability_error(pair: Pair) -> None:
     first, _ = pair
     for failure in (OUTCOME_UNKNOWN, LOST_REPLY, Failure(code=Code.CANCELLED)):
         first.node.fail("Get", Failure(code=failure.code, reason=failure.reason, applied="unknown"))
@@ -330,7 +330,7 @@ def test_reads_are_repeated_after_any_failure_of_availability(pair: Pair) -> Non
 
 
 @pytest.mark.parametrize("method", ["Get", "Put"])
-def test_a_node_that_hangs_is_left(pair: Pair, method: str) -> None:
+def test_client_fails_over_from_a_hung_node(pair: Pair, method: str) -> None:
     first, second = pair
     first.node.hanging.add(method)
 
@@ -344,7 +344,7 @@ def test_a_node_that_hangs_is_left(pair: Pair, method: str) -> None:
     assert second.node.methods() == [method]
 
 
-def test_a_write_that_hangs_everywhere_is_unknown_in_time(server: FakeServer, node: FakeNode) -> None:
+def test_write_that_hangs_on_all_nodes_times_out_as_unknown(server: FakeServer, node: FakeNode) -> None:
     node.hanging.add("Put")
 
     async def run() -> None:
@@ -365,7 +365,7 @@ def test_a_write_that_hangs_everywhere_is_unknown_in_time(server: FakeServer, no
         (Failure(code=Code.INTERNAL, reason="INTERNAL", applied="unknown"), InternalError),
     ],
 )
-def test_what_repeating_would_not_mend_goes_to_the_caller(
+def test_non_retryable_error_reaches_the_caller(
     pair: Pair, failure: Failure, kind: type[KvraftError]
 ) -> None:
     first, second = pair
@@ -396,7 +396,7 @@ def test_without_any_endpoint_a_call_tries_until_its_deadline_and_is_not_applied
     asyncio.run(run())
 
 
-def test_without_a_leader_a_call_is_repeated_in_rounds_until_its_deadline(pair: Pair) -> None:
+def test_call_without_a_leader_is_retried_until_its_deadline(pair: Pair) -> None:
     for server in pair:
         server.node.fail("Put", NO_LEADER, times=1000)
 
@@ -417,7 +417,7 @@ def test_without_a_leader_a_call_is_repeated_in_rounds_until_its_deadline(pair: 
     assert max(attempts) - min(attempts) <= 1
 
 
-def test_a_revision_that_does_not_come(server: FakeServer, node: FakeNode) -> None:
+def test_unreached_revision_raises_deadline_exceeded(server: FakeServer, node: FakeNode) -> None:
     node.fail("Get", Failure(code=Code.DEADLINE_EXCEEDED, reason="REVISION_NOT_REACHED"), times=1000)
 
     async def run() -> None:
@@ -429,7 +429,7 @@ def test_a_revision_that_does_not_come(server: FakeServer, node: FakeNode) -> No
     asyncio.run(run())
 
 
-def test_a_cancelled_call_is_cancelled(server: FakeServer, node: FakeNode) -> None:
+def test_canceling_a_call_raises_cancelled_error(server: FakeServer, node: FakeNode) -> None:
     node.hanging.add("Put")
 
     async def run() -> None:
@@ -454,7 +454,7 @@ def test_concurrent_calls_leave_a_dead_endpoint_together(server: FakeServer, nod
     assert len(node.keys) == 50
 
 
-def test_a_closed_client_says_so() -> None:
+def test_call_on_a_closed_client_raises() -> None:
     async def run() -> None:
         client = Client("127.0.0.1:7001")
         await client.close()
@@ -469,7 +469,9 @@ def test_a_timeout_must_be_positive() -> None:
         Client("127.0.0.1:7001", timeout_s=0)
 
 
-def test_a_bug_on_the_way_reaches_the_callers(server: FakeServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_internal_client_exception_reaches_the_callers(
+    server: FakeServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def run() -> None:
         async with Client(server.endpoint, timeout_s=30) as client:
             with monkeypatch.context() as patch:

@@ -28,7 +28,7 @@ async def found(endpoints: str, token: str | None = None) -> str:
         await failover.close()
 
 
-def test_while_nobody_leads_the_question_waits_at_the_nodes() -> None:
+def test_leader_discovery_waits_at_the_nodes_during_an_election() -> None:
     """An election is heard of when it is over, not when it is asked about again."""
 
     async def run() -> None:
@@ -50,7 +50,7 @@ def test_while_nobody_leads_the_question_waits_at_the_nodes() -> None:
     asyncio.run(run())
 
 
-def test_an_endpoint_that_does_not_answer_holds_nothing_up() -> None:
+def test_unresponsive_endpoint_does_not_delay_leader_discovery() -> None:
     async def run() -> None:
         never = asyncio.Event()
 
@@ -89,7 +89,7 @@ def test_a_follower_relays_until_the_leader_responds(monkeypatch: pytest.MonkeyP
     asyncio.run(run())
 
 
-def test_of_leaders_elsewhere_the_one_of_the_latest_term_is_found() -> None:
+def test_discovery_picks_the_leader_of_the_latest_term() -> None:
     """Whoever answers first: a node may not have heard of the election yet."""
 
     async def run() -> None:
@@ -104,7 +104,7 @@ def test_of_leaders_elsewhere_the_one_of_the_latest_term_is_found() -> None:
     asyncio.run(run())
 
 
-def test_an_endpoint_that_leads_comes_before_the_address_that_others_tell() -> None:
+def test_discovery_prefers_a_leading_endpoint_to_an_advertised_address() -> None:
     """Which clients may be unable to reach: the nodes may be given to them under other names."""
 
     async def run() -> None:

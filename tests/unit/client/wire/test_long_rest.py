@@ -94,7 +94,7 @@ async def _receive(client: Client) -> None:
 
 
 @pytest.mark.parametrize("follows", [_watch, _watch_sessions, _receive])
-def test_it_continues_after_a_long_rest(
+def test_stream_reconnects_after_a_long_idle_period(
     opened: list[str], follows: Callable[[Client], Awaitable[None]]
 ) -> None:
     async def run() -> None:

@@ -53,7 +53,7 @@ def _level(rpc: MethodDescriptor) -> int:
     return rpc.GetOptions().idempotency_level
 
 
-def test_the_library_knows_the_rpcs_of_the_contract_by_path_and_response() -> None:
+def test_client_methods_match_the_api_paths_and_response_types() -> None:
     in_the_pipeline = {path for path, rpc in RPCS.items() if rpc.input_type in BATCHED}
     assert len(in_the_pipeline) == len(BATCHED), "each is what it would be as a call of its own"
     library = {path: method.parse(b"").DESCRIPTOR.full_name for path, method in METHODS.items()}
@@ -62,14 +62,14 @@ def test_the_library_knows_the_rpcs_of_the_contract_by_path_and_response() -> No
 
 
 @pytest.mark.parametrize("path", RPCS)
-def test_a_command_is_never_called_a_read(path: str) -> None:
+def test_no_write_rpc_is_marked_free_of_side_effects(path: str) -> None:
     rpc = RPCS[path]
     if rpc.input_type in BATCHED or "request_id" in rpc.input_type.fields_by_name:
         assert _level(rpc) != MethodOptions.NO_SIDE_EFFECTS
 
 
 @pytest.mark.parametrize("path", RPCS)
-def test_what_has_no_number_says_how_it_may_be_repeated(path: str) -> None:
+def test_rpc_without_a_request_id_declares_its_idempotency(path: str) -> None:
     rpc = RPCS[path]
     is_numbered = rpc.input_type in BATCHED or "request_id" in rpc.input_type.fields_by_name
     # What is said in these streams is repeated by what their frames carry: numbers of batches and of queues.
@@ -84,13 +84,13 @@ def test_what_has_no_number_says_how_it_may_be_repeated(path: str) -> None:
 
 
 @pytest.mark.parametrize("path", METHODS)
-def test_the_library_takes_it_from_the_contract(path: str) -> None:
+def test_client_derives_retry_safety_from_the_idempotency_level(path: str) -> None:
     level = _level(RPCS[path])
     assert METHODS[path].changes_state == (level != MethodOptions.NO_SIDE_EFFECTS)
     assert METHODS[path].is_repeatable == (level != MethodOptions.IDEMPOTENCY_UNKNOWN)
 
 
-def test_sending_in_order_renewing_and_exporting_may_have_been_applied_and_may_be_repeated() -> None:
+def test_send_keep_alive_and_export_are_retryable_writes() -> None:
     for name in ("BatchSendMessages", "SendMessage", "KeepAliveLease", "ExportUser", "RegisterClient"):
         (method,) = [each for each in METHODS.values() if each.name == name]
         assert method.changes_state

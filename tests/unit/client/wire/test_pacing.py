@@ -21,7 +21,7 @@ def run(work: Coroutine[object, object, None]) -> None:
 @pytest.mark.parametrize(
     ("round_", "longest_s"), [(1, 0.05), (2, 0.1), (3, 0.2), (5, 0.8), (6, 1.0), (7, 1.0), (10_000, 1.0)]
 )
-def test_pauses_double_up_to_a_second_and_vary_by_half(round_: int, longest_s: float) -> None:
+def test_backoff_doubles_up_to_one_second_with_jitter(round_: int, longest_s: float) -> None:
     chance = random.Random(1)
     pauses = [pause_s(round_, chance) for _ in range(200)]
     assert longest_s / 2 <= min(pauses) < longest_s * 0.55
@@ -29,7 +29,7 @@ def test_pauses_double_up_to_a_second_and_vary_by_half(round_: int, longest_s: f
 
 
 @pytest.mark.parametrize("endpoints", [1, 3])
-def test_a_call_pauses_once_a_round_and_makes_its_last_attempt_before_its_deadline(endpoints: int) -> None:
+def test_call_backs_off_once_per_round_and_retries_before_its_deadline(endpoints: int) -> None:
     async def attempts() -> None:
         now_s = asyncio.get_running_loop().time
         pacing = Pacing(5.0, endpoints, random.Random(1))
@@ -51,7 +51,7 @@ def test_a_call_pauses_once_a_round_and_makes_its_last_attempt_before_its_deadli
     run(attempts())
 
 
-def test_the_error_is_the_last_one_that_tells_something() -> None:
+def test_timeout_raises_the_last_informative_error() -> None:
     told = DeadlineExceeded("told", reason="REVISION_NOT_REACHED")
     cut_short = DeadlineExceeded("cut short", reason="DEADLINE_EXCEEDED")
 

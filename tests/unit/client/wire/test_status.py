@@ -66,7 +66,7 @@ def error(status: grpc.aio.AioRpcError, *, writes: bool) -> KvraftError:
         (Code.INTERNAL, "INTERNAL", "unknown", InternalError, InternalError),
     ],
 )
-def test_a_documented_failure(
+def test_documented_failure_maps_to_its_exception_class(
     code: Code, reason: str, applied: str, write: type[KvraftError], read: type[KvraftError]
 ) -> None:
     of_write = error(detailed(code, info(reason, applied)), writes=True)
@@ -162,7 +162,7 @@ def test_a_documented_failure(
         (Code.UNIMPLEMENTED, "404", "UNIMPLEMENTED", Unavailable, "no", Unavailable),
     ],
 )
-def test_a_failure_of_the_transport(
+def test_transport_failure_maps_to_its_exception_class(
     code: Code, text: str, reason: str, write: type[KvraftError], applied: str, read: type[KvraftError]
 ) -> None:
     of_write = error(bare(code, text), writes=True)
@@ -171,20 +171,20 @@ def test_a_failure_of_the_transport(
     assert (type(of_read), of_read.reason, of_read.applied) == (read, reason, "no")
 
 
-def test_details_of_another_domain_are_not_believed() -> None:
+def test_error_details_of_another_domain_are_ignored() -> None:
     failure = error(detailed(Code.UNAVAILABLE, info("NO_LEADER", domain="proxy")), writes=True)
     assert type(failure) is OutcomeUnknown
     assert failure.reason == "CONNECTION_LOST"
 
 
 @pytest.mark.parametrize("trailer", [b"\xff\xff", status_pb2.Status(code=5).SerializeToString()])
-def test_broken_or_contradicting_details_are_not_believed(trailer: bytes) -> None:
+def test_malformed_or_contradictory_error_details_are_ignored(trailer: bytes) -> None:
     trailers = grpc.aio.Metadata((_TRAILER, trailer))
     status = grpc.aio.AioRpcError(Code.UNAVAILABLE, grpc.aio.Metadata(), trailers, "text")
     assert type(error(status, writes=True)) is OutcomeUnknown
 
 
-def test_a_broken_detail_is_not_believed() -> None:
+def test_malformed_error_detail_is_ignored() -> None:
     packed = any_pb2.Any(type_url="type.googleapis.com/google.rpc.ErrorInfo", value=b"\xff\xff")
     rich = status_pb2.Status(code=Code.UNAVAILABLE.value[0], message="text", details=[packed])
     trailers = grpc.aio.Metadata((_TRAILER, rich.SerializeToString()))
@@ -192,7 +192,7 @@ def test_a_broken_detail_is_not_believed() -> None:
     assert type(error(status, writes=True)) is OutcomeUnknown
 
 
-def test_the_delay_the_server_asks_for() -> None:
+def test_retry_info_sets_the_retry_delay() -> None:
     retry = error_details_pb2.RetryInfo(retry_delay=duration_pb2.Duration(nanos=250_000_000))
     failure = error(detailed(Code.RESOURCE_EXHAUSTED, info("OVERLOADED"), retry), writes=True)
     assert isinstance(failure, ResourceExhausted)
@@ -203,7 +203,7 @@ def test_the_delay_the_server_asks_for() -> None:
     assert failure.retry_after_s is None
 
 
-def test_the_fields_that_are_wrong() -> None:
+def test_field_violations_are_exposed_on_the_error() -> None:
     violation = error_details_pb2.BadRequest.FieldViolation(field="key", description="is empty")
     bad = error_details_pb2.BadRequest(field_violations=[violation])
     failure = error(detailed(Code.INVALID_ARGUMENT, info("INVALID_ARGUMENT"), bad), writes=True)

@@ -13,7 +13,7 @@ from tests.fakes.kv_server import Failure, FakeNode, FakeServer
 Code = grpc.StatusCode
 
 
-def test_nothing_is_registered(server: FakeServer, node: FakeNode) -> None:
+def test_unregistered_client_writes_without_registering(server: FakeServer, node: FakeNode) -> None:
     async def run() -> None:
         async with Client(server.endpoint, register=False) as client:
             await client.kv.put(b"k", b"v")
@@ -24,7 +24,7 @@ def test_nothing_is_registered(server: FakeServer, node: FakeNode) -> None:
     asyncio.run(run())
 
 
-def test_what_was_not_applied_is_sent_again(server: FakeServer, node: FakeNode) -> None:
+def test_unregistered_client_retries_unapplied_writes(server: FakeServer, node: FakeNode) -> None:
     async def run() -> None:
         node.fail("Put", Failure(code=Code.UNAVAILABLE, reason="NO_LEADER"), times=2)
         async with Client(server.endpoint, register=False) as client:
@@ -34,7 +34,9 @@ def test_what_was_not_applied_is_sent_again(server: FakeServer, node: FakeNode) 
     asyncio.run(run())
 
 
-def test_what_may_have_been_applied_is_of_unknown_outcome(server: FakeServer, node: FakeNode) -> None:
+def test_unregistered_client_reports_a_possibly_applied_write_as_unknown(
+    server: FakeServer, node: FakeNode
+) -> None:
     async def run() -> None:
         node.fail("Put", Failure(code=Code.UNAVAILABLE, reason="OUTCOME_UNKNOWN", applied="unknown"))
         async with Client(server.endpoint, register=False, timeout_s=20) as client:
@@ -46,7 +48,7 @@ def test_what_may_have_been_applied_is_of_unknown_outcome(server: FakeServer, no
     asyncio.run(run())
 
 
-def test_a_write_whose_answer_was_not_kept_leaves_the_node_in_use(
+def test_discarded_write_response_causes_no_failover(
     pair: tuple[FakeServer, FakeServer],
 ) -> None:
     """It was answered, so nothing else that is under way there is to be of unknown outcome."""

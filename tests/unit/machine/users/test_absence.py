@@ -112,7 +112,7 @@ def test_chat_writes_no_row_of_an_absent_device(store, to) -> None:
 
 @DESTINATIONS
 @pytest.mark.parametrize("is_backlog", [True, False])
-def test_what_history_cannot_supply_stays(store, to, is_backlog) -> None:
+def test_absent_device_keeps_messages_that_history_lacks(store, to, is_backlog) -> None:
     if not is_backlog:
         store.stay_away()
     store.send("plain", **to)
@@ -152,7 +152,7 @@ def test_a_device_with_keys_keeps_all_but_older_receipts(store) -> None:
 
 
 @DESTINATIONS
-def test_push_notifications_continue(store, to) -> None:
+def test_absent_device_still_gets_push_notifications(store, to) -> None:
     store.call("set_push_token", **WEB, token={"provider": "apns", "token": "t"})
     store.chat("a", "b", **to)
     assert store.notifications() == [("b", 2)]
@@ -193,7 +193,7 @@ def test_a_long_backlog_is_pruned_in_steps_while_messages_arrive(store, monkeypa
 
 
 @pytest.mark.parametrize("reason", ["off", "level", "connected", "plain", "seen", "pulling"])
-def test_other_devices_keep_everything(store, reason) -> None:
+def test_queue_is_not_pruned_unless_the_device_counts_as_absent(store, reason) -> None:
     store.chat("first")
     if reason == "off":
         store.set_period(0)

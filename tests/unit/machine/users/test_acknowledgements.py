@@ -55,7 +55,7 @@ def test_a_selective_acknowledgement_leaves_a_hole(store: MessageStore) -> None:
     assert store.acknowledge(5).ack_floor == 5
 
 
-def test_a_wide_hole_is_crossed(store: MessageStore) -> None:
+def test_ack_floor_advances_over_a_wide_gap(store: MessageStore) -> None:
     send(store, 60)
     store.acknowledge(0, *range(2, 60))
     assert store.seqs() == [1, 60]
@@ -72,19 +72,21 @@ def test_acknowledging_again_changes_nothing(store: MessageStore) -> None:
     assert (store.rows(), store.machine.revision) == (rows, revision)
 
 
-def test_a_number_counts_once(store: MessageStore) -> None:
+def test_duplicate_sequence_number_is_acknowledged_once(store: MessageStore) -> None:
     send(store, 3)
     assert store.acknowledge(2, 2, 3, 3).acknowledged == 3
 
 
 @pytest.mark.parametrize("given", [{"through_seq": 4}, {"seqs": [4]}, {"nacks": [{"seq": 4}]}])
-def test_nobody_acknowledges_what_was_not_given(store: MessageStore, given: dict[str, object]) -> None:
+def test_unassigned_sequence_number_cannot_be_acknowledged(
+    store: MessageStore, given: dict[str, object]
+) -> None:
     send(store, 3)
     request = message_pb2.AcknowledgeMessagesRequest(user_id="bob", device_id="phone", **given)
     assert store.refused("acknowledge_messages", request) is Reason.SEQ_NOT_GIVEN
 
 
-def test_only_the_session_acknowledges(store: MessageStore) -> None:
+def test_only_the_current_session_can_acknowledge(store: MessageStore) -> None:
     send(store, 3)
     assert store.acknowledge(1).acknowledged == 1
     assert store.acknowledge(1, epoch=7) is Reason.SESSION_SUPERSEDED
@@ -104,7 +106,7 @@ def test_an_unknown_device_has_no_queue(store: MessageStore) -> None:
     assert store.delete_dead_letters(device_id="tv") is Reason.DEVICE_NOT_FOUND
 
 
-def test_the_index_of_what_is_due_is_not_touched(store: MessageStore) -> None:
+def test_acknowledgement_leaves_the_due_index_unchanged(store: MessageStore) -> None:
     send(store, 1)
     due_ms = store.queue().due_ms
     store.acknowledge(1)
@@ -132,7 +134,7 @@ def test_the_twentieth_failure_of_the_first_message_makes_it_a_dead_letter(store
     assert (letter.entry.reason, letter.entry.attempts, letter.entry.dead_ms) == ("broken", 20, START_MS)
 
 
-def test_failures_of_others_do_not_count(store: MessageStore) -> None:
+def test_only_failures_of_the_first_queued_message_count(store: MessageStore) -> None:
     send(store, 3)
     revision = store.machine.revision
     assert store.acknowledge(nacks=(2, 3)).dead == 0
@@ -150,7 +152,7 @@ def test_failures_are_forgotten_with_their_message(store: MessageStore) -> None:
     assert store.fail(2)
 
 
-def test_what_is_acknowledged_in_the_same_command_goes_first(store: MessageStore) -> None:
+def test_acks_apply_before_nacks_of_the_same_command(store: MessageStore) -> None:
     send(store, 3)
     store.acknowledge(1, nacks=(2,))
     assert (store.queue().suspect_seq, store.queue().attempts) == (2, 1)
@@ -162,14 +164,16 @@ def test_each_failure_of_one_command_counts(store: MessageStore) -> None:
     assert store.seqs() == [3]
 
 
-def test_a_failed_delivery_counts_like_a_refusal(store: MessageStore) -> None:
+def test_failed_delivery_counts_like_a_nack(store: MessageStore) -> None:
     send(store, 1)
     assert [store.fail(1) for _ in range(20)] == [False] * 19 + [True]
     assert not store.fail(1)
     assert not store.fail(1, device_id="tv")
 
 
-def test_the_oldest_dead_letter_makes_space(store: MessageStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oldest_dead_letter_is_evicted_at_the_limit(
+    store: MessageStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(dead_letters, "KEPT_MAX", 2)
     store.register("bob", "laptop")
     send(store, 3)
@@ -182,7 +186,7 @@ def test_the_oldest_dead_letter_makes_space(store: MessageStore, monkeypatch: py
     assert store.bodies() == 0
 
 
-def test_dead_letters_are_queued_again(store: MessageStore) -> None:
+def test_dead_letters_are_redriven(store: MessageStore) -> None:
     expire_ms = store.now_ms + 2 * DAY_MS
     store.send("m1", collapse_key="here", ttl={"seconds": 2 * DAY_MS // 1_000})
     store.send("m2")
@@ -198,7 +202,7 @@ def test_dead_letters_are_queued_again(store: MessageStore) -> None:
     assert not store.live()[1].entry.reason
 
 
-def test_named_dead_letters_are_queued_again_as_far_as_there_is_space(
+def test_selected_dead_letters_are_redriven_while_the_queue_has_space(
     store: MessageStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     send(store, 4)
@@ -218,7 +222,7 @@ def receipt_of(queued: queues.QueuedMessage) -> message_pb2.Receipt:
     return message_pb2.Receipt.FromString(queued.message.payload)
 
 
-def test_a_sender_is_told_once_what_was_acknowledged(store: MessageStore) -> None:
+def test_sender_gets_one_receipt_for_acknowledged_messages(store: MessageStore) -> None:
     for number in range(1, 4):
         store.send(f"m{number}", request_receipt=number != 2)
     store.acknowledge(3)
@@ -231,7 +235,7 @@ def test_a_sender_is_told_once_what_was_acknowledged(store: MessageStore) -> Non
     assert store.machine.touched.queues == {("bob", "phone"): None, ("ada", "phone"): None}
 
 
-def test_every_sender_is_told_of_their_own_messages(store: MessageStore) -> None:
+def test_each_sender_gets_receipts_for_their_own_messages(store: MessageStore) -> None:
     store.register("cyd", "phone")
     for number, sender_id in enumerate(("ada", "cyd", "ada"), 1):
         store.send(f"m{number}", sender_id=sender_id, request_receipt=True)
@@ -240,7 +244,7 @@ def test_every_sender_is_told_of_their_own_messages(store: MessageStore) -> None
     assert list(receipt_of(store.live("cyd", "phone")[0]).message_ids) == ["m2"]
 
 
-def test_who_sends_to_themselves_is_told_in_the_same_queue(store: MessageStore) -> None:
+def test_message_to_self_gets_its_receipt_in_the_same_queue(store: MessageStore) -> None:
     store.send("m1", user_id="ada", request_receipt=True)
     assert store.acknowledge(1, user_id="ada").ack_floor == 1
     assert [queued.seq for queued in store.live("ada", "phone")] == [2]
@@ -284,7 +288,7 @@ def test_very_many_messages_make_several_receipts(
 # --- whole queues ---------------------------------------------------------------------------------
 
 
-def test_a_purged_queue_continues_with_its_numbers(store: MessageStore) -> None:
+def test_purged_queue_continues_its_sequence_numbers(store: MessageStore) -> None:
     send(store, 3)
     store.send(collapse_key="here", ttl={"seconds": 5})
     store.send("m9", deliver_time={"seconds": START_MS // 1000 + 60})
@@ -328,7 +332,7 @@ def test_nothing_is_left_of_a_queue_whose_device_is_removed(store: MessageStore)
     assert store.seqs("bob", "laptop") == [4]
 
 
-def test_several_receipts_of_one_acknowledgement_are_bodies_of_their_own(
+def test_each_receipt_of_one_acknowledgement_has_its_own_shared_body(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A sender with two devices, and more messages than one receipt holds: each is shared by two queues."""

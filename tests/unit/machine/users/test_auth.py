@@ -81,7 +81,7 @@ def test_a_command_is_not_applied_if_permissions_changed_since_it_was_admitted(
     assert cluster.put("ann", cluster.machine.revision) is None
 
 
-def test_nothing_is_asked_of_those_whom_it_does_not_touch(cluster: Cluster) -> None:
+def test_permission_change_does_not_refuse_unaffected_principals(cluster: Cluster) -> None:
     cluster.principal("bob")
     let_in = cluster.machine.revision
     cluster.role("other")
@@ -92,7 +92,7 @@ def test_nothing_is_asked_of_those_whom_it_does_not_touch(cluster: Cluster) -> N
     assert cluster.put("user:dan", 0) is None
 
 
-def test_a_number_that_was_refused_so_is_still_to_be_used(cluster: Cluster) -> None:
+def test_request_id_refused_for_changed_permissions_is_reusable(cluster: Cluster) -> None:
     cluster.register("ann")
     let_in = cluster.machine.revision
     assert cluster.put("ann", let_in, sequence=1) is None
@@ -102,7 +102,7 @@ def test_a_number_that_was_refused_so_is_still_to_be_used(cluster: Cluster) -> N
     assert cluster.put("ann", cluster.machine.revision, sequence=2) is None
 
 
-def test_the_last_administrator_stays(cluster: Cluster) -> None:
+def test_last_administrator_cannot_be_removed(cluster: Cluster) -> None:
     admin = auth_pb2.Grant(access=operation_pb2.ACCESS_ADMIN, resource=operation_pb2.RESOURCE_AUTH)
     cluster.do("update_role", auth_pb2.UpdateRoleRequest(role={"name": "chief", "grants": [admin]}))
     cluster.principal("root", "chief")
@@ -125,7 +125,7 @@ def test_the_last_administrator_stays(cluster: Cluster) -> None:
     assert list(cluster.state.scan(*keys.TOKENS)) == [], "a restore ends all of them"
 
 
-def test_looking_through_tokens_is_work(cluster: Cluster) -> None:
+def test_token_scans_count_toward_the_work_budget(cluster: Cluster) -> None:
     """Nobody else is served meanwhile: a batch may do no more of it than of anything."""
     for number in range(100):
         cluster.principal(f"p{number}", "writer")

@@ -98,7 +98,7 @@ def test_a_user_who_blocks_nobody_costs_no_row(store: UserStore) -> None:
     assert blocks.scope(NoReads(), "alice", found[0].blocked, "eve") is None
 
 
-def test_so_many_are_blocked_and_no_more(store: UserStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_of_blocked_users_is_limited(store: UserStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(blocks, "BLOCKED_MAX", 2)
     store.do("block_user", blocking("a"))
     store.do("block_user", blocking("b"))

@@ -146,7 +146,7 @@ def test_a_group_has_one_event_for_each_change() -> None:
     assert deleted.message.event.membership.change == message_pb2.MEMBERSHIP_CHANGE_DELETED
 
 
-def test_blocked_changes_are_marked() -> None:
+def test_change_feed_marks_blocked_changes() -> None:
     feed = Feed()
     feed.send("1", keep_history=True)
     feed.block("bob", "ada")
@@ -214,7 +214,7 @@ def test_only_the_proposing_node_reads_the_events_of_a_lease(max_events: int) ->
     assert (other.state.rows, other.machine._work) == (proposer.state.rows, proposer.machine._work)
 
 
-def test_a_lease_is_limited_in_size() -> None:
+def test_change_feed_lease_is_limited_in_size() -> None:
     feed = Feed()
     for _ in range(20):
         feed.send(payload=bytes(65_536))
@@ -241,7 +241,7 @@ def test_a_deletion_removes_every_version(kinds: tuple[int, ...], destination: d
 
 @pytest.mark.parametrize("has_timer_fired", [False, True])
 @pytest.mark.parametrize("cause", ["ttl", "history_retention", "disappear_after"])
-def test_content_ends_with_its_message(cause: str, has_timer_fired: bool) -> None:
+def test_change_feed_content_is_removed_with_its_message(cause: str, has_timer_fired: bool) -> None:
     feed, limit = Feed(kinds=[CHANGE_KIND_SEND, CHANGE_KIND_EDIT]), {"seconds": 60}
     options = {"history_retention": {"max_age": limit}, "disappear_after": limit}
     group = {"group_id": "g"} | ({cause: options[cause]} if cause in options else {})
@@ -298,7 +298,7 @@ def test_direct_content_is_withheld_once_both_sides_have_lost_it(user_ids: list[
     assert [each.message.payload for each in feed.drain()] == expected
 
 
-def test_old_events_become_a_gap() -> None:
+def test_expired_change_events_become_a_gap() -> None:
     feed = Feed(max_age={"seconds": 100})
     feed.send("1")
     feed.send("2")

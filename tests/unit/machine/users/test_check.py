@@ -329,7 +329,7 @@ PLANTED: list[tuple[str, Callable[[MessageStore], None], str, str]] = [
 ]
 
 
-def test_each_row_counts_once(store: MessageStore) -> None:
+def test_state_check_counts_each_row_once(store: MessageStore) -> None:
     check = StateCheck(store.state)
     while check.step(7):
         pass
@@ -348,7 +348,7 @@ def test_each_row_counts_once(store: MessageStore) -> None:
     assert check.checked_rows == sum(rows)
 
 
-def test_nothing_is_found_where_commands_alone_have_written(store: MessageStore) -> None:
+def test_state_check_passes_on_a_state_built_by_commands(store: MessageStore) -> None:
     assert findings(store) == []
     assert findings(store, rows_at_once=100_000) == []
 
@@ -356,7 +356,7 @@ def test_nothing_is_found_where_commands_alone_have_written(store: MessageStore)
 @pytest.mark.parametrize(
     ("plant", "law", "detail"), [each[1:] for each in PLANTED], ids=[each[0] for each in PLANTED]
 )
-def test_a_planted_violation_is_found(
+def test_state_check_detects_a_planted_violation(
     store: MessageStore, plant: Callable[[MessageStore], None], law: str, detail: str
 ) -> None:
     plant(store)
@@ -364,13 +364,13 @@ def test_a_planted_violation_is_found(
     assert any(each.law == law and detail in each.detail for each in found), found
 
 
-def test_what_is_found_names_where_it_is(store: MessageStore) -> None:
+def test_state_check_finding_names_its_location(store: MessageStore) -> None:
     queue(acked=9)(store)
     (found,) = findings(store)
     assert found.subject == "user erin, device phone"
 
 
-def test_an_empty_state_has_nothing_wrong() -> None:
+def test_state_check_passes_on_an_empty_state() -> None:
     store = MessageStore()
     store.state.rows.clear()
     check = StateCheck(store.state)
@@ -378,7 +378,7 @@ def test_an_empty_state_has_nothing_wrong() -> None:
     assert (check.findings, check.checked_rows, check.progress) == ([], 0, 1.0)
 
 
-def test_a_message_beyond_the_numbers_that_were_given_is_found(store: MessageStore) -> None:
+def test_state_check_detects_an_unassigned_sequence_number(store: MessageStore) -> None:
     row_key, entry = entry_with_body(store)
     store.state.rows[keys.entry_key(QUEUE, 999)] = entry.encode()
     assert any("message 999 exists" in each.detail for each in findings(store))

@@ -9,7 +9,7 @@ from kvraft.v1 import user_data_pb2
 from tests.unit.machine.users.message_store import MessageStore
 
 
-def test_what_can_be_in_the_log_can_be_done() -> None:
+def test_every_user_data_command_has_a_handler() -> None:
     contract = {field.name for field in user_data_pb2.UserDataCommand.DESCRIPTOR.fields}
     assert set(commands.COMMANDS) == contract
 

@@ -68,7 +68,7 @@ def store() -> ContactStore:
     return ContactStore()
 
 
-def test_a_contact_is_created_with_all_that_was_given(store: ContactStore) -> None:
+def test_contact_is_created_with_all_given_fields(store: ContactStore) -> None:
     response = store.update("bob", display_name="Bob", favorite=True, mute_until={"seconds": 9}, data=b"x")
 
     assert response.contact == Contact(
@@ -102,7 +102,7 @@ def test_an_update_without_a_mask_sets_all_fields(store: ContactStore) -> None:
     )
 
 
-def test_what_a_client_says_of_etag_and_revision_of_a_contact_is_ignored(store: ContactStore) -> None:
+def test_client_supplied_etag_and_revision_fields_are_ignored(store: ContactStore) -> None:
     contact = Contact(contact_id="bob", etag="77", mod_revision=77)
     request = contact_pb2.UpdateContactRequest(user_id="alice", update={"contact": contact})
 
@@ -111,7 +111,7 @@ def test_what_a_client_says_of_etag_and_revision_of_a_contact_is_ignored(store: 
     assert (answered.etag, answered.mod_revision) == ("2", 2)
 
 
-def test_an_etag_is_that_of_the_present_state_or_the_update_fails(store: ContactStore) -> None:
+def test_contact_update_with_a_stale_etag_fails(store: ContactStore) -> None:
     assert store.refused("update_contact", updating("bob", etag="1")) == Reason.ETAG_MISMATCH
     store.update("bob", etag="0")
     assert store.refused("update_contact", updating("bob", etag="0")) == Reason.ETAG_MISMATCH
@@ -131,9 +131,7 @@ def test_a_batch_is_one_revision_and_all_or_nothing(store: ContactStore) -> None
     assert store.refused("batch_update_contacts", request) == Reason.ETAG_MISMATCH
 
 
-def test_a_user_has_so_many_contacts_and_no_more(
-    store: ContactStore, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_number_of_contacts_per_user_is_limited(store: ContactStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(contacts, "CONTACTS_MAX", 3)
     store.update_many("a", "b")
     updates = [updating(each).update for each in ("a", "c", "d")]
@@ -147,7 +145,7 @@ def test_a_user_has_so_many_contacts_and_no_more(
     assert store.update("d").contact.contact_id == "d"
 
 
-def test_a_deletion_may_be_repeated(store: ContactStore) -> None:
+def test_contact_deletion_is_idempotent(store: ContactStore) -> None:
     store.update("bob")
 
     request = contact_pb2.DeleteContactRequest(user_id="alice", contact_id="bob", etag="1")
@@ -171,7 +169,7 @@ def test_a_user_without_devices_has_no_contacts(store: ContactStore) -> None:
 # --- what changed ---------------------------------------------------------------------------------
 
 
-def test_a_contact_is_among_the_changes_once_with_its_last_one(store: ContactStore) -> None:
+def test_changes_list_only_the_latest_change_of_each_contact(store: ContactStore) -> None:
     store.update("bob")
     store.update("carol")
     store.update("bob")
@@ -182,7 +180,7 @@ def test_a_contact_is_among_the_changes_once_with_its_last_one(store: ContactSto
     assert store.changes(5) == []
 
 
-def test_the_deletion_of_a_contact_that_is_back_is_no_change_any_more(store: ContactStore) -> None:
+def test_recreating_a_contact_removes_its_tombstone(store: ContactStore) -> None:
     store.update("bob")
     store.delete("bob")
     store.update("bob")
@@ -205,7 +203,7 @@ def test_changes_continue_in_the_middle_of_a_revision(store: ContactStore) -> No
     assert [(each.revision, each.contact_id) for each in rest] == [(2, "c"), (3, "b")]
 
 
-def test_the_oldest_deletions_are_forgotten(store: ContactStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oldest_contact_tombstones_are_dropped(store: ContactStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(contacts, "DELETIONS_MAX", 2)
     store.update_many("a", "b", "c", "kept")  # 2
     for contact_id in ("a", "b"):
@@ -265,7 +263,7 @@ STEPS = st.one_of(
 
 @settings(max_examples=200)
 @given(st.lists(STEPS, max_size=40), st.lists(STEPS, max_size=10), st.integers(1, 2))
-def test_a_replica_that_only_asks_what_changed_equals_the_list(
+def test_incrementally_synced_replica_equals_the_contact_list(
     steps: list[tuple[str, Any]], between: list[tuple[str, Any]], deletions_max: int
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:

@@ -40,7 +40,7 @@ def device_ids(store: UserStore) -> list[str]:
     return [device.device_id for device in found[0].devices]
 
 
-def test_the_first_device_makes_the_user(store: UserStore) -> None:
+def test_first_device_creates_the_user(store: UserStore) -> None:
     response = register(store, "phone", "Alice's phone")
 
     assert response.created
@@ -59,7 +59,7 @@ def test_devices_are_kept_in_the_order_of_their_registration(store: UserStore) -
     assert device_ids(store) == ["phone", "laptop"]
 
 
-def test_a_device_that_is_there_gets_its_new_label_and_the_set_stays(store: UserStore) -> None:
+def test_reregistering_updates_the_label_but_not_the_device_set_revision(store: UserStore) -> None:
     register(store, "phone", "old")
     store.now_ms += 1_000
 
@@ -69,7 +69,7 @@ def test_a_device_that_is_there_gets_its_new_label_and_the_set_stays(store: User
     assert (response.device.label, response.device.create_time.ToMilliseconds()) == ("new", START_MS)
 
 
-def test_the_same_registration_again_is_no_revision(store: UserStore) -> None:
+def test_identical_registration_creates_no_revision(store: UserStore) -> None:
     register(store, "phone", "label")
 
     assert not register(store, "phone", "label").created
@@ -88,13 +88,13 @@ def test_a_user_has_six_devices_at_most(store: UserStore) -> None:
     assert device_ids(store) == ["device 0", "device 1", "device 2", "device 4", "device 5", "one more"]
 
 
-def test_the_last_device_stays(store: UserStore) -> None:
+def test_last_device_cannot_be_removed(store: UserStore) -> None:
     register(store, "phone")
 
     assert store.refused("remove_device", removal("phone")) is Reason.LAST_DEVICE
 
 
-def test_what_is_not_there_cannot_be_removed(store: UserStore) -> None:
+def test_removing_an_unknown_device_fails(store: UserStore) -> None:
     register(store, "phone")
     register(store, "laptop")
 
@@ -120,7 +120,7 @@ def test_a_session_ends_with_its_device(store: UserStore) -> None:
     assert store.machine.touched.sessions == {("alice", "phone"): SessionEnd.REMOVED}
 
 
-def test_the_queue_goes_with_its_device_and_that_of_another_stays() -> None:
+def test_removing_a_device_deletes_only_its_queue() -> None:
     store = MessageStore(("ada", "phone"), ("bob", "phone"), ("bob", "phone2"))
     for _ in range(3):
         store.do("send_message", store.request())
@@ -134,7 +134,7 @@ def test_the_queue_goes_with_its_device_and_that_of_another_stays() -> None:
     assert not [row_key for row_key in store.rows() if row_key.startswith(gone)]
 
 
-def test_a_removed_device_that_comes_back_is_a_new_one(store: UserStore) -> None:
+def test_removed_device_registers_again_as_new(store: UserStore) -> None:
     register(store, "phone")
     register(store, "laptop")
     store.do("remove_device", removal("phone"))

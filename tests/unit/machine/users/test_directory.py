@@ -193,7 +193,7 @@ def test_checking_a_version_reads_no_member_of_a_group(store: Store) -> None:
     assert reader.rows == 2  # one of the group, and one of its shard
 
 
-def test_connected_devices_with_keys_hear_of_a_changed_key(store: Store, monkeypatch) -> None:
+def test_connected_devices_with_keys_are_notified_of_a_key_change(store: Store, monkeypatch) -> None:
     store.register("eve", "phone")
     store.upload("eve", "phone", "first")
     for user_id in ("ada", "bob", "dan", "eve"):
@@ -216,7 +216,7 @@ def low_events(store: Store) -> list[int]:
     return store.seqs()
 
 
-def test_a_device_hears_when_its_prekeys_fall_below_its_threshold_and_run_out(store: Store) -> None:
+def test_device_is_notified_when_its_prekeys_run_low_and_run_out(store: Store) -> None:
     store.upload("bob", "phone", low_prekey_threshold=3)
     for device_id in ("phone", "web"):
         store.upload("bob", device_id, "second", sets=[prekeys(1, 2, 3, 4, last_resort=9)])
@@ -229,7 +229,7 @@ def test_a_device_hears_when_its_prekeys_fall_below_its_threshold_and_run_out(st
     assert store.findings() == []
 
 
-def test_a_device_hears_that_a_restore_has_discarded_its_prekeys(store: Store) -> None:
+def test_device_is_notified_that_a_restore_discarded_its_prekeys(store: Store) -> None:
     store.upload("bob", "phone", sets=[prekeys(1, 2)], low_prekey_threshold=1)
     revision = store.restore()
     (seq,) = low_events(store)

@@ -54,7 +54,7 @@ def state_of_others(store: MessageStore) -> dict[bytes, bytes]:
     return {key: row for key, row in store.rows().items() if not key.startswith(kept)}
 
 
-def test_the_state_is_as_if_the_user_had_never_been() -> None:
+def test_erasure_leaves_no_trace_of_the_user_in_the_state() -> None:
     store = MessageStore()
     lease_id = store.grant()
     store.send()
@@ -73,7 +73,7 @@ def test_the_state_is_as_if_the_user_had_never_been() -> None:
     check_laws(store.state)
 
 
-def test_sessions_end_for_those_who_watch_them() -> None:
+def test_erasure_reports_ended_sessions_to_watchers() -> None:
     store = MessageStore()
     live_a_life(store, store.grant())
     erase(store)
@@ -88,7 +88,7 @@ def test_sessions_end_for_those_who_watch_them() -> None:
     assert set(store.machine.touched.queues) == {(ERIN, "phone"), (ERIN, "laptop")}
 
 
-def test_an_erasure_again_changes_nothing() -> None:
+def test_repeated_erasure_changes_nothing() -> None:
     store = MessageStore()
     live_a_life(store, store.grant())
     erase(store)
@@ -99,7 +99,7 @@ def test_an_erasure_again_changes_nothing() -> None:
     assert not store.machine.touched.erased
 
 
-def test_shared_bodies_lose_a_reference_and_the_last_one_takes_them_along() -> None:
+def test_erasure_releases_shared_bodies_and_deletes_unreferenced_ones() -> None:
     store = MessageStore(("ada", "phone"), ("bob", "phone"), ("bob", "laptop"), (ERIN, "phone"))
     store.create_group("ada", "bob", ERIN)
     store.send(group_id="g")
@@ -129,14 +129,14 @@ def test_groups_continue_without_the_user_and_get_another_owner() -> None:
     assert check.findings == []
 
 
-def test_messages_to_others_stay_theirs() -> None:
+def test_erasure_keeps_messages_sent_to_others() -> None:
     store = MessageStore(("bob", "phone"), (ERIN, "phone"))
     store.send(sender_id=ERIN, user_id="bob")
     erase(store)
     assert [queued.message.sender_id for queued in store.live("bob")] == [ERIN]
 
 
-def test_who_is_erased_may_come_back_as_somebody_new() -> None:
+def test_erased_id_can_register_as_a_new_user() -> None:
     store = MessageStore()
     live_a_life(store, store.grant())
     erase(store)
@@ -147,7 +147,7 @@ def test_who_is_erased_may_come_back_as_somebody_new() -> None:
     check_laws(store.state)
 
 
-def test_audit_entries_say_what_was_done_and_not_to_whom() -> None:
+def test_audit_entries_record_the_action_without_the_user_id() -> None:
     store = MessageStore((ERIN, "phone"))
     store.do("record_export", user_data_pb2.RecordExportCommand(user_id=ERIN, note="asked"))
     erase(store)
@@ -164,7 +164,7 @@ def test_audit_entries_say_what_was_done_and_not_to_whom() -> None:
     assert list(audit.erasures_after(store.state, 3)) == []
 
 
-def test_an_export_of_nobody_is_refused() -> None:
+def test_export_of_an_unknown_user_is_refused() -> None:
     store = MessageStore()
     command = user_data_pb2.RecordExportCommand(user_id=ERIN)
     assert store.refused("record_export", command).name == "USER_NOT_FOUND"
@@ -182,7 +182,7 @@ def test_the_log_rules_out_an_erasure_only_as_far_back_as_it_reaches(monkeypatch
     assert [audit.rules_out_erasure(store.state, each) for each in around] == [False, False, True]
 
 
-def test_the_oldest_audit_entries_go(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oldest_audit_entries_are_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "ENTRIES_MAX", 3)
     store = MessageStore((ERIN, "phone"))
     for number in range(5):

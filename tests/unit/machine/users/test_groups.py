@@ -122,7 +122,7 @@ def test_an_id_in_use_and_users_who_do_not_exist_are_refused(store: GroupStore) 
     assert store.refused("create_group", unknown) == Reason.USER_NOT_FOUND
 
 
-def test_what_a_group_is_called_may_be_changed_by_its_admins(store: GroupStore) -> None:
+def test_admins_can_rename_a_group(store: GroupStore) -> None:
     store.create("ada", "bob", "cyd")
     store.set_role("bob", ADMIN)
 
@@ -162,7 +162,7 @@ def test_a_group_is_deleted_by_its_owners_with_every_membership(store: GroupStor
     assert store.machine.revision == revision
 
 
-def test_a_group_that_does_not_exist(store: GroupStore) -> None:
+def test_commands_on_a_missing_group_return_not_found(store: GroupStore) -> None:
     for kind, request in (
         ("update_group", group_pb2.UpdateGroupRequest(group={"group_id": "g"})),
         ("add_group_members", addition("ada", actor_id="ada")),
@@ -197,7 +197,7 @@ def test_only_admins_add_members(store: GroupStore) -> None:
     assert store.add("cyd", actor_id="bob").added == 1
 
 
-def test_all_are_added_or_none(store: GroupStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_adding_members_is_all_or_nothing(store: GroupStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(group_commands, "MEMBERS_MAX", 3)
     store.create("ada", "bob")
 
@@ -207,7 +207,7 @@ def test_all_are_added_or_none(store: GroupStore, monkeypatch: pytest.MonkeyPatc
     assert store.add("ada", "bob", "cyd").added == 1
 
 
-def test_a_user_is_in_so_many_groups_and_no_more(store: GroupStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_of_groups_per_user_is_limited(store: GroupStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(memberships, "GROUPS_MAX", 2)
     store.create("ada", "bob", group_id="g")
     store.create("ada", group_id="h")
@@ -222,7 +222,7 @@ def test_a_user_is_in_so_many_groups_and_no_more(store: GroupStore, monkeypatch:
     assert store.add("bob", group_id="h").added == 1
 
 
-def test_who_may_remove_whom(store: GroupStore) -> None:
+def test_member_removal_depends_on_the_actors_role(store: GroupStore) -> None:
     store.create("ada", "bob", "cyd", "dan")
     store.set_role("bob", ADMIN)
     store.set_role("cyd", ADMIN)
@@ -240,7 +240,7 @@ def test_who_may_remove_whom(store: GroupStore) -> None:
     assert store.group().member_count == 1
 
 
-def test_who_has_left_may_leave_again(store: GroupStore) -> None:
+def test_leaving_a_group_is_idempotent(store: GroupStore) -> None:
     store.create("ada", "bob")
     assert store.remove("bob", actor_id="bob").removed == 1
     revision = store.machine.revision
@@ -290,7 +290,7 @@ def test_roles_are_set_by_owners(store: GroupStore) -> None:
 # --- leaving everywhere ---------------------------------------------------------------------------
 
 
-def test_a_user_who_goes_leaves_owners_behind(store: GroupStore) -> None:
+def test_groups_of_a_removed_user_keep_an_owner(store: GroupStore) -> None:
     store.create("ada", "bob", group_id="members")
     store.add("cyd", group_id="members")
     store.create("ada", "dan", group_id="admins")
@@ -315,7 +315,7 @@ def test_a_user_who_goes_leaves_owners_behind(store: GroupStore) -> None:
     assert list(group_rows.of_user(store.state, "ada")) == []
 
 
-def test_of_those_who_joined_together_the_first_by_id_becomes_the_owner(store: GroupStore) -> None:
+def test_owner_succession_breaks_ties_by_user_id(store: GroupStore) -> None:
     store.create("bob", "dan", "cyd")
 
     store.erase("bob")
@@ -393,7 +393,7 @@ class Model:
 @pytest.mark.acceptance
 @settings(max_examples=300)
 @given(st.lists(STEPS, max_size=25))
-def test_groups_do_what_the_model_does(steps: list[tuple[str, str, Any]]) -> None:
+def test_groups_match_the_reference_model(steps: list[tuple[str, str, Any]]) -> None:
     store, model = GroupStore(), Model()
     for kind, actor, argument in steps:
         expected = model.do(kind, actor, argument)
@@ -429,7 +429,7 @@ def check_rows(store: GroupStore, model: Model) -> None:
         assert (store.state.get(keys.user_group_key(user_id, "g")) is not None) == is_in
 
 
-def test_a_batch_does_no_more_than_can_be_answered() -> None:
+def test_group_response_size_counts_toward_the_work_budget() -> None:
     """Each command answers the whole group, however little it changes."""
     store = GroupStore()
     store.create()

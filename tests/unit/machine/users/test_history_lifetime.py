@@ -30,7 +30,7 @@ def purge_all(store: HistoryStore) -> None:
         store.purge(*device)
 
 
-def test_who_leaves_or_blocks_keeps_the_last_version_after_many_edits(store) -> None:
+def test_departed_or_blocking_user_keeps_the_last_seen_version_after_edits(store) -> None:
     store.post("ada", GROUP, "m")
     for number in range(60):
         store.now_ms += 1
@@ -50,7 +50,7 @@ def test_a_version_that_everyone_has_seen_replaced_is_not_kept(store) -> None:
 
 
 @pytest.mark.parametrize("end", ["deletion", "age", "count", "group deletion"])
-def test_earlier_versions_go_with_their_entry(store, end) -> None:
+def test_earlier_versions_are_deleted_with_their_entry(store, end) -> None:
     store.send("m", group_id=GROUP, payload=b"PIN 1111", keep_history=True)
     store.leave("bob")
     store.edit("ada", GROUP, "m", "PIN 2222")

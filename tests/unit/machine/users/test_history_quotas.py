@@ -33,7 +33,7 @@ def chat(store: HistoryStore, peer: str, count: int, size: int = LARGE) -> list[
     return texts
 
 
-def test_a_flood_evicts_only_itself(store) -> None:
+def test_flood_evicts_only_its_own_history(store) -> None:
     store.set_quota(QUOTA)
     kept = chat(store, "ada", 9)  # more than half of the quota, and never answered
     flood = chat(store, "eve", 40)

@@ -37,7 +37,7 @@ def devices(store: UserStore) -> list[str]:
 
 
 @pytest.mark.parametrize("habit", ["used yesterday too", "connected", "has a push token"])
-def test_twenty_logins_work_and_leave_the_phone(store: UserStore, habit: str) -> None:
+def test_twenty_logins_succeed_without_evicting_the_phone(store: UserStore, habit: str) -> None:
     use(store, "phone")
     if habit == "used yesterday too":
         store.now_ms += DAY_MS
@@ -54,7 +54,7 @@ def test_twenty_logins_work_and_leave_the_phone(store: UserStore, habit: str) ->
     assert devices(store) == ["phone", "15", "16", "17", "18", "19"]
 
 
-def test_a_logged_out_device_goes_first_and_then_the_one_idle_for_longest(store: UserStore) -> None:
+def test_eviction_picks_a_logged_out_device_then_the_longest_idle(store: UserStore) -> None:
     for device_id in "abcdefa":
         use(store, device_id)
     store.do("revoke_sessions", session_pb2.RevokeSessionsRequest(user_id="alice", device_id="e"))

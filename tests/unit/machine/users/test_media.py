@@ -92,7 +92,7 @@ def store() -> Iterator[MediaStore]:
 
 
 @pytest.mark.parametrize("end", ["abort", "timeout", "unattached", "lifetime", "delete"])
-def test_every_end_of_a_file_makes_garbage_and_leaves_no_row(store: MediaStore, end: str) -> None:
+def test_every_file_removal_queues_garbage_and_leaves_no_row(store: MediaStore, end: str) -> None:
     before = store.rows()
     name = (
         store.reserve()
@@ -139,7 +139,7 @@ def test_the_quota_counts_reservations_and_a_retry_once(store: MediaStore) -> No
     assert store.reserve(user_id="nobody") is Reason.USER_NOT_FOUND
 
 
-def test_files_are_limited(store: MediaStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_of_media_files_is_limited(store: MediaStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(media, "MEDIA_FILES_MAX", 1)
     store.upload("a")
     assert store.reserve("b", size_bytes=1) is Reason.MEDIA_QUOTA_EXCEEDED
@@ -156,7 +156,7 @@ def test_an_attached_file_lasts_until_its_lifetime_ends(store: MediaStore) -> No
     assert (store.readers("short"), store.readers("f")) == (set(), {"ada", "bob"})
 
 
-def test_only_a_reader_forwards_and_the_file_goes_with_its_last_reference(store: MediaStore) -> None:
+def test_only_a_reader_forwards_and_the_last_reference_deletes_the_file(store: MediaStore) -> None:
     name = store.upload()
     forwarded = store.request("fwd", sender_id="bob", user_id="cy", media=REF)
     assert store.refused("send_message", forwarded) is Reason.MEDIA_NOT_FOUND
@@ -184,12 +184,12 @@ def test_only_a_reader_forwards_and_the_file_goes_with_its_last_reference(store:
         ({"uri": "kvraft://media/"}, Reason.MEDIA_NOT_FOUND),
     ],
 )
-def test_a_wrong_reference_is_refused(store: MediaStore, ref: dict[str, Any], reason: Reason) -> None:
+def test_invalid_media_reference_is_refused(store: MediaStore, ref: dict[str, Any], reason: Reason) -> None:
     store.upload()
     assert store.refused("send_message", store.request(media=ref)) is reason
 
 
-def test_references_are_limited(store: MediaStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_media_references_are_limited(store: MediaStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(media_grants, "MEDIA_REFERENCES_MAX", 1)
     store.upload()
     store.send(media=REF)

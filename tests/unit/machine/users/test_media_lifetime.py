@@ -72,7 +72,7 @@ def store() -> Iterator[Store]:
     assert store.findings() == []
 
 
-def test_a_file_goes_with_a_groups_retention(store: Store) -> None:
+def test_file_expires_with_the_groups_retention(store: Store) -> None:
     store.create_brief_group("bob")
     store.send(group_id="g", media=REF, keep_history=True)
     store.receive("bob")
@@ -112,7 +112,7 @@ def test_only_a_member_with_a_queued_copy_keeps_access_until_shortly_after_recei
 
 
 @pytest.mark.parametrize("end", ["expiry", "erasure", "device"])
-def test_a_file_goes_with_a_copy_that_is_never_received(store: Store, end: str) -> None:
+def test_file_expires_with_a_copy_that_is_never_received(store: Store, end: str) -> None:
     store.create_group("ada", "bob")
     for _ in range(40):
         store.send(user_id="bob")
@@ -131,7 +131,7 @@ def test_a_file_goes_with_a_copy_that_is_never_received(store: Store, end: str) 
 
 
 @pytest.mark.parametrize(("keep_history", "age_ms"), [(False, 0), (True, 0), (True, 2_000)])
-def test_a_file_goes_with_its_group(store: Store, *, keep_history: bool, age_ms: int) -> None:
+def test_file_is_deleted_with_its_group(store: Store, *, keep_history: bool, age_ms: int) -> None:
     store.create_brief_group("bob")
     for _ in range(1 if keep_history else 101):
         store.send(group_id="g", media=REF, keep_history=keep_history)
@@ -230,7 +230,7 @@ def test_a_member_who_clears_a_group_loses_access_to_its_earlier_files(store: St
 
 
 @pytest.mark.parametrize("to", [{"group_id": "g"}, {"user_id": "bob"}])
-def test_a_file_goes_with_a_message_that_the_history_quota_evicts_at_once(store: Store, to: dict) -> None:
+def test_file_is_deleted_if_the_history_quota_evicts_its_message_at_once(store: Store, to: dict) -> None:
     store.create_group("ada", "bob")
     quotas = admin_pb2.Quotas(user_history_bytes=10_000, group_history_bytes=10_000)
     store.state.put(keys.QUOTAS, quotas.SerializeToString(), store.state.get(keys.QUOTAS))

@@ -134,7 +134,7 @@ def test_a_deletion_after_a_day_is_silent(store: HistoryStore) -> None:
 
 
 @EVERYWHERE
-def test_a_key_outlasts_disappearing_and_clearing(store: HistoryStore, to: str) -> None:
+def test_silent_key_message_outlasts_disappearing_and_clearing(store: HistoryStore, to: str) -> None:
     store.disappear_after("ada", to, 60)
     store.send("key", silent=True, **destination(to))
     store.post("ada", to, "text")
@@ -246,7 +246,7 @@ def test_the_sender_learns_which_devices_missed_a_key(
     assert not answer(store).device_results
 
 
-def test_a_key_passes_a_full_group_share_but_has_a_share_too(
+def test_key_message_bypasses_a_full_group_share_but_has_its_own_limit(
     store: HistoryStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(queues, "MESSAGES_MAX", 40)

@@ -12,7 +12,7 @@ from tests.unit.machine.users.owned_state import slot_of_owner
 
 
 @pytest.mark.skipif(compiled.in_use(), reason="the ownership check inspects Python frames")
-def test_a_row_of_somebody_else_is_noticed() -> None:
+def test_access_to_another_owners_row_is_detected() -> None:
     store = MessageStore()
     store.state.slot = slot_of_owner(store.request(user_id="bob"))
     assert store.state.get(keys.user_key("bob"))

@@ -94,13 +94,13 @@ def test_a_file_outlives_the_history_and_the_group_of_its_message(store: Store) 
     assert store.readers() == {"ada"}
 
 
-def test_a_file_still_goes_with_its_deleted_message(store: Store) -> None:
+def test_file_is_still_deleted_with_its_deleted_message(store: Store) -> None:
     store.send("m", media=REF, keep_history=True)
     store.unsend("m", user_id="bob")
     assert store.is_gone()
 
 
-def test_after_opting_in_a_file_goes_with_a_message_that_was_still_in_the_history(store: Store) -> None:
+def test_after_opting_in_a_file_expires_with_a_message_still_in_the_history(store: Store) -> None:
     store.create_brief_group("bob")
     store.send(group_id="g", media=REF, keep_history=True)
     store.receive("bob")
@@ -195,7 +195,9 @@ def test_the_uris_of_the_latest_deleted_forwards_still_delete_the_file(
 
 @pytest.mark.parametrize(("chosen", "expected"), [(LEGACY, "m"), (STANDARD, "")])
 @pytest.mark.parametrize("is_muted", [False, True])
-def test_the_alert_for_a_read_message_or_a_muted_contact(chosen: int, expected: str, is_muted: bool) -> None:
+def test_policy_decides_the_alert_for_a_read_message_or_muted_contact(
+    chosen: int, expected: str, is_muted: bool
+) -> None:
     store = Phones(features.LATEST)
     choose(store, chosen)
     revision = store.say("m")

@@ -61,12 +61,12 @@ def bob() -> Bob:
     return Bob()
 
 
-def test_each_goes_out_once_and_then_the_last_resort(bob: Bob) -> None:
+def test_each_prekey_is_issued_once_then_the_last_resort_key(bob: Bob) -> None:
     bob.upload(prekeys(1, 2, last_resort=9), prekeys(5, algorithm=KYBER))
     assert [bob.taken() for _ in range(4)] == [[5, 1], [2], [-9], [-9]]
 
 
-def test_what_is_uploaded_again_changes_nothing(bob: Bob) -> None:
+def test_repeated_prekey_upload_changes_nothing(bob: Bob) -> None:
     bob.upload(prekeys(1, 2, 3))
     assert bob.taken() == [1]
     rows = bob.rows()
@@ -75,7 +75,7 @@ def test_what_is_uploaded_again_changes_nothing(bob: Bob) -> None:
     assert bob.rows() == rows
 
 
-def test_a_number_stands_for_one_prekey(bob: Bob) -> None:
+def test_reused_prekey_id_is_reported_as_a_conflict(bob: Bob) -> None:
     bob.upload(prekeys(1, 2))
     other = prekey_pb2.PrekeySet(algorithm=X, one_time=[prekey(2, b"other"), prekey(3)])
     (conflict,) = bob.upload(other).conflicts
@@ -83,14 +83,14 @@ def test_a_number_stands_for_one_prekey(bob: Bob) -> None:
     assert [bob.taken() for _ in range(3)] == [[1], [2], [3]]
 
 
-def test_another_identity_restarts(bob: Bob) -> None:
+def test_new_identity_key_discards_the_prekeys(bob: Bob) -> None:
     bob.upload(prekeys(1, 2, last_resort=9))
     bob.taken()
     assert not bob.upload(identity="another").counts
     assert bob.upload(prekeys(1)).counts[0].one_time == 1
 
 
-def test_limits(bob: Bob) -> None:
+def test_invalid_or_excessive_prekey_requests_are_refused(bob: Bob) -> None:
     bob.upload(prekeys(*range(1, PREKEYS_MAX)))
     for_each = [prekeys(algorithm=f"{number}", last_resort=1) for number in range(4)]
     for upload in ([prekeys(200, 201)], for_each):
@@ -103,7 +103,7 @@ def test_limits(bob: Bob) -> None:
     assert bob.refused("take_prekeys", unknown) is Reason.USER_NOT_FOUND
 
 
-def test_nobody_takes_them_all(bob: Bob) -> None:
+def test_prekey_takes_are_rate_limited_per_caller(bob: Bob) -> None:
     bob.upload(prekeys(*range(1, 10), last_resort=99))
     assert [bob.taken("eve") for _ in range(PREKEYS_TAKEN_MAX + 1)] == [[1], [2], [3], [4], [5], [-99]]
     assert bob.taken("ann") == [6]
@@ -111,7 +111,7 @@ def test_nobody_takes_them_all(bob: Bob) -> None:
     assert bob.taken("eve") == [7]
 
 
-def test_nothing_is_left_of_a_device(bob: Bob) -> None:
+def test_removing_a_device_deletes_its_prekeys(bob: Bob) -> None:
     bob.do("remove_device", session_pb2.RemoveDeviceRequest(user_id="bob", device_id="phone"))
     bob.do("register_device", session_pb2.RegisterDeviceRequest(user_id="bob", device_id="phone"))
     before = len(bob.rows())
@@ -122,7 +122,7 @@ def test_nothing_is_left_of_a_device(bob: Bob) -> None:
     assert len(bob.rows()) == before
 
 
-def test_after_a_restore_none_is_left_that_may_have_been_taken_since(bob: Bob) -> None:
+def test_restore_discards_prekeys_that_may_have_been_taken(bob: Bob) -> None:
     bob.upload(prekeys(1, 2, 3, last_resort=9))
     restored_state.begin_anew(bob.state, bob.now_ms * 1_000, bob.now_ms)
     bob.machine = Machine(bob.state)
@@ -131,7 +131,7 @@ def test_after_a_restore_none_is_left_that_may_have_been_taken_since(bob: Bob) -
     assert bob.upload(prekeys(3, 10)).counts[0].one_time == 1
 
 
-def test_a_wrong_count_is_found(bob: Bob) -> None:
+def test_state_check_detects_a_wrong_prekey_count(bob: Bob) -> None:
     bob.upload(prekeys(1, 2))
     row_key = next(key for key, row in bob.state.rows.items() if row == b"key 1")
     del bob.state.rows[row_key]
@@ -149,7 +149,7 @@ def test_a_wrong_count_is_found(bob: Bob) -> None:
         st.one_of(st.none(), st.lists(st.integers(1, 30), min_size=1, max_size=6, unique=True)), max_size=30
     )
 )
-def test_none_goes_out_twice(steps: list[list[int] | None]) -> None:
+def test_no_prekey_is_issued_twice(steps: list[list[int] | None]) -> None:
     """`steps`: numbers that are uploaded; None: somebody takes one."""
     bob = Bob()
     taken = [number for step in steps for number in (bob.taken() if step is None else _uploaded(bob, step))]

@@ -284,7 +284,7 @@ def test_a_token_for_alerts_only_gets_no_silent_entries() -> None:
     assert store.notify() == ("two", 1)
 
 
-def test_a_dropped_entry_does_not_return() -> None:
+def test_dropped_push_entry_does_not_return() -> None:
     store = Phones(level=4)
     store.say("one")
     store.report(*store.lease(), dropped=True)

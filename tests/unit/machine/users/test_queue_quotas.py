@@ -115,7 +115,7 @@ def test_device_payloads_are_not_accepted_without_a_queue(store, monkeypatch) ->
 
 
 @pytest.mark.parametrize("cause", ["full", "expired"])
-def test_a_device_that_misses_a_deletion_is_told_what_to_read(store, monkeypatch, cause) -> None:
+def test_device_that_misses_a_deletion_gets_a_sync_request(store, monkeypatch, cause) -> None:
     store.send("m", keep_history=True)
     revision = store.machine.revision
     store.acknowledge(1)
@@ -129,7 +129,7 @@ def test_a_device_that_misses_a_deletion_is_told_what_to_read(store, monkeypatch
     assert requests_to_synchronize(store) == [("ada", revision - 1)]
 
 
-def test_only_an_unintended_expiry_leaves_a_request(store) -> None:
+def test_only_an_unintended_expiry_leaves_a_sync_request(store) -> None:
     store.send(keep_history=True, ttl={"seconds": 5})
     store.send(sender_id="eve")
     store.pass_time(31 * DAY_MS)
@@ -140,7 +140,7 @@ def test_only_an_unintended_expiry_leaves_a_request(store) -> None:
     assert requests_to_synchronize(store) == [("ada", revision - 1)]
 
 
-def test_requests_for_many_conversations_merge(store, monkeypatch) -> None:
+def test_sync_requests_for_many_conversations_merge(store, monkeypatch) -> None:
     monkeypatch.setattr(queues, "MESSAGES_MAX", 0)
     first = store.machine.revision
     for at in range(150):
@@ -158,7 +158,7 @@ def test_a_member_who_floods_a_group_leaves_space_for_the_others(store) -> None:
     assert store.ids()[-1] == "friend"
 
 
-def test_an_end_users_collapse_key_cannot_remove_a_request(store, monkeypatch) -> None:
+def test_end_users_collapse_key_cannot_remove_a_sync_request(store, monkeypatch) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(queues, "MESSAGES_MAX", 0)
         store.send(keep_history=True)

@@ -19,20 +19,20 @@ BOUNDED = {"live", "live_bytes", "scheduled", "scheduled_bytes", "dead_letters",
 
 
 @pytest.mark.parametrize("name", [field.name for field in fields(QueueRow)])
-def test_each_counter_of_a_queue_is_kept(name: str) -> None:
+def test_queue_row_round_trips_every_counter(name: str) -> None:
     for count in (1, 256, limits.QUEUE_BYTES_MAX if name in BOUNDED else limits.NUMBER_MAX):
         row = QueueRow(**{name: count})
         assert QueueRow.decode(row.encode()) == row
 
 
-def test_the_largest_entry_is_kept() -> None:
+def test_largest_queue_entry_round_trips() -> None:
     most, key, reason = limits.NUMBER_MAX, "\0" * COLLAPSE_KEY_BYTES_MAX, "r" * limits.NACK_REASON_BYTES_MAX
     numbers = limits.QUEUE_BYTES_MAX, most, most - 1, most - 2, True, False, most - 3, most - 4, 20
     entry = EntryRow(*numbers, USER, key, reason, b"\0message\0")
     assert EntryRow.decode(entry.encode()) == entry
 
 
-def test_the_answer_to_a_send_is_kept_and_goes_with_an_erasure() -> None:
+def test_send_response_is_stored_until_an_erasure() -> None:
     result = accepted(message_pb2.SEND_OUTCOME_QUEUED, 8, 1_500, 1)
     result.add_device("phone", limits.NUMBER_MAX)
     result.add_device(DEVICE, None, USER)

@@ -91,7 +91,7 @@ def test_a_group_keeps_reacting_once_the_cluster_has_opted_in() -> None:
     assert (group.reaction_keys(), group.findings()) == ([], [])
 
 
-def test_a_new_reaction_to_an_old_message_is_not_old() -> None:
+def test_reaction_is_evicted_by_its_own_age_not_its_messages() -> None:
     group = Group(30)
     assert all(map(group.accepts, [*range(14), 0, 2, 20, 21]))
     assert group.accepts(4, user_id="cy")  # the next in line
@@ -203,7 +203,7 @@ MUTANTS = {
 
 @pytest.mark.skipif(compiled.in_use(), reason="mutants need the interpreted modules")
 @pytest.mark.parametrize("name", MUTANTS)
-def test_a_known_bug_is_found(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reaction_eviction_mutant_is_caught(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     inject, symptom = MUTANTS[name]
     inject(monkeypatch)
     with pytest.raises(AssertionError, match=symptom):

@@ -108,7 +108,7 @@ def test_a_user_has_one_reaction(store: Store, to: str) -> None:
 
 
 @BOTH
-def test_a_repeated_call_changes_nothing(store: Store, to: str) -> None:
+def test_repeated_reaction_changes_nothing(store: Store, to: str) -> None:
     message = store.post("ada", to, "hi")
     response, rows = store.react("ada", to, message, "yes"), store.rows()
     assert store.react("ada", to, message, "yes").reactions == response.reactions

@@ -145,7 +145,9 @@ def test_a_users_own_read_events_are_still_queued(opted_in: MessageStore) -> Non
 
 
 @pytest.mark.parametrize("then", ["connects without it", "opens a session", "is registered again"])
-def test_the_choice_ends_with_the_next_session_or_the_device(opted_in: MessageStore, then: str) -> None:
+def test_ephemeral_receipt_option_ends_with_the_next_session_or_the_device(
+    opted_in: MessageStore, then: str
+) -> None:
     device = {"user_id": "ada", "device_id": "phone"}
     if then == "connects without it":
         connect(opted_in, "ada")

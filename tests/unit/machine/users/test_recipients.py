@@ -22,12 +22,12 @@ def to(store: MessageStore, **fields: str) -> list[Recipient] | Failed:
     return recipients(store.state, store.request(**fields).message)
 
 
-def test_a_user_is_reached_on_all_devices_also_by_themselves(store: MessageStore) -> None:
+def test_direct_message_resolves_to_all_devices_even_for_self(store: MessageStore) -> None:
     assert to(store) == [Recipient("bob", ("phone",), False)]
     assert to(store, user_id="ada") == [Recipient("ada", ("phone", "laptop"), False)]
 
 
-def test_a_group_is_reached_in_the_order_of_ids_without_the_device_it_comes_from(store: MessageStore) -> None:
+def test_group_resolves_in_id_order_without_the_sending_device(store: MessageStore) -> None:
     assert to(store, group_id="g") == [
         Recipient("ada", ("laptop",), False),
         Recipient("bob", ("phone",), False),
@@ -35,7 +35,7 @@ def test_a_group_is_reached_in_the_order_of_ids_without_the_device_it_comes_from
     ]
 
 
-def test_a_block_holds_in_groups_only_if_it_says_so(store: MessageStore) -> None:
+def test_block_applies_in_groups_only_with_group_scope(store: MessageStore) -> None:
     store.block("bob", "ada")
     store.block("cid", "ada", groups=True)
     assert to(store) == [Recipient("bob", ("phone",), True)]
@@ -44,7 +44,7 @@ def test_a_block_holds_in_groups_only_if_it_says_so(store: MessageStore) -> None
     assert [each.user_id for each in found if each.is_blocking] == ["cid"]
 
 
-def test_who_cannot_be_written_to_is_named(store: MessageStore) -> None:
+def test_unknown_recipient_or_non_member_sender_is_named_in_the_error(store: MessageStore) -> None:
     assert to(store, user_id="eve") == Failed(Reason.USER_NOT_FOUND, name="eve")
     assert to(store, group_id="h") == Failed(Reason.GROUP_NOT_FOUND, name="h")
     assert to(store, group_id="g", sender_id="eve") == Failed(Reason.NOT_MEMBER, name="eve")

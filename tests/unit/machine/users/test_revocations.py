@@ -40,7 +40,9 @@ class Store(UserStore):
 @pytest.mark.parametrize("revoked_at_level", range(1, features.LATEST + 1))
 @pytest.mark.parametrize("revoked", [PHONE, USER])
 @pytest.mark.parametrize("deletion", [{"remove_device": PHONE}, {"erase_user": USER}])
-def test_it_survives_deletion(revoked_at_level: int, revoked: Any, deletion: Any) -> None:
+def test_revocation_survives_deletion_of_its_user_or_device(
+    revoked_at_level: int, revoked: Any, deletion: Any
+) -> None:
     store = Store(revoked_at_level)
     assert store.run(revoke_sessions=revoked)
     store.level, store.now_ms = 2, START_MS + 5_000
@@ -66,7 +68,7 @@ def test_the_tokens_of_an_erased_user_do_not_work_for_the_next_owner(level: int)
     assert store.cutoff_ms() == (START_MS if level > 2 else 0)
 
 
-def test_level_1_is_unchanged() -> None:
+def test_level_1_writes_no_revocation_records() -> None:
     store = Store(level=1)
     assert not store.run(revoke_sessions={**USER, "device_id": "tablet"})
     assert store.run(revoke_sessions=PHONE)

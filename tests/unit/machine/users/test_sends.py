@@ -60,7 +60,7 @@ def test_a_message_is_in_the_queue_as_it_was_sent(store: MessageStore) -> None:
     assert delivery.expire_time.ToMilliseconds() == START_MS + 30 * DAY_MS
 
 
-def test_numbers_of_a_queue_are_contiguous(store: MessageStore) -> None:
+def test_queue_sequence_numbers_are_contiguous(store: MessageStore) -> None:
     for _ in range(5):
         store.send()
     assert store.seqs() == [1, 2, 3, 4, 5]
@@ -79,14 +79,14 @@ def test_a_message_to_several_devices_is_stored_once(store: MessageStore) -> Non
     assert store.bodies() == 0
 
 
-def test_nobody_sends_to_an_unknown_user(store: MessageStore) -> None:
+def test_send_to_an_unknown_user_is_refused(store: MessageStore) -> None:
     assert store.refused("send_message", store.request(user_id="eve")) is Reason.USER_NOT_FOUND
 
 
 # --- duplicates -----------------------------------------------------------------------------------
 
 
-def test_a_repeated_message_gets_the_first_answer(store: MessageStore) -> None:
+def test_retried_send_gets_the_original_response(store: MessageStore) -> None:
     first = store.send("m1", payload=b"x")
     store.send("m2")
     store.acknowledge(1)
@@ -100,7 +100,7 @@ def test_a_repeated_message_gets_the_first_answer(store: MessageStore) -> None:
     assert store.ids() == ["m2"]
 
 
-def test_a_message_is_forgotten_after_a_day(store: MessageStore) -> None:
+def test_send_deduplication_expires_after_a_day(store: MessageStore) -> None:
     store.send("m1", payload=b"x")
     store.now_ms += DAY_MS
     assert not store.send("m1", payload=b"y").duplicate
@@ -125,7 +125,7 @@ def test_another_message_under_the_same_id_is_refused(store: MessageStore, other
     assert reason is Reason.MESSAGE_ID_REUSED
 
 
-def test_media_that_differ_are_other_messages(store: MessageStore) -> None:
+def test_same_id_with_different_media_is_not_a_duplicate(store: MessageStore) -> None:
     media = {"uri": "u", "size_bytes": 3, "mime_type": "a/b", "sha256": b"x" * 32}
     store.send("m1", media=media)
     assert store.send("m1", media=media).duplicate
@@ -134,13 +134,13 @@ def test_media_that_differ_are_other_messages(store: MessageStore) -> None:
         assert reason is Reason.MESSAGE_ID_REUSED
 
 
-def test_ids_are_of_one_sender_and_destination(store: MessageStore) -> None:
+def test_message_ids_are_scoped_to_sender_and_destination(store: MessageStore) -> None:
     store.create_group("ada", "bob")
     for fields in ({}, {"sender_id": "bob"}, {"user_id": "ada"}, {"group_id": "g"}):
         assert not store.send("m1", **fields).duplicate
 
 
-def test_a_duplicate_is_one_though_it_would_be_refused_now(
+def test_retry_is_deduplicated_even_if_a_new_send_would_be_refused(
     store: MessageStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store.send("m1", expire_time=timestamp(START_MS + 1_000))
@@ -149,7 +149,7 @@ def test_a_duplicate_is_one_though_it_would_be_refused_now(
     assert store.send("m1", expire_time=timestamp(START_MS + 1_000)).duplicate
 
 
-def test_the_memory_is_forgotten_two_generations_later(
+def test_deduplication_rows_are_deleted_after_two_generations(
     store: MessageStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("kvraft.machine.users.due.SENT_AT_ONCE_MAX", 2)
@@ -184,7 +184,9 @@ def test_the_memory_is_forgotten_two_generations_later(
         ({"deliver_time": timestamp(START_MS + 5), "ttl": {"seconds": 1}}, True),
     ],
 )
-def test_times_must_lie_ahead(store: MessageStore, times: dict[str, Any], accepted: bool) -> None:
+def test_send_times_are_validated_against_the_clock(
+    store: MessageStore, times: dict[str, Any], accepted: bool
+) -> None:
     request = store.request(**times)
     if accepted:
         assert store.do("send_message", request).queued_devices == 1
@@ -213,7 +215,7 @@ def test_a_message_lives_thirty_days(store: MessageStore) -> None:
     assert (store.queue().expired, store.queue().due_ms) == (1, 0)
 
 
-def test_what_is_due_is_done_in_steps(store: MessageStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_due_messages_are_processed_in_steps(store: MessageStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvraft.machine.users.due.MESSAGES_AT_ONCE_MAX", 4)
     for _ in range(6):
         store.send()
@@ -251,18 +253,18 @@ def test_scheduled_messages_are_queued_in_the_order_of_their_times(store: Messag
     assert store.ids() == ["early", "late", "late too"]
 
 
-def test_a_delivery_time_that_has_passed_is_now(store: MessageStore) -> None:
+def test_past_delivery_time_delivers_immediately(store: MessageStore) -> None:
     assert store.send("m1", deliver_time=timestamp(START_MS), ttl={"seconds": 1}).outcome == QUEUED
     assert store.live()[0].entry.expire_ms == START_MS + 1_000
 
 
-def test_the_life_of_a_scheduled_message_begins_when_it_is_due(store: MessageStore) -> None:
+def test_ttl_of_a_scheduled_message_starts_when_it_is_due(store: MessageStore) -> None:
     store.send("m1", deliver_time=timestamp(START_MS + MINUTE_MS), ttl={"seconds": 1})
     store.pass_time(MINUTE_MS)
     assert store.live()[0].entry.expire_ms == START_MS + MINUTE_MS + 1_000
 
 
-def test_what_was_due_and_expired_while_nobody_led_is_given_a_number(store: MessageStore) -> None:
+def test_scheduled_message_that_expired_unqueued_uses_a_sequence_number(store: MessageStore) -> None:
     store.send("m1", deliver_time=timestamp(START_MS + 1_000), ttl={"seconds": 1})
     store.pass_time(MINUTE_MS)
     assert (store.queue().next_seq, store.queue().expired, store.queue().live) == (2, 1, 0)
@@ -271,7 +273,7 @@ def test_what_was_due_and_expired_while_nobody_led_is_given_a_number(store: Mess
 # --- collapse -------------------------------------------------------------------------------------
 
 
-def test_a_message_takes_the_place_of_one_with_its_key(store: MessageStore) -> None:
+def test_message_replaces_one_with_the_same_collapse_key(store: MessageStore) -> None:
     store.send("m1", collapse_key="here")
     store.send("m2")
     store.send("m3", collapse_key="there")
@@ -280,7 +282,7 @@ def test_a_message_takes_the_place_of_one_with_its_key(store: MessageStore) -> N
     assert (store.queue().collapsed, store.queue().ack_floor) == (1, 1)
 
 
-def test_what_was_acknowledged_is_not_collapsed(store: MessageStore) -> None:
+def test_acknowledged_message_is_not_collapsed(store: MessageStore) -> None:
     store.send("m1", collapse_key="here")
     store.acknowledge(1)
     store.send("m2", collapse_key="here")
@@ -297,7 +299,7 @@ def test_a_scheduled_message_collapses_when_it_is_due(store: MessageStore) -> No
     assert store.queue().collapsed == 2
 
 
-def test_a_shared_body_is_let_go_of_where_it_collapses(store: MessageStore) -> None:
+def test_collapsing_releases_the_shared_body(store: MessageStore) -> None:
     store.register("bob", "laptop")
     store.send("m1", collapse_key="here")
     store.acknowledge(1, device_id="laptop")
@@ -325,7 +327,9 @@ def test_a_full_queue_does_not_hold_up_the_others(
     assert not store.send("m3").duplicate
 
 
-def test_scheduled_messages_count(store: MessageStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scheduled_messages_count_toward_the_queue_limit(
+    store: MessageStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
     full(store, monkeypatch, 2)
     store.send(deliver_time=timestamp(START_MS + MINUTE_MS))
     store.send()
@@ -336,7 +340,7 @@ def test_scheduled_messages_count(store: MessageStore, monkeypatch: pytest.Monke
     assert store.send().queued_devices == 1
 
 
-def test_bytes_count_to_the_last_one(store: MessageStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_queue_byte_limit_is_exact(store: MessageStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(queues, "BYTES_MAX", 2 * 256 + 10 + 6)
     store.send(payload=b"x" * 10)
     media = {"uri": "ü", "mime_type": "a/b"}
@@ -348,7 +352,7 @@ def test_bytes_count_to_the_last_one(store: MessageStore, monkeypatch: pytest.Mo
 # --- blocks ---------------------------------------------------------------------------------------
 
 
-def test_who_is_blocked_cannot_tell(store: MessageStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_blocked_sender_cannot_detect_the_block(store: MessageStore, monkeypatch: pytest.MonkeyPatch) -> None:
     store.register("cyd", "phone")
     store.block("bob", "ada")
     full(store, monkeypatch, 1)
@@ -405,7 +409,7 @@ def test_a_group_message_goes_to_every_device_but_the_one_it_comes_from(group: M
     assert group.bodies() == 0
 
 
-def test_who_is_not_in_a_group_does_not_send_to_it(group: MessageStore) -> None:
+def test_non_member_cannot_send_to_a_group(group: MessageStore) -> None:
     group.register("eve", "phone")
     request = group.request(group_id="g", sender_id="eve")
     assert group.refused("send_message", request) is Reason.NOT_MEMBER

@@ -83,7 +83,7 @@ def decoded(row: bytes | None) -> Row:
 
 
 class TestOpen:
-    def test_a_session_says_where_its_device_is(self, store: UserStore) -> None:
+    def test_session_records_its_gateway_address(self, store: UserStore) -> None:
         lease_id = store.grant()
         request = opening(lease_id, gateway_address="10.0.0.7:443", info=b"tls")
 
@@ -102,20 +102,20 @@ class TestOpen:
         lease_row = keys.lease_history_key(lease_id, "alice", "phone")
         assert recorded(store) == {ALICE_PHONE: (session, None), lease_row: (session, None)}
 
-    def test_a_device_must_be_registered(self, store: UserStore) -> None:
+    def test_session_requires_a_registered_device(self, store: UserStore) -> None:
         lease_id = store.grant()
 
         for request in (opening(lease_id, "carol"), opening(lease_id, device_id="watch")):
             assert store.refused("open_session", request) is Reason.DEVICE_NOT_FOUND
 
-    def test_the_lease_must_live(self, store: UserStore) -> None:
+    def test_session_requires_a_live_lease(self, store: UserStore) -> None:
         lease_id = store.grant()
         store.revoke(lease_id)
 
         assert store.refused("open_session", opening(lease_id)) is Reason.LEASE_EXPIRED
 
     @pytest.mark.parametrize("mode", [session_pb2.OPEN_MODE_UNSPECIFIED, session_pb2.OPEN_MODE_TAKE_OVER])
-    def test_the_newest_session_takes_the_place(self, store: UserStore, mode: session_pb2.OpenMode) -> None:
+    def test_new_session_replaces_the_old_one(self, store: UserStore, mode: session_pb2.OpenMode) -> None:
         lease_id = store.grant()
         first = open_(store, lease_id)
         before = sessions.find(store.state, "alice", "phone")
@@ -146,7 +146,7 @@ class TestOpen:
         store.revoke(first)
         assert epochs(store) == {"phone": 6 + 1}
 
-    def test_it_is_refused_where_one_is_open_and_asked_not_to_be_replaced(self, store: UserStore) -> None:
+    def test_fail_if_open_refuses_a_second_session(self, store: UserStore) -> None:
         lease_id = store.grant()
         request = opening(lease_id, mode=session_pb2.OPEN_MODE_FAIL_IF_OPEN)
         epoch = store.do("open_session", request).session.epoch
@@ -172,7 +172,7 @@ class TestEnd:
             keys.lease_history_key(lease_id, "alice", "phone"): (SessionEnd.CLOSED, before),
         }
 
-    def test_another_epoch_changes_nothing(self, store: UserStore) -> None:
+    def test_closing_with_another_epoch_changes_nothing(self, store: UserStore) -> None:
         lease_id = store.grant()
         old = open_(store, lease_id)
         epoch = open_(store, lease_id)
@@ -228,7 +228,7 @@ class TestEnd:
         assert response.closed_sessions == 0
         assert store.machine.revision == 4
 
-    def test_who_does_not_exist_cannot_be_logged_out(self, store: UserStore) -> None:
+    def test_logout_of_an_unknown_user_fails(self, store: UserStore) -> None:
         everywhere = session_pb2.RevokeSessionsRequest(user_id="carol")
         device = session_pb2.RevokeSessionsRequest(user_id="alice", device_id="watch")
 
@@ -255,7 +255,7 @@ class TestLease:
         }
         assert (epochs(store), epochs(store, "bob")) == ({"laptop": kept}, {})
 
-    def test_no_session_ends_before_the_time_of_its_lease(self, store: UserStore) -> None:
+    def test_no_session_ends_before_its_lease_expires(self, store: UserStore) -> None:
         lease_id = store.grant()
         epoch = open_(store, lease_id)
         store.now_ms += TTL_MS - 1
@@ -283,7 +283,7 @@ class TestLease:
         assert list(sessions.of_lease(store.state, lease_id)) == []
         assert not [key for key in store.rows() if key[0] == 2]
 
-    def test_a_lease_that_does_not_fit_beside_another_waits(
+    def test_lease_beyond_the_expiry_budget_waits_for_the_next_step(
         self, store: UserStore, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.setattr(lease_commands, "KEYS_AT_ONCE_MAX", 2)
@@ -326,7 +326,7 @@ class TestPresence:
         assert found[0].last_seen_day_ms == 0
 
     @pytest.mark.parametrize("is_online", [True, False])
-    def test_who_is_blocked_sees_nobody(self, store: UserStore, *, is_online: bool) -> None:
+    def test_blocked_viewer_sees_the_user_as_offline(self, store: UserStore, *, is_online: bool) -> None:
         lease_id = store.grant()
         epoch = open_(store, lease_id)
         if not is_online:
@@ -367,7 +367,7 @@ class Model:
 
 @settings(max_examples=200)
 @given(st.lists(STEPS, max_size=30))
-def test_whatever_happens_sessions_are_what_the_model_says(steps: list[tuple[object, ...]]) -> None:
+def test_sessions_match_the_model_under_random_operations(steps: list[tuple[object, ...]]) -> None:
     store, model = with_devices(*DEVICES), Model()
     leases = [store.grant() for _ in range(3)]
     for step in steps:

@@ -86,7 +86,7 @@ def test_10_changes_cost_the_same_with_few_and_with_many_conversations(many: int
     assert abs(rows_for_10_changes(many) - rows_for_10_changes(100)) <= 1  # the journal's head may be sealed
 
 
-def test_only_what_has_changed_is_returned(store: Store) -> None:
+def test_synchronize_returns_only_changes(store: Store) -> None:
     first, *_ = [store.post("ada", "bob", each) for each in ("one", "two", "three")]
     cursor = store.synchronize().cursor
     store.edit("ada", "bob", "one", "edited")

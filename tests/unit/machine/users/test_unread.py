@@ -59,7 +59,7 @@ def test_conversations_of_level_2_are_counted_by_later_writes() -> None:
     assert (unread.find(store.state, BOB), findings(store)) == ((0, b""), [])
 
 
-def test_the_next_owner_of_an_erased_id_has_nothing_unread() -> None:
+def test_next_owner_of_an_erased_id_has_no_unread_messages() -> None:
     store = MessageStore()
     store.send(keep_history=True)
     store.do("erase_user", admin_pb2.EraseUserRequest(user_id="bob"))
@@ -71,7 +71,7 @@ def test_the_next_owner_of_an_erased_id_has_nothing_unread() -> None:
     ("sum_row", "finding"),
     [((2).to_bytes(8), "the unread total is 2"), (None, "stores 1 unread messages instead of 0")],
 )
-def test_a_wrong_sum_is_found(sum_row: bytes | None, finding: str) -> None:
+def test_state_check_detects_a_wrong_unread_total(sum_row: bytes | None, finding: str) -> None:
     store = MessageStore()
     store.send(keep_history=True)
     del store.state.rows[BOB + history_rows.UNREAD]

@@ -35,7 +35,7 @@ def store() -> MessageStore:
         (1, "user:ada", "user:eve", True),
     ],
 )
-def test_collapse_keys_by_caller(
+def test_collapse_keys_are_scoped_by_caller(
     store: MessageStore, *, level: int, first: str, second: str, replaces: bool, fields: dict[str, Any]
 ) -> None:
     """A caller without the prefix is a service that sends for that user."""

@@ -146,7 +146,7 @@ def test_most_writes_of_others_do_not_wait_and_the_flood_is_applied_in_order() -
     [("user:eve", 200, True), ("user:eve", 5, False), ("backend", 50, False)],
     ids=["alone", "a few", "a service"],
 )
-def test_others_are_not_slowed(caller: str, count: int, is_alone: bool) -> None:
+def test_lone_light_and_service_writers_are_not_paced(caller: str, count: int, is_alone: bool) -> None:
     async def story() -> None:
         cell = Cell()
         began_s, others = cell.loop.time(), asyncio.create_task(cell.waits_s(0 if is_alone else 100))
@@ -216,7 +216,7 @@ def test_no_write_waits_until_the_default_timeout() -> None:
     run(story)
 
 
-def test_a_users_own_cheap_writes_are_no_company() -> None:
+def test_users_own_cheap_writes_do_not_trigger_pacing() -> None:
     async def story() -> None:
         cell = Cell()
         began_s = cell.loop.time()

@@ -48,7 +48,7 @@ def test_a_call_follows_a_move_with_a_newer_map() -> None:
     assert host.refreshes == 2
 
 
-def test_a_call_gives_up_after_its_patience_with_an_error_that_released_clients_know() -> None:
+def test_retries_time_out_with_an_error_that_released_clients_know() -> None:
     host = Host()
     with pytest.raises(RequestError) as failed:
         host.run(repeat(MOVED))

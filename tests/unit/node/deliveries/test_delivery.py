@@ -33,7 +33,7 @@ def world() -> World:
 # --- beginnings ----------------------------------------------------------------------------------
 
 
-def test_what_is_queued_comes_in_order_and_then_what_is_sent(world: World) -> None:
+def test_backlog_is_delivered_in_order_before_new_messages(world: World) -> None:
     world.send(3)
     bob = world.receiver()
 
@@ -54,7 +54,7 @@ def test_a_delivery_is_the_message_as_it_was_accepted(world: World) -> None:
     assert got.accept_time.ToMilliseconds() < got.expire_time.ToMilliseconds()
 
 
-def test_only_the_epoch_of_the_session_is_attached(world: World) -> None:
+def test_attach_requires_the_current_session_epoch(world: World) -> None:
     old = world.open_session()
     new = world.open_session()
     bob = Receiver(world)
@@ -65,7 +65,7 @@ def test_only_the_epoch_of_the_session_is_attached(world: World) -> None:
     assert [type(event) for event in bob.take()] == [Attached, QueueEmpty]
 
 
-def test_an_unknown_device_is_refused(world: World) -> None:
+def test_attach_of_an_unknown_device_is_refused(world: World) -> None:
     bob = Receiver(world)
     bob.attach(("bob", "watch"), epoch=1)
     bob.attach(("eve", "phone"), epoch=1)
@@ -86,7 +86,7 @@ def test_only_a_leader_that_has_applied_an_entry_of_its_own_term_delivers(world:
     assert second.leader_id == 3
 
 
-def test_a_number_is_used_once_at_a_time(world: World) -> None:
+def test_attachment_id_in_use_is_refused(world: World) -> None:
     bob = world.receiver()
     with pytest.raises(RequestError, match="attachment_id"):
         bob.attach(LAPTOP, epoch=world.open_session(LAPTOP))
@@ -119,7 +119,7 @@ def test_acknowledgements_are_batched_and_confirmed_when_applied(world: World) -
     assert (world.queue().live, world.queue().ack_floor) == (2, 2)
 
 
-def test_those_of_all_receivers_are_one_proposal(world: World) -> None:
+def test_acks_of_all_receivers_share_one_proposal(world: World) -> None:
     world.send(2)
     bob = world.receiver()
     bob.attach(LAPTOP, epoch=world.open_session(LAPTOP), number=2)
@@ -149,7 +149,7 @@ def test_a_lone_acknowledgement_does_not_wait_and_the_next_ones_do(world: World)
     assert bob.take() == [AckConfirmed(1, 1, ()), AckConfirmed(1, 3, ()), QueueEmpty(1)]
 
 
-def test_acknowledgements_go_with_an_entry_that_is_made_anyway(world: World) -> None:
+def test_acks_piggyback_on_another_log_entry(world: World) -> None:
     world.send(2)
     bob = world.receiver()
     bob.take()
@@ -161,7 +161,7 @@ def test_acknowledgements_go_with_an_entry_that_is_made_anyway(world: World) -> 
     assert len(world.proposed) == 2
 
 
-def test_many_do_not_wait(world: World) -> None:
+def test_large_ack_batch_is_proposed_without_delay(world: World) -> None:
     world.send(200)
     bob = world.receiver(messages=256)
     bob.attach(LAPTOP, epoch=world.open_session(LAPTOP), number=2, messages=256)
@@ -177,7 +177,7 @@ def test_many_do_not_wait(world: World) -> None:
     assert len(world.proposed) == 2
 
 
-def test_the_window_in_messages(world: World) -> None:
+def test_delivery_window_is_bounded_in_messages(world: World) -> None:
     world.send(10)
     bob = world.receiver(messages=3)
     assert bob.seqs() == [1, 2, 3]
@@ -190,7 +190,7 @@ def test_the_window_in_messages(world: World) -> None:
     assert bob.seqs() == [6]
 
 
-def test_the_window_in_bytes_lets_one_message_always(world: World) -> None:
+def test_byte_window_always_admits_one_message(world: World) -> None:
     world.send(3, payload_bytes=1_000)
     bob = world.receiver(window_bytes=100)
     assert bob.seqs() == [1]
@@ -199,7 +199,7 @@ def test_the_window_in_bytes_lets_one_message_always(world: World) -> None:
     assert bob.seqs() == [2]
 
 
-def test_what_was_not_delivered_cannot_be_acknowledged(world: World) -> None:
+def test_undelivered_message_cannot_be_acknowledged(world: World) -> None:
     world.send(5)
     bob = world.receiver(messages=2)
     bob.take()
@@ -215,7 +215,7 @@ def test_what_was_not_delivered_cannot_be_acknowledged(world: World) -> None:
     )
 
 
-def test_a_device_that_attaches_again_is_told_which_of_the_last_are_gone(world: World) -> None:
+def test_reattaching_confirms_acks_at_the_end_of_the_queue(world: World) -> None:
     """The word of it was lost, and no later message shows that these do not come again."""
     world.send(4)
     bob = world.receiver()
@@ -229,7 +229,7 @@ def test_a_device_that_attaches_again_is_told_which_of_the_last_are_gone(world: 
     assert world.queue().live == 2
 
 
-def test_what_was_acknowledged_before_is_confirmed_again(world: World) -> None:
+def test_repeated_ack_is_confirmed_again(world: World) -> None:
     world.send(2)
     bob = world.receiver()
     bob.take()
@@ -254,7 +254,7 @@ def test_a_superseded_epoch_acknowledges_nothing(world: World) -> None:
     assert world.receiver(epoch=other).seqs() == [1]
 
 
-def test_refused_by_an_overloaded_node_they_are_proposed_again(world: World) -> None:
+def test_acks_refused_for_overload_are_proposed_again(world: World) -> None:
     world.send(2)
     bob = world.receiver()
     bob.take()
@@ -269,7 +269,7 @@ def test_refused_by_an_overloaded_node_they_are_proposed_again(world: World) -> 
     assert [type(event) for event in bob.take()] == [AckConfirmed, Delivered]
 
 
-def test_of_unknown_outcome_failures_are_not_counted_twice(world: World) -> None:
+def test_nacks_of_unknown_outcome_are_not_counted_twice(world: World) -> None:
     world.send(2)
     bob = world.receiver()
     bob.take()
@@ -286,7 +286,7 @@ def test_of_unknown_outcome_failures_are_not_counted_twice(world: World) -> None
 # --- the queue is empty ----------------------------------------------------------------------------
 
 
-def test_an_empty_queue_is_told_at_once_and_once(world: World) -> None:
+def test_empty_queue_is_reported_immediately_and_once(world: World) -> None:
     bob = world.receiver()
     assert [type(event) for event in bob.take()] == [Attached, QueueEmpty]
     world.send(1)
@@ -296,7 +296,7 @@ def test_an_empty_queue_is_told_at_once_and_once(world: World) -> None:
     assert [type(event) for event in bob.take()] == [AckConfirmed]
 
 
-def test_it_is_empty_when_the_last_message_of_the_beginning_is_acknowledged(world: World) -> None:
+def test_queue_empty_is_sent_when_the_initial_backlog_is_acknowledged(world: World) -> None:
     world.send(3)
     bob = world.receiver(messages=2)
     bob.take()
@@ -324,7 +324,7 @@ def test_expired_messages_are_skipped(world: World) -> None:
     assert [type(event) for event in bob.take()] == [AckConfirmed, QueueEmpty]
 
 
-def test_a_purge_ends_what_is_in_flight(world: World) -> None:
+def test_purge_clears_deliveries_in_flight(world: World) -> None:
     world.send(3)
     bob = world.receiver(messages=2)
     bob.take()
@@ -333,7 +333,7 @@ def test_a_purge_ends_what_is_in_flight(world: World) -> None:
     assert [type(event) for event in bob.take()] == [Delivered, QueueEmpty]
 
 
-def test_a_collapsed_message_makes_space(world: World) -> None:
+def test_collapsed_message_frees_window_space(world: World) -> None:
     world.send(1)
     world.send(1, collapse_key="place")
     bob = world.receiver(messages=2)
@@ -345,7 +345,7 @@ def test_a_collapsed_message_makes_space(world: World) -> None:
 # --- failures --------------------------------------------------------------------------------------
 
 
-def test_a_nack_brings_the_message_back_before_later_ones(world: World) -> None:
+def test_nack_redelivers_the_message_before_later_ones(world: World) -> None:
     world.send(4)
     bob = world.receiver(messages=2)
     bob.take()
@@ -359,7 +359,7 @@ def test_a_nack_brings_the_message_back_before_later_ones(world: World) -> None:
     assert bob.seqs() == [3, 4]
 
 
-def test_nothing_overtakes_a_message_that_came_back_and_has_no_space(world: World) -> None:
+def test_no_message_overtakes_a_redelivery_that_waits_for_window_space(world: World) -> None:
     world.send(1, payload_bytes=5_000)
     world.send(2)
     bob = world.receiver(messages=2, window_bytes=5_600)
@@ -375,7 +375,7 @@ def test_nothing_overtakes_a_message_that_came_back_and_has_no_space(world: Worl
     assert bob.seqs() == [1]
 
 
-def test_what_was_put_off_is_forgotten_with_its_attachment(world: World) -> None:
+def test_nack_delay_is_dropped_with_its_attachment(world: World) -> None:
     world.send(1)
     bob = world.receiver()
     bob.take()
@@ -387,7 +387,7 @@ def test_what_was_put_off_is_forgotten_with_its_attachment(world: World) -> None
     assert world.hub.deadline_ms > world.now_ms + 3_600_000
 
 
-def test_what_is_acknowledged_and_refused_is_acknowledged(world: World) -> None:
+def test_ack_wins_over_a_nack_of_the_same_message(world: World) -> None:
     world.send(2)
     bob = world.receiver()
     bob.take()
@@ -415,7 +415,7 @@ def test_a_nack_with_delay_lets_the_others_continue(world: World) -> None:
     assert bob.seqs() == [3]
 
 
-def test_so_many_nacks_make_a_dead_letter_and_the_next_one_comes(world: World) -> None:
+def test_nack_limit_dead_letters_the_message_and_delivers_the_next(world: World) -> None:
     world.send(2)
     bob = world.receiver(messages=1)
     for attempt in range(1, 21):
@@ -450,7 +450,7 @@ def test_on_request_a_lost_connection_fails_the_oldest_message_that_was_sent(wor
     assert (world.receiver().seqs(), world.queue().dead) == ([2], 1)
 
 
-def test_an_orderly_detach_counts_nothing_and_waits_for_confirmation(world: World) -> None:
+def test_orderly_detach_counts_no_failure_and_waits_for_confirmation(world: World) -> None:
     world.send(3)
     bob = world.receiver()
     bob.take()
@@ -467,7 +467,7 @@ def test_an_orderly_detach_counts_nothing_and_waits_for_confirmation(world: Worl
     assert [(each.seq, each.attempt) for each in world.receiver().deliveries()] == [(2, 1), (3, 1)]
 
 
-def test_the_leaders_end_counts_nothing(world: World) -> None:
+def test_leadership_loss_counts_no_delivery_failure(world: World) -> None:
     world.send(1)
     bob = world.receiver()
     bob.take()
@@ -480,7 +480,7 @@ def test_the_leaders_end_counts_nothing(world: World) -> None:
     assert world.queue().attempts == 0
 
 
-def test_neither_does_a_stop(world: World) -> None:
+def test_shutdown_counts_no_delivery_failure(world: World) -> None:
     world.send(1)
     bob = world.receiver()
     bob.take()
@@ -558,7 +558,7 @@ def test_a_slow_reader_is_not_sent_more_than_its_queue_holds(world: World) -> No
     assert len(bob.seqs()) == 19
 
 
-def test_a_reader_that_takes_nothing_for_a_minute_is_closed(world: World) -> None:
+def test_reader_stalled_for_a_minute_is_closed(world: World) -> None:
     world.send(200)
     bob = world.receiver()
     bob.take(5)
@@ -573,7 +573,7 @@ def test_a_reader_that_takes_nothing_for_a_minute_is_closed(world: World) -> Non
     assert bob.ends() == ["SLOW_CONSUMER"]
 
 
-def test_a_node_that_was_paused_does_not_blame_its_readers(world: World) -> None:
+def test_node_pause_does_not_time_out_its_readers(world: World) -> None:
     world.send(200)
     bob = world.receiver()
     bob.take(5)
@@ -584,7 +584,7 @@ def test_a_node_that_was_paused_does_not_blame_its_readers(world: World) -> None
     assert not bob.stream.attachments
 
 
-def test_a_reader_for_whom_nothing_waits_is_not_slow(world: World) -> None:
+def test_reader_without_pending_events_is_not_slow(world: World) -> None:
     bob = world.receiver()
     bob.take()
     world.after(120_000)
@@ -607,7 +607,7 @@ def test_attachments_of_a_stream_take_turns(world: World) -> None:
         assert mine == list(range(1, 21))
 
 
-def test_an_entry_costs_nothing_for_those_it_does_not_touch(world: World) -> None:
+def test_entry_costs_nothing_for_unaffected_attachments(world: World) -> None:
     bob = world.receiver(LAPTOP)
     bob.take()
     ready = bob.ready

@@ -185,7 +185,9 @@ STEPS = st.lists(
     ]
 )
 @given(STEPS)
-def test_at_least_once_in_order_and_never_again(steps: list[tuple[str, int, int]]) -> None:
+def test_delivery_is_at_least_once_in_order_and_stops_after_the_ack(
+    steps: list[tuple[str, int, int]],
+) -> None:
     world = World(*DEVICES)
     devices = [Device(world, device) for device in DEVICES]
     for step, which, chance in steps:

@@ -72,12 +72,12 @@ def node() -> Node:
     return Node()
 
 
-def test_nothing_is_due_where_nobody_was_erased(node: Node) -> None:
+def test_no_rewrite_is_due_without_an_erasure(node: Node) -> None:
     node.erasures.begin(node.state)
     assert not node.are_due(1 << 40)
 
 
-def test_the_delay_counts_from_the_first_one(node: Node) -> None:
+def test_rewrite_delay_counts_from_the_first_erasure(node: Node) -> None:
     revision = node.erase()
     node.erasures.applied(revision, ERASED_MS)
     node.erasures.applied(revision, ERASED_MS + DELAY_MS - 1)
@@ -85,13 +85,13 @@ def test_the_delay_counts_from_the_first_one(node: Node) -> None:
     assert node.are_due(DELAY_MS)
 
 
-def test_a_node_that_starts_finds_what_is_left_to_do(node: Node) -> None:
+def test_restarted_node_finds_pending_erasures(node: Node) -> None:
     node.erase()
     node.erasures.begin(node.state)
     assert node.are_due(DELAY_MS)
 
 
-def test_what_was_done_is_not_done_again(node: Node) -> None:
+def test_completed_erasure_rewrite_is_not_repeated(node: Node) -> None:
     erased = node.erase()
     done = LayeredState(MemoryEngine(), configuration=Configuration.of((1,)))
     done.begin_cleaned(Cleaned(revision=erased, time_ms=1))
@@ -101,7 +101,7 @@ def test_what_was_done_is_not_done_again(node: Node) -> None:
     assert not node.are_due(DELAY_MS)
 
 
-def test_answers_that_are_kept_are_taken_out_before(node: Node) -> None:
+def test_stored_responses_are_scrubbed_before_the_rewrite(node: Node) -> None:
     """The answer to a client, or to a key, holds the label of a device, and is a row of the state."""
     node.register("bob", client_id=1, sequence=1, first_unacknowledged=1)
     node.register("carol", idempotency_key=b"k" * 16)
@@ -118,7 +118,7 @@ def test_answers_that_are_kept_are_taken_out_before(node: Node) -> None:
     assert node.machine.revision == erased, "what comes again is not done twice"
 
 
-def test_the_answer_to_a_batch_that_also_erased_is_taken_out(node: Node) -> None:
+def test_response_of_a_batch_with_an_erasure_is_scrubbed(node: Node) -> None:
     """It is as new as the erasure, and tells of what was before."""
     commands = [
         {"user_data": {"register_device": {"user_id": "bob", "device_id": "tablet"}}},
@@ -130,7 +130,7 @@ def test_the_answer_to_a_batch_that_also_erased_is_taken_out(node: Node) -> None
     assert b"tablet" not in b"".join(row for _, row in node.state.scan(*keys.ANSWERS))
 
 
-def test_files_are_rewritten_although_there_are_always_answers_about_users(node: Node) -> None:
+def test_files_are_rewritten_despite_a_steady_flow_of_stored_responses(node: Node) -> None:
     """Somebody is erased every 20 hours, and others write with keys, whose answers stay for a day or two."""
     made_anew = 0
     for hour in range(100):
@@ -247,7 +247,7 @@ def test_the_files_that_were_replaced_are_deleted(tmp_path: Path) -> None:
     reopened.close()
 
 
-def test_a_copy_that_is_given_up_is_deleted(tmp_path: Path) -> None:
+def test_abandoned_copy_is_deleted(tmp_path: Path) -> None:
     state = open_state(tmp_path, FIRST_GENERATION, configuration=Configuration.of((1,)))
     state.begin_cleaned(Cleaned(revision=0, time_ms=0))
     with asyncio.Runner() as runner:

@@ -43,7 +43,7 @@ def follower(match_index: int, heard_ms: int = NOW_MS) -> SimpleNamespace:
         ([follower(APPLIED - 3, heard_ms=0)], APPLIED),  # it is away
     ],
 )
-def test_what_a_follower_that_keeps_up_lacks_stays(
+def test_compaction_keeps_entries_that_an_active_follower_lacks(
     monkeypatch: pytest.MonkeyPatch, followers: list[SimpleNamespace], goes: int
 ) -> None:
     monkeypatch.setattr(Upkeep, "reset_erasures", lambda _: None)

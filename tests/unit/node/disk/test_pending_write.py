@@ -43,7 +43,7 @@ METADATA = SnapshotMetadata(index=Index(90), term=Term(2), configuration=Configu
 SNAPSHOT = InstalledSnapshot(metadata=METADATA, generation=2)
 
 
-def test_entries_follow_each_other_and_the_last_hard_state_counts() -> None:
+def test_pending_write_appends_entries_and_keeps_the_last_hard_state() -> None:
     write = PendingWrite()
     write.add(
         ready(entry(1, 1), entry(2, 1), hard_state=HardState(Term(1), NodeId(1)), messages=(accepted(2),))
@@ -72,7 +72,7 @@ def test_a_snapshot_drops_the_entries_before_it() -> None:
     assert write.snapshot == SNAPSHOT
 
 
-def test_what_was_promised_of_overwritten_entries_is_not_said() -> None:
+def test_acks_of_overwritten_entries_are_not_sent() -> None:
     write = PendingWrite()
     write.add(ready(entry(5, 1), entry(6, 1), messages=(accepted(5), accepted(6))))
     write.add(ready(entry(7, 1), messages=(accepted(7), VOTE)))
@@ -80,27 +80,27 @@ def test_what_was_promised_of_overwritten_entries_is_not_said() -> None:
     assert write.messages == [accepted(5), VOTE, accepted(6, 3)]
 
 
-def test_a_promise_that_is_overwritten_in_the_same_turn_is_not_said_either() -> None:
+def test_ack_overwritten_in_the_same_turn_is_not_sent() -> None:
     write = PendingWrite()
     write.add(ready(entry(5, 1), entry(6, 3), messages=(accepted(7), accepted(6, 3))))
     assert write.messages == [accepted(6, 3)]
 
 
-def test_promises_of_one_leader_stay() -> None:
+def test_acks_to_the_same_leader_are_kept() -> None:
     write = PendingWrite()
     write.add(ready(entry(5, 1), messages=(accepted(5),)))
     write.add(ready(entry(6, 1), messages=(accepted(6), accepted(5))))
     assert write.messages == [accepted(5), accepted(6), accepted(5)]
 
 
-def test_a_snapshot_drops_what_was_promised_of_the_entries_before_it() -> None:
+def test_snapshot_drops_acks_of_earlier_entries() -> None:
     write = PendingWrite()
     write.add(ready(entry(5, 1), messages=(accepted(5), VOTE)))
     write.install(SNAPSHOT)
     assert write.messages == [VOTE]
 
 
-def test_the_vote_does_not_need_the_snapshot() -> None:
+def test_vote_can_be_written_without_the_pending_snapshot() -> None:
     write = PendingWrite()
     write.install(SNAPSHOT)
     write.add(ready(entry(91, 2), hard_state=HardState(Term(2), NodeId(3)), messages=(accepted(90), VOTE)))

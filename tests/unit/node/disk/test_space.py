@@ -51,25 +51,25 @@ def room(
         (0, 0, True),
     ],
 )
-def test_growth_is_refused_below_the_reserve_of_which_free_pages_are_three_quarters(
+def test_growth_is_refused_below_the_reserve_counting_reusable_pages(
     free: int, reusable: int, refused: bool
 ) -> None:
     assert room(free=free, reusable=reusable).disk_is_full is refused
 
 
-def test_history_and_log_take_a_quarter_of_what_is_free_without_them() -> None:
+def test_history_and_log_get_a_quarter_of_the_available_space() -> None:
     assert room(free=656, history=200).history_bytes_max == (400 + 200) // 4 * MIB
     assert room(free=656, log=200).log_retained_bytes == (400 + 200) // 4 * MIB
     assert room(free=256, history=80).history_bytes_max == 20 * MIB
 
 
-def test_when_growth_is_refused_there_is_space_for_neither() -> None:
+def test_full_disk_leaves_no_budget_for_history_or_log() -> None:
     full = room(free=200, history=100)
     assert (full.history_bytes_max, full.log_retained_bytes) == (0, 0)
 
 
 @pytest.mark.parametrize(("free", "fits"), [(64 + 90, False), (64 + 91, True)])
-def test_a_copy_leaves_what_is_indispensable(free: int, fits: bool) -> None:
+def test_state_copy_must_leave_the_minimum_free_space(free: int, fits: bool) -> None:
     assert (copy_bytes(80 * MIB) < replace(room(free=free), was_full=True).lendable_bytes) is fits
 
 
@@ -82,18 +82,18 @@ def test_a_copy_leaves_what_is_indispensable(free: int, fits: bool) -> None:
         (600, 50, 100, False),  # there is room enough without
     ],
 )
-def test_files_are_rewritten_where_free_pages_matter(
+def test_rewrite_is_due_when_free_pages_waste_significant_space(
     free: int, rows: int, reusable: int, wasteful: bool
 ) -> None:
     assert room(free=free, rows=rows, reusable=reusable).is_wasteful is wasteful
 
 
-def test_of_a_large_disk_a_gibibyte_matters() -> None:
+def test_one_gib_of_free_pages_is_wasteful_on_a_large_disk() -> None:
     assert room(free=300, total=1 << 20, reusable=1024).is_wasteful
     assert not room(free=300, total=1 << 20, reusable=1023).is_wasteful
 
 
-def test_without_a_reserve_only_a_disk_without_anything_matters() -> None:
+def test_disk_is_not_full_with_a_zero_reserve() -> None:
     space = DiskSpace(total_bytes=MIB, free_bytes=0)
     usage = StateUsage(rows_bytes=0, reusable_bytes=0, history_bytes=0)
     assert not Room(space=space, reserve_bytes=0, usage=usage, log_bytes=0).disk_is_full
@@ -111,7 +111,7 @@ def test_without_a_reserve_only_a_disk_without_anything_matters() -> None:
         (15, Fullness.SPENT, Fullness.SPENT),
     ],
 )
-def test_how_full_a_node_is_by_its_disk(free: int, is_now: Fullness, was_full: Fullness) -> None:
+def test_fullness_follows_free_space_with_hysteresis(free: int, is_now: Fullness, was_full: Fullness) -> None:
     """Growth that was refused is taken again when there is an eighth more than the reserve."""
     assert room(free=free).fullness(Fullness.ROOMY) is is_now
     assert room(free=free).fullness(Fullness.FULL) is was_full
@@ -129,14 +129,14 @@ def test_how_full_a_node_is_by_its_disk(free: int, is_now: Fullness, was_full: F
         (2_000, Fullness.FULL, Fullness.FULL),
     ],
 )
-def test_how_full_a_node_is_by_its_quota(rows: int, is_now: Fullness, was_full: Fullness) -> None:
+def test_fullness_follows_the_quota_with_hysteresis(rows: int, is_now: Fullness, was_full: Fullness) -> None:
     measured = room(free=5_000, total=10_000, rows=rows, quota=1_000)
     assert measured.fullness(Fullness.ROOMY) is is_now
     assert measured.fullness(Fullness.FULL) is was_full
     assert not measured.disk_is_full, "history and log have their share all the same"
 
 
-def test_a_shortage_is_told_in_numbers() -> None:
+def test_space_shortage_is_reported_with_figures() -> None:
     assert room(free=100).shortage == "has 105 MB of free disk, of which 268 MB are reserved"
     assert room(free=5_000, rows=90, quota=100).shortage == "has 94 MB of state, with a quota of 105 MB"
 

@@ -24,7 +24,7 @@ def _nothing(*_: object) -> None:
 
 
 @pytest.mark.parametrize(("job", "on_done"), [(_fail, _nothing), (_nothing, _fail)])
-def test_a_failure_is_told(job: Callable[[], None], on_done: Callable[[object], None]) -> None:
+def test_worker_reports_a_job_failure(job: Callable[[], None], on_done: Callable[[object], None]) -> None:
     async def run() -> BaseException:
         failure: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
         worker = Worker("test", asyncio.get_running_loop(), failure.set_result)
@@ -91,7 +91,7 @@ async def finished(disk: Disk, count: int) -> None:
 
 
 @pytest.mark.usefixtures("retries_soon")
-def test_what_finds_no_space_is_retried_and_keeps_its_place() -> None:
+def test_job_without_disk_space_is_retried_in_order() -> None:
     async def run() -> None:
         disk = Disk()
         worker = Worker("test", asyncio.get_running_loop(), pytest.fail)
@@ -112,7 +112,7 @@ def test_what_finds_no_space_is_retried_and_keeps_its_place() -> None:
 
 
 @pytest.mark.usefixtures("retries_late")
-def test_what_makes_space_overtakes_what_waits_for_it_which_is_tried_at_once() -> None:
+def test_cleanup_job_overtakes_and_unblocks_jobs_that_wait_for_space() -> None:
     async def run() -> None:
         disk = Disk()
         worker = Worker("test", asyncio.get_running_loop(), pytest.fail)
@@ -127,7 +127,7 @@ def test_what_makes_space_overtakes_what_waits_for_it_which_is_tried_at_once() -
 
 
 @pytest.mark.usefixtures("retries_soon")
-def test_tidying_up_that_failed_is_tried_again_whatever_it_was_and_however_busy_the_worker_is() -> None:
+def test_failed_cleanup_is_retried_even_on_a_busy_worker() -> None:
     async def run() -> None:
         disk = Disk()
         fails = iter([True, True])
@@ -165,7 +165,7 @@ def test_stopping_does_not_wait_for_space() -> None:
 
 
 @pytest.mark.usefixtures("retries_soon")
-def test_what_leaves_the_disk_unknown_is_told_also_when_it_comes_after_a_lack_of_space() -> None:
+def test_fatal_storage_error_is_reported_after_out_of_space_retries() -> None:
     async def run() -> None:
         failure: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
         errors = iter([ExhaustedError("full"), ExhaustedError("full"), StorageError("broken")])

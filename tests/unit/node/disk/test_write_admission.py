@@ -37,7 +37,7 @@ def cluster() -> Cluster:
     return cluster
 
 
-def test_one_full_voter_spares_all_of_them_what_grows_and_nothing_else(cluster: Cluster) -> None:
+def test_one_full_voter_makes_all_nodes_refuse_only_growing_writes(cluster: Cluster) -> None:
     full, other = followers(cluster)
     full.replica.growth.measured = Fullness.FULL
     cluster.run(500)
@@ -56,7 +56,7 @@ def test_one_full_voter_spares_all_of_them_what_grows_and_nothing_else(cluster: 
     assert [type(answer) for answer in told] == [Answer]
 
 
-def test_a_voter_whose_disk_something_else_fills_stops_nobody_but_two_of_three_do(cluster: Cluster) -> None:
+def test_growth_is_refused_with_two_exhausted_disks_of_three_but_not_one(cluster: Cluster) -> None:
     first, second = followers(cluster)
     first.replica.growth.measured = Fullness.SPENT
     cluster.run(500)
@@ -72,7 +72,7 @@ def test_a_voter_whose_disk_something_else_fills_stops_nobody_but_two_of_three_d
 
 
 @pytest.mark.parametrize("fullness", [Fullness.SPENT, Fullness.STALLED])
-def test_a_leader_without_space_hands_over_to_the_voter_that_has_most(
+def test_full_leader_transfers_to_the_voter_with_most_free_space(
     cluster: Cluster, fullness: Fullness
 ) -> None:
     before = cluster.leader
@@ -83,7 +83,7 @@ def test_a_leader_without_space_hands_over_to_the_voter_that_has_most(
     assert cluster.elect(instead_of=before) is roomy
 
 
-def test_where_no_majority_can_write_a_waiting_caller_fails_in_time(cluster: Cluster) -> None:
+def test_write_times_out_when_no_majority_has_space(cluster: Cluster) -> None:
     under_way = write(cluster.leader, grows_state=False)
     cluster.loses_entries = True
     cluster.run(10)
@@ -102,7 +102,7 @@ def test_where_no_majority_can_write_a_waiting_caller_fails_in_time(cluster: Clu
     assert "too few nodes have disk space" in str(unknown)
 
 
-def test_growth_that_waits_when_a_node_is_found_full_is_refused_too(cluster: Cluster) -> None:
+def test_queued_growing_writes_are_refused_once_a_node_is_full(cluster: Cluster) -> None:
     growing = write(cluster.leader, grows_state=True)
     cluster.leader.replica.growth.measured = Fullness.FULL
     cluster.run(100)

@@ -52,7 +52,7 @@ def test_the_voter_of_the_highest_priority_leads_once_it_has_kept_up_for_a_while
     assert leaders(cluster, PAUSE_MS) == {preferred}
 
 
-def test_a_leader_that_is_to_be_serviced_hands_over_at_once_and_leads_again_if_no_other_can(
+def test_leader_with_priority_0_hands_over_but_such_voters_can_still_lead(
     cluster: Cluster,
 ) -> None:
     serviced = cluster.leader
@@ -67,7 +67,7 @@ def test_a_leader_that_is_to_be_serviced_hands_over_at_once_and_leads_again_if_n
     assert leaders(cluster, 20_000) - {cluster.leader}, "somebody has to"
 
 
-def test_nobody_leads_who_has_no_space_whatever_the_wish(cluster: Cluster) -> None:
+def test_full_node_does_not_lead_despite_its_priority(cluster: Cluster) -> None:
     preferred, _ = followers(cluster)
     preferred.replica.growth.measured = Fullness.SPENT
     prefer(cluster, preferred, 9)

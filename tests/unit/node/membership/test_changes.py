@@ -141,13 +141,15 @@ ADD = cluster_pb2.AddMemberRequest(
     ],
     ids=lambda each: type(each).__name__,
 )
-def test_a_request_changes_what_is_not_so_already(request_: Any, change: MembershipChange | None) -> None:
+def test_member_request_proposes_only_an_actual_change(
+    request_: Any, change: MembershipChange | None
+) -> None:
     replica = Replica()
     assert asked(members_of(replica), request_) == FOUNDERS
     assert replica.changes == ([] if change is None else [change])
 
 
-def test_a_node_that_was_invited_and_not_heard_has_its_place() -> None:
+def test_adding_an_already_invited_member_changes_nothing() -> None:
     replica = Replica()
     invited = Member(node_id=NodeId(5), is_voter=False, client_address="4:1", peer_address="4:2")
     replica.configuration = Configuration((*FOUNDERS.records, invited), NodeId(5))
@@ -175,7 +177,7 @@ def test_the_first_leader_sets_the_feature_level_without_delay() -> None:
     assert replica.changes == [Recognise(node_id=NodeId(1), incarnation=1, build=BUILD)]
 
 
-def test_a_refusal_has_a_reason() -> None:
+def test_refused_member_change_has_a_reason() -> None:
     replica = Replica()
     replica.outcome = Refusal.NO_VOTERS
     refused = asked(members_of(replica), cluster_pb2.RemoveMemberRequest(member_id=2))
@@ -187,7 +189,7 @@ def test_a_refusal_has_a_reason() -> None:
     ("refusal", "reason"),
     [(Refusal.NO_MAJORITY, Reason.MAJORITY_AT_RISK), (Refusal.STILL_HEARD, Reason.NODE_RUNS)],
 )
-def test_who_is_up_or_down_has_an_election_timeout_to_show_it(refusal: Refusal, reason: Reason) -> None:
+def test_member_change_waits_an_election_timeout_for_liveness(refusal: Refusal, reason: Reason) -> None:
     replica, outcomes = Replica(), list[Configuration | RequestError]()
     replica.outcome, replica.now_ms = refusal, 5_000
     members = members_of(replica)
@@ -204,7 +206,7 @@ def test_who_is_up_or_down_has_an_election_timeout_to_show_it(refusal: Refusal, 
     assert set(replica.heard_after_ms) == {5_000}
 
 
-def test_a_follower_passes_on_and_the_leader_answers() -> None:
+def test_follower_forwards_a_member_change_to_the_leader() -> None:
     wire, outcomes = Wire(), list[Configuration | RequestError]()
     follower = members_of(Replica(leads=False), wire)
     follower.request_change(ADD, outcomes.append)
@@ -220,7 +222,7 @@ def test_a_follower_passes_on_and_the_leader_answers() -> None:
     assert outcomes == [FOUNDERS]
 
 
-def test_a_caller_learns_it_from_the_log_if_the_leader_is_gone() -> None:
+def test_forwarded_change_completes_from_the_log_without_a_response() -> None:
     replica, outcomes = Replica(leads=False), list[Configuration | RequestError]()
     members = members_of(replica)
     members.request_change(cluster_pb2.RemoveMemberRequest(member_id=2), outcomes.append)
@@ -232,7 +234,7 @@ def test_a_caller_learns_it_from_the_log_if_the_leader_is_gone() -> None:
     assert outcomes == [replica.configuration]
 
 
-def test_a_change_whose_answer_was_lost_is_forgotten_with_its_call() -> None:
+def test_abandoned_member_change_gets_no_late_response() -> None:
     """And is not answered later, when the members happen to be as they were to be."""
     replica, outcomes = Replica(leads=False), list[Configuration | RequestError]()
     members = members_of(replica)
@@ -242,7 +244,7 @@ def test_a_change_whose_answer_was_lost_is_forgotten_with_its_call() -> None:
     assert outcomes == []
 
 
-def test_nothing_is_done_that_is_not_committed() -> None:
+def test_uncommitted_member_change_is_not_reported_as_done() -> None:
     replica = Replica()
     replica.is_applied = FOUNDERS
     replica.configuration = Configuration((FOUNDERS.records[0], FOUNDERS.records[2]), NodeId(4))
@@ -251,14 +253,14 @@ def test_nothing_is_done_that_is_not_committed() -> None:
     assert refused.reason is Reason.MEMBERS_CHANGING
 
 
-def test_who_does_not_lead_says_so() -> None:
+def test_non_leader_refuses_a_forwarded_member_change() -> None:
     wire = Wire()
     members_of(Replica(leads=False), wire).accept(NodeId(3), ForwardedChange(change_id=7, request=ADD))
     ((_, changed),) = wire.sent
     assert changed.outcome.reason is Reason.NO_LEADER
 
 
-def test_a_leader_notes_data_directories_and_lets_learners_vote_that_keep_up() -> None:
+def test_leader_records_incarnations_and_promotes_caught_up_learners() -> None:
     replica = Replica()
     joins = Member(node_id=NodeId(5), is_voter=False)
     standby = Member(node_id=NodeId(6), is_voter=False, is_standby=True, incarnation=6)
@@ -320,7 +322,7 @@ def test_a_forwarded_reseed_waits_for_the_leader() -> None:
     assert outcomes == []
 
 
-def test_only_those_are_noted_who_may_belong_to_the_cluster() -> None:
+def test_incarnations_are_recorded_only_for_plausible_member_ids() -> None:
     """Whoever knows the cluster's id can name any number of nodes."""
     replica = Replica()
     members = members_of(replica)
@@ -382,7 +384,7 @@ def test_connections_follow_the_members() -> None:
     assert wire.sent == [Configuration.of((1, 2))]
 
 
-def test_a_leader_notes_which_versions_members_run_itself_first() -> None:
+def test_leader_records_member_versions_starting_with_its_own() -> None:
     replica = Replica()
     replica.node_id = NodeId(2)
     members = members_of(replica)
@@ -393,7 +395,7 @@ def test_a_leader_notes_which_versions_members_run_itself_first() -> None:
     assert replica.changes == [Recognise(node_id=NodeId(2), incarnation=2, build=new)]
 
 
-def test_a_version_that_cannot_do_the_level_is_not_noted() -> None:
+def test_version_that_does_not_support_the_feature_level_is_not_recorded() -> None:
     replica = Replica()
     members = members_of(replica)
     members.note_identity(NodeId(2), 2, Build("3.0", 2, 3))

@@ -30,7 +30,7 @@ class Asked:
         return answer.reason
 
 
-def test_members_join_vote_and_leave_and_every_state_knows_them() -> None:
+def test_joins_promotions_and_removals_reach_every_state() -> None:
     cluster = Cluster()
     cluster.members[FOUR] = Member(cluster, FOUR)
     leader = cluster.leader
@@ -51,7 +51,7 @@ def test_members_join_vote_and_leave_and_every_state_knows_them() -> None:
     assert cluster.elect(instead_of=leader).replica.raft.configuration == members
 
 
-def test_a_refusal_is_told_at_once() -> None:
+def test_refused_member_change_is_reported_immediately() -> None:
     cluster = Cluster()
     follower = next(member for member in cluster.members.values() if member is not cluster.leader)
     for member, change, refusal in (
@@ -63,7 +63,7 @@ def test_a_refusal_is_told_at_once() -> None:
         assert asked.answers == [refusal]
 
 
-def test_a_change_that_another_leader_overwrote_was_not_made() -> None:
+def test_overwritten_member_change_is_reported_as_not_applied() -> None:
     cluster = Cluster()
     deposed = cluster.leader
     deposed.is_isolated = True
@@ -76,7 +76,7 @@ def test_a_change_that_another_leader_overwrote_was_not_made() -> None:
     assert len(deposed.replica.raft.configuration.voters) == 3
 
 
-def test_a_node_that_stops_does_not_know_what_becomes_of_a_change() -> None:
+def test_member_change_has_an_unknown_outcome_at_shutdown() -> None:
     cluster = Cluster()
     cluster.leader.is_isolated = True
     asked = Asked(cluster.leader, JOINS)

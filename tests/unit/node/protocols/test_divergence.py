@@ -28,19 +28,19 @@ def _round(answers: dict[NodeId, int], voters: int = 3) -> tuple[DigestCompariso
     return comparison, told
 
 
-def test_a_follower_that_stands_alone_is_wrong() -> None:
+def test_follower_with_a_minority_digest_is_diverged() -> None:
     comparison, told = _round({TWO: 2, THREE: 1})
     assert told == {TWO: 1}
     assert (comparison.wrong, comparison.undecided) == ({TWO: AT}, {})
 
 
-def test_a_leader_that_stands_against_a_majority_is_wrong() -> None:
+def test_leader_with_a_minority_digest_is_diverged() -> None:
     comparison, told = _round({TWO: 2, THREE: 2})
     assert told == {ONE: 2}
     assert (comparison.wrong, comparison.undecided) == ({ONE: AT}, {})
 
 
-def test_without_a_majority_nobody_knows() -> None:
+def test_divergence_is_undecided_without_a_majority() -> None:
     assert _round({TWO: 2})[0].undecided == {TWO: AT}
     comparison, told = _round({TWO: 2, THREE: 3})
     assert (told, comparison.wrong, comparison.undecided) == ({}, {}, {TWO: AT, THREE: AT})
@@ -48,17 +48,17 @@ def test_without_a_majority_nobody_knows() -> None:
     assert (told, comparison.undecided) == ({}, {THREE: AT, FOUR: AT})
 
 
-def test_of_five_the_two_are_wrong_on_whichever_side_the_leader_is() -> None:
+def test_two_of_five_are_diverged_whichever_side_the_leader_is_on() -> None:
     assert _round({TWO: 1, THREE: 2, FOUR: 2, FIVE: 1}, voters=5)[1] == {THREE: 1, FOUR: 1}
     assert _round({TWO: 1, THREE: 2, FOUR: 2, FIVE: 2}, voters=5)[1] == {ONE: 2, TWO: 2}
 
 
-def test_a_learner_is_judged_and_does_not_judge() -> None:
+def test_learner_digest_is_checked_but_does_not_vote() -> None:
     assert _round({NodeId(9): 2})[1] == {}
     assert _round({NodeId(9): 2, TWO: 2, THREE: 1})[1] == {NodeId(9): 1, TWO: 1}
 
 
-def test_an_answer_of_an_earlier_round_or_of_a_stranger_tells_nothing() -> None:
+def test_digest_from_an_earlier_round_or_non_member_is_ignored() -> None:
     comparison = DigestComparison(16)
     configuration = Configuration.of((ONE, TWO, THREE))
     comparison.begin_round(ONE, AT, 1)
@@ -68,7 +68,7 @@ def test_an_answer_of_an_earlier_round_or_of_a_stranger_tells_nothing() -> None:
     assert not comparison.undecided
 
 
-def test_who_was_mended_is_no_longer_named() -> None:
+def test_repaired_member_is_no_longer_diverged() -> None:
     comparison, _ = _round({TWO: 2, THREE: 1})
     configuration = Configuration.of((ONE, TWO, THREE))
     comparison.begin_round(ONE, Index(9), 5)
@@ -76,7 +76,7 @@ def test_who_was_mended_is_no_longer_named() -> None:
     assert comparison.wrong == {}
 
 
-def test_who_was_removed_differs_no_more() -> None:
+def test_removed_member_is_no_longer_diverged() -> None:
     comparison, _ = _round({TWO: 1, THREE: 2}, voters=3)
     assert comparison.wrong == {THREE: AT}
     comparison.begin_round(ONE, Index(AT + 1), 1)
@@ -84,14 +84,14 @@ def test_who_was_removed_differs_no_more() -> None:
     assert comparison.wrong == {}
 
 
-def test_digests_are_forgotten() -> None:
+def test_oldest_digests_are_evicted() -> None:
     comparison = DigestComparison(2)
     for index in range(1, 4):
         comparison.remember(Index(index), index)
     assert [comparison.at(Index(index)) for index in range(1, 4)] == [None, 2, 3]
 
 
-def test_without_a_majority_a_leader_yields_to_more_who_agree() -> None:
+def test_leader_yields_to_a_larger_digest_group_without_a_majority() -> None:
     def outvoted_by(answers: dict[NodeId, int]) -> NodeId | None:
         comparison, _ = _round(answers, voters=5)
         return comparison.outvoted_by(ONE, Configuration.of(tuple(map(NodeId, range(1, 6)))))
@@ -102,7 +102,7 @@ def test_without_a_majority_a_leader_yields_to_more_who_agree() -> None:
     assert outvoted_by({TWO: 2, THREE: 2, FOUR: 2}) is None, "a majority decides"
 
 
-def test_an_outvoted_leader_hands_over_after_the_round_and_not_by_one_of_an_earlier_term() -> None:
+def test_outvoted_leader_transfers_only_after_a_round_of_its_own_term() -> None:
     told: list[object] = []
     configuration = Configuration.of(tuple(map(NodeId, range(1, 6))))
     replica = SimpleNamespace(

@@ -20,7 +20,7 @@ def members(*builds: Build, level: int) -> Configuration:
     return Configuration(tuple(records), NodeId(len(builds)), level)
 
 
-def test_a_node_stops_that_cannot_do_the_level_and_names_both_versions() -> None:
+def test_node_stops_at_an_unsupported_feature_level_and_names_both_versions() -> None:
     with pytest.raises(FeatureLevelError) as refused:
         levels.check(members(NEW, NEW, level=2), OLD)
     assert str(refused.value) == (
@@ -31,12 +31,12 @@ def test_a_node_stops_that_cannot_do_the_level_and_names_both_versions() -> None
     levels.check(Configuration.of([1, 2]), OLD)
 
 
-def test_before_a_level_is_agreed_on_it_is_the_lowest() -> None:
+def test_feature_level_is_the_lowest_until_one_is_agreed() -> None:
     assert levels.reached(Configuration.of([1]), NEW) == 1
     assert levels.reached(members(NEW, level=2), NEW) == 2
 
 
-def test_an_upgrade_is_not_over_while_somebody_runs_the_old_version_or_was_not_heard() -> None:
+def test_upgrade_cannot_finalize_with_an_old_or_unheard_member() -> None:
     under_way = members(NEW, OLD, Build(), level=1)
     assert levels.next_level(under_way) == 2
     objection = levels.objection(under_way, 2)

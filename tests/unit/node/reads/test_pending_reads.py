@@ -34,7 +34,7 @@ def client() -> Client:
     return Client()
 
 
-def test_reads_that_wait_together_share_one_question(client: Client) -> None:
+def test_concurrent_reads_share_one_read_index_request(client: Client) -> None:
     client.reads.accept(client.reader("a"))
     client.reads.accept(client.reader("b"))
     question = client.reads.begin_request(0)
@@ -80,7 +80,7 @@ def test_a_read_without_any_response_is_retried_until_its_timeout(client: Client
     assert sent_ms == [0, 500, 1_000, 1_500]
 
 
-def test_a_refused_question_waits_for_the_next_leader_within_its_time(client: Client) -> None:
+def test_refused_read_index_request_waits_for_the_next_leader(client: Client) -> None:
     client.reads.accept(client.reader("a", 0))
     client.reads.refused(client.reads.begin_request(0))
     client.reads.expire(1_999, 0, 0)
@@ -107,7 +107,7 @@ def test_without_a_leader_reads_do_not_wait_for_their_index_for_ever(client: Cli
     assert client.reads.in_flight == 0
 
 
-def test_a_read_waits_for_its_revision_and_no_longer_than_its_time(client: Client) -> None:
+def test_read_waits_for_its_revision_until_its_timeout(client: Client) -> None:
     client.reads.wait_for_revision(7, client.reader("seven"))
     client.reads.wait_for_revision(9, client.reader("nine"))
     client.reads.run(Index(0), 6)
@@ -120,7 +120,7 @@ def test_a_read_waits_for_its_revision_and_no_longer_than_its_time(client: Clien
     assert client.told == [("seven", None), ("nine", Reason.REVISION_NOT_REACHED)]
 
 
-def test_everybody_is_told_when_the_node_stops(client: Client) -> None:
+def test_waiting_reads_fail_when_the_node_stops(client: Client) -> None:
     client.reads.accept(client.reader("asked"))
     client.reads.answered(client.reads.begin_request(0), Index(100))
     client.reads.accept(client.reader("waiting"))
@@ -134,7 +134,7 @@ def test_everybody_is_told_when_the_node_stops(client: Client) -> None:
     assert client.reads.in_flight == 0
 
 
-def test_a_read_whose_index_never_comes_is_told_so(client: Client) -> None:
+def test_read_fails_if_its_index_is_never_applied(client: Client) -> None:
     client.reads.accept(client.reader("a", 0))
     client.reads.answered(client.reads.begin_request(100), Index(1 << 60))
     client.reads.expire(3_099, 0, 0)

@@ -76,12 +76,12 @@ def named(alarms: list[cluster_pb2.Alarm]) -> list[tuple[str, int]]:
     ]
 
 
-def test_where_nothing_is_wrong_there_is_no_alarm(node: Asked) -> None:
+def test_healthy_node_has_no_alarm(node: Asked) -> None:
     assert node.alarms() == []
 
 
 @pytest.mark.parametrize("fullness", set(Fullness) - {Fullness.ROOMY})
-def test_too_little_space_is_told_with_what_there_is_and_what_to_do(node: Asked, fullness: Fullness) -> None:
+def test_low_space_alarm_has_figures_and_a_remedy(node: Asked, fullness: Fullness) -> None:
     node.replica.growth.own = fullness
     (alarm,) = node.alarms()
     assert named([alarm]) == [("SPACE_LOW" if fullness is Fullness.LOW else "NO_SPACE", OWN)]
@@ -106,7 +106,7 @@ def test_an_alarm_has_the_time_when_it_began_and_ends_with_its_cause(node: Asked
     assert [alarm.since.ToMilliseconds() for alarm in node.alarms()] == [began_ms + 70_000]
 
 
-def test_the_leader_tells_who_is_full_and_who_is_silent_for_longer_than_a_restart(node: Asked) -> None:
+def test_leader_raises_alarms_for_full_and_long_silent_members(node: Asked) -> None:
     node.replica.growth.voters = lambda: {OWN: Fullness.ROOMY, OTHER: Fullness.FULL}
     assert node.alarms() == []
     node.lead()
@@ -115,13 +115,13 @@ def test_the_leader_tells_who_is_full_and_who_is_silent_for_longer_than_a_restar
     assert named(node.alarms(after_ms=5_000)) == [("NO_SPACE", OTHER), ("MEMBER_DOWN", THIRD)]
 
 
-def test_who_knows_no_leader_for_longer_than_an_election_says_so(node: Asked) -> None:
+def test_leaderless_node_raises_an_alarm_after_an_election_timeout(node: Asked) -> None:
     node.replica.leader_id = None
     assert node.alarms() == []
     assert named(node.alarms(after_ms=5_000)) == [("NO_LEADER", OWN)]
 
 
-def test_the_leader_names_whose_state_differs(node: Asked) -> None:
+def test_leader_raises_an_alarm_for_a_diverged_member(node: Asked) -> None:
     digests, configuration = node.replica.fence.digests, node.replica.raft.configuration
     digests.begin_round(OWN, Index(5), 1)
     digests.compare(THIRD, DigestAnswer(Index(5), 2), OWN, configuration)
@@ -137,14 +137,14 @@ def test_the_leader_names_whose_state_differs(node: Asked) -> None:
     assert "differs from the majority's at index 5" in alarm.message
 
 
-def test_a_node_whose_state_differs_says_so(node: Asked) -> None:
+def test_diverged_node_raises_an_alarm(node: Asked) -> None:
     node.replica.fence.refusal = errors.diverged()
     (alarm,) = node.alarms()
     assert named([alarm]) == [("DIVERGED", OWN)]
     assert "move its data directory aside" in alarm.message
 
 
-def test_a_certificate_that_ends_soon_is_named(node: Asked) -> None:
+def test_expiring_certificate_raises_an_alarm(node: Asked) -> None:
     node.certificates[cluster_pb2.ALARM_KIND_CERTIFICATE_EXPIRING] = "peer.pem expires"
     (alarm,) = node.alarms()
     assert named([alarm]) == [("CERTIFICATE_EXPIRING", OWN)]

@@ -236,7 +236,7 @@ def cluster() -> Cluster:
     return Cluster()
 
 
-def test_a_lease_ends_within_one_look_of_its_time_on_every_node(cluster: Cluster) -> None:
+def test_lease_expires_on_every_node_within_one_check_interval(cluster: Cluster) -> None:
     lease_id = cluster.grant()
     cluster.write(Command(put={"key": b"key", "lease_id": lease_id}))
 
@@ -250,7 +250,7 @@ def test_a_lease_ends_within_one_look_of_its_time_on_every_node(cluster: Cluster
     assert len({member.replica.state.applied.digest for member in cluster.members.values()}) == 1
 
 
-def test_nothing_is_proposed_while_nothing_is_to_end(cluster: Cluster) -> None:
+def test_no_expiry_is_proposed_while_nothing_is_due(cluster: Cluster) -> None:
     lease_id = cluster.grant()
     for _ in range(10):
         cluster.run(5_000)
@@ -312,7 +312,7 @@ def test_idle_clients_are_forgotten_once_a_minute(cluster: Cluster) -> None:
     assert list(expiry.client_ids) == [result.client_id]
 
 
-def test_idle_clients_that_do_not_go_at_once_go_next(
+def test_remaining_idle_clients_expire_in_the_next_step(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(clients, "FORGOTTEN_WORK_MAX", 1)
@@ -323,7 +323,7 @@ def test_idle_clients_that_do_not_go_at_once_go_next(
     assert clients.seen_after(cluster.leader.replica.state, 0, 3) == []
 
 
-def test_answers_about_users_are_taken_out_when_the_files_are_to_be_rewritten(cluster: Cluster) -> None:
+def test_stored_user_responses_are_scrubbed_when_a_rewrite_is_due(cluster: Cluster) -> None:
     for change in (
         {"register_device": {"user_id": "bob", "device_id": "phone"}},
         {"erase_user": {"user_id": "bob"}},
@@ -366,7 +366,7 @@ def test_messages_expire_in_as_many_entries_as_it_takes(
     assert all(each.user_data for each in cluster.leader.expiries())
 
 
-def test_a_clock_that_jumps_ends_nothing_under_a_leader(cluster: Cluster) -> None:
+def test_clock_jump_under_a_stable_leader_expires_nothing(cluster: Cluster) -> None:
     lease_id = cluster.grant()
     for jump_ms in (100 * TTL_MS, -100 * TTL_MS):
         for member in cluster.members.values():
@@ -409,7 +409,7 @@ def test_a_new_leader_whose_clock_is_behind_makes_no_lease_longer(cluster: Clust
     assert cluster.leader.lease_ids() == []
 
 
-def test_every_node_knows_the_time_after_all_were_down(cluster: Cluster) -> None:
+def test_replicated_time_is_correct_after_a_full_restart(cluster: Cluster) -> None:
     """Also of a lease that nobody renews, before anything is written."""
     cluster.grant(ttl_ms=10 * TTL_MS)
     cluster.lead_anew(wall_ahead_ms=3 * TTL_MS)  # which is what a machine's clock has done meanwhile
@@ -422,7 +422,7 @@ def test_every_node_knows_the_time_after_all_were_down(cluster: Cluster) -> None
     assert cluster.expiries() == 1
 
 
-def test_what_a_deposed_leader_wanted_to_end_lives_on(cluster: Cluster) -> None:
+def test_expiry_proposed_by_a_deposed_leader_is_ignored(cluster: Cluster) -> None:
     """The old leader finds a lease past its time, and is deposed before it has proposed the end; what it
     wanted to propose is forwarded and becomes an entry of a later term, in which the lease was renewed and is
     past its time again."""
@@ -465,7 +465,7 @@ def test_a_leader_proposes_nothing_before_its_first_entry_is_applied(cluster: Cl
     assert expiry.term == new.replica.raft.term
 
 
-def test_one_clock_that_is_a_month_ahead_ends_nothing(cluster: Cluster) -> None:
+def test_one_clock_a_month_ahead_expires_nothing(cluster: Cluster) -> None:
     """Whoever of the three leads: two clocks of three are right."""
     lease_id = cluster.grant()
     for _ in range(4):
@@ -486,7 +486,7 @@ def test_one_clock_that_is_a_month_ahead_ends_nothing(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("others", [{2: 0}, {2: 0, 3: MONTH_MS}, {2: 0, 3: 0}, {2: -MONTH_MS}])
-def test_a_leaders_own_clock_does_not_count_against_what_it_hears(others: dict[int, int]) -> None:
+def test_leader_clock_uses_the_median_of_member_clocks(others: dict[int, int]) -> None:
     """Of two clocks the earlier is believed, of three the one in the middle."""
     clock = LeaderClock(NodeId(1), replicated_ms=EPOCH_MS, now_ms=0)
     three = Configuration.of((NodeId(1), NodeId(2), NodeId(3)))
@@ -498,7 +498,7 @@ def test_a_leaders_own_clock_does_not_count_against_what_it_hears(others: dict[i
     assert clock.read(Term(1), three, now_ms=1_000, wall_ms=wall_ms) == EPOCH_MS + 1_000 + expected_ms
 
 
-def test_most_clocks_together_are_believed(cluster: Cluster) -> None:
+def test_majority_of_clocks_sets_replicated_time(cluster: Cluster) -> None:
     cluster.grant()
     cluster.lead_anew(wall_ahead_ms=MONTH_MS)
     cluster.run(2 * CHECK_INTERVAL_MS)

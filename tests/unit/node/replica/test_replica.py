@@ -211,7 +211,7 @@ def heartbeat(term: int) -> Heartbeat:
 # --- a state that differs from a majority's -----------------------------------------------------
 
 
-def test_a_node_that_was_told_that_its_state_differs_answers_nobody_and_remembers(
+def test_diverged_node_refuses_clients_and_persists_its_status(
     node: Surroundings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     told: list[tuple[NodeId, Index]] = []
@@ -296,7 +296,7 @@ def test_votes_do_not_wait_for_a_flush_when_a_snapshot_does(node: Surroundings) 
     assert node.replica.state.applied.index == 91
 
 
-def test_a_term_that_comes_before_the_snapshot_may_be_written_is_written_before_it(
+def test_term_is_persisted_while_a_snapshot_waits_for_a_flush(
     node: Surroundings,
 ) -> None:
     """A write without the snapshot is under way when the flush ends."""
@@ -311,7 +311,7 @@ def test_a_term_that_comes_before_the_snapshot_may_be_written_is_written_before_
     assert installed == [True]
 
 
-def test_a_snapshot_waits_for_no_flush_that_is_not_there(node: Surroundings) -> None:
+def test_snapshot_installs_at_once_without_a_flush_in_flight(node: Surroundings) -> None:
     installed: list[bool] = []
     receive_snapshot(node, installed)
     write = node.finish_write()
@@ -421,7 +421,7 @@ def test_a_write_that_is_only_slow_is_not_resubmitted(node: Surroundings) -> Non
 # --- an entry that is much work ------------------------------------------------------------------
 
 
-def test_a_turn_ends_amid_an_entry_that_is_much_work(node: Surroundings) -> None:
+def test_turn_yields_within_an_expensive_entry(node: Surroundings) -> None:
     """Heartbeats are answered meanwhile, and nothing is flushed before it is over."""
     count = 3 * node.replica.settings.turn_work_max
     group = command_pb2.CommandGroup(origin_id=LEADER, group_id=1, commands=[PUT] * count)
@@ -445,7 +445,7 @@ def test_a_turn_ends_amid_an_entry_that_is_much_work(node: Surroundings) -> None
     assert node.flushes
 
 
-def test_nobody_sees_half_of_a_command_that_is_much_work(node: Surroundings) -> None:
+def test_partly_applied_command_is_never_visible(node: Surroundings) -> None:
     """Until a queue is purged, all of it is there; heartbeats are answered meanwhile."""
     count = 1_000
     device = session_pb2.RegisterDeviceRequest(user_id="bob", device_id="phone")
@@ -484,7 +484,7 @@ def test_nobody_sees_half_of_a_command_that_is_much_work(node: Surroundings) -> 
     assert machine.revision == count + 2
 
 
-def test_a_snapshot_that_was_to_be_sent_is_not_taken_of_another_state(node: Surroundings) -> None:
+def test_pending_snapshot_send_is_dropped_after_a_snapshot_install(node: Surroundings) -> None:
     """It led, was still applying when a follower needed a snapshot, and got one itself before it was done."""
     own = SnapshotMetadata(index=Index(7), term=Term(1), configuration=MEMBERS)
     node.received.write(

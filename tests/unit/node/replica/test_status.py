@@ -67,7 +67,7 @@ def test_bytes_by_kind_are_reported_only_when_all_rows_are_counted(replica: Simp
     assert not status(replica).bytes_by_kind
 
 
-def test_a_follower_tells_where_it_is(replica: SimpleNamespace) -> None:
+def test_follower_status_reports_its_position(replica: SimpleNamespace) -> None:
     answer = status(replica)
     assert answer.role == cluster_pb2.ROLE_FOLLOWER
     assert (answer.commit_index, answer.applied_index) == (8, 7)
@@ -81,7 +81,7 @@ def test_a_follower_tells_where_it_is(replica: SimpleNamespace) -> None:
     assert [(m.match_index, m.active) for m in answer.members] == [(0, False)] * 3
 
 
-def test_every_role_has_its_name(replica: SimpleNamespace) -> None:
+def test_status_reports_every_raft_role(replica: SimpleNamespace) -> None:
     for role, name in (
         (Role.FOLLOWER, "ROLE_FOLLOWER"),
         (Role.PRE_CANDIDATE, "ROLE_PRE_CANDIDATE"),
@@ -93,13 +93,13 @@ def test_every_role_has_its_name(replica: SimpleNamespace) -> None:
     assert len(Role) == 4
 
 
-def test_a_leader_tells_how_far_the_others_are(replica: SimpleNamespace) -> None:
+def test_leader_status_reports_follower_progress(replica: SimpleNamespace) -> None:
     lead(replica)
     members = status(replica).members
     assert [(m.match_index, m.active) for m in members] == [(7, True), (8, True), (4, False)]
 
 
-def test_members_that_only_listen(replica: SimpleNamespace) -> None:
+def test_status_marks_learners(replica: SimpleNamespace) -> None:
     replica.raft.configuration = Configuration.of((NodeId(1),), (NodeId(9),))
     own, learner = status(replica).members
     assert (own.learner, learner.id, learner.learner) == (False, 9, True)

@@ -20,9 +20,7 @@ def holds(bounds: RowRange, key: bytes) -> bool:
 
 
 @given(st.lists(st.tuples(st.booleans(), RANGES | SINGLES), max_size=60), st.lists(KEYS, max_size=10))
-def test_it_finds_what_a_look_at_every_watch_finds(
-    steps: list[tuple[bool, RowRange]], keys: list[bytes]
-) -> None:
+def test_watch_index_matches_a_linear_scan(steps: list[tuple[bool, RowRange]], keys: list[bytes]) -> None:
     index = WatchedKeys[int]()
     watches: dict[int, RowRange] = {}
     for number, (adds, bounds) in enumerate(steps):
@@ -39,7 +37,7 @@ def test_it_finds_what_a_look_at_every_watch_finds(
     assert sorted(index.all()) == sorted(watches)
 
 
-def test_the_order_depends_on_the_bounds_alone() -> None:
+def test_watch_index_order_is_independent_of_insertion_order() -> None:
     ranges = [(b"%02d" % start, b"%02d" % (99 - start)) for start in range(40)]
     forwards, backwards = WatchedKeys[RowRange](), WatchedKeys[RowRange]()
     for bounds in ranges:
@@ -57,7 +55,7 @@ def test_ranges_in_ascending_order_do_not_make_the_tree_deep() -> None:
     assert list(index.of(b"010000x")) == [9_999, 10_000]
 
 
-def test_a_range_is_found_under_one_that_ends_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interval_tree_finds_a_long_range_below_a_shorter_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """Although one that ends before the key is under it again."""
     longest, inside, above = (b"k0", b"l"), (b"k1", b"k4"), (b"k2", b"k3")
     priorities = {above: 3, longest: 2, inside: 1}

@@ -244,7 +244,7 @@ def test_any_interleaving_gives_each_watch_exactly_its_events(
                 assert began < reader.canceled.oldest_revision
 
 
-def test_a_watch_that_has_come_as_far_as_the_state_is_given_changes_at_once() -> None:
+def test_caught_up_watch_gets_changes_immediately() -> None:
     world = World()
     stream = watch(world)
     world.write({b"a": b"1"}, {}, {b"b": b"2"})
@@ -252,7 +252,7 @@ def test_a_watch_that_has_come_as_far_as_the_state_is_given_changes_at_once() ->
     assert not world.hub.lags
 
 
-def test_watches_that_lag_go_through_the_history_together(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lagging_watches_share_one_history_scan(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(history, "SLICE_CHANGES", 10)
     world = World()
     for number in range(100):
@@ -266,7 +266,7 @@ def test_watches_that_lag_go_through_the_history_together(monkeypatch: pytest.Mo
     assert [len(events(stream)) for stream in streams] == [100, 100, 51, 2]
 
 
-def test_in_the_middle_of_a_pass_a_watch_ends_behind_what_it_got_and_one_from_before_waits(
+def test_watches_canceled_or_added_during_catch_up_miss_no_events(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(history, "SLICE_CHANGES", 10)
@@ -303,7 +303,7 @@ def test_a_full_queue_holds_its_limit_and_one_revision_more(monkeypatch: pytest.
     assert got == world.log
 
 
-def test_a_parked_watch_that_the_history_has_left_behind_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_parked_watch_behind_the_history_is_canceled_as_compacted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watching, "STREAM_BYTES_MAX", 100)
     monkeypatch.setattr(history, "BLOCK_CHANGES", 1)
     world = World(HistoryLimits(revisions_max=5, bytes_max=1 << 20, age_ms_max=1 << 40))
@@ -325,7 +325,7 @@ def test_a_parked_watch_that_the_history_has_left_behind_is_told(monkeypatch: py
     )
 
 
-def test_a_received_state_ends_the_watches_that_miss_something_by_it() -> None:
+def test_snapshot_install_cancels_watches_that_would_miss_events() -> None:
     world = World()
     past, future = watch(world), watch(world, start_revision=30)
     world.write({b"a": b"1"})
@@ -383,7 +383,7 @@ def test_ten_thousand_watches_of_other_keys_are_not_looked_at(monkeypatch: pytes
     assert [delivery.watch_id for delivery in drain(stream)] == [77]
 
 
-def test_an_id_belongs_to_one_watch_at_a_time() -> None:
+def test_watch_id_in_use_is_refused() -> None:
     world = World()
     stream = watch(world)
     with pytest.raises(RequestError, match="watch_id is 1"):
@@ -409,7 +409,7 @@ def test_a_node_that_stops_ends_every_watch_and_begins_none() -> None:
     assert refused.reason is Reason.SHUTTING_DOWN
 
 
-def test_quiet_watches_are_told_how_far_they_are_and_busy_ones_are_not() -> None:
+def test_only_idle_watches_get_progress_notifications() -> None:
     world = World()
     stream = world.open_stream()
     stream.create(WatchOrder(watch_id=1, bounds=(b"a", b"b"), progress=True))

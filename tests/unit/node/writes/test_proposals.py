@@ -45,7 +45,7 @@ def answer(revision: int) -> Answer:
     return Answer(revision, DeleteResult(False, None))
 
 
-def test_commands_that_wait_together_go_as_one_group_up_to_its_bytes(client: Client) -> None:
+def test_waiting_commands_are_batched_up_to_the_byte_limit(client: Client) -> None:
     for size in (60, 40, 1, 200):
         client.submit(b"x" * size)
     sizes = []
@@ -55,7 +55,7 @@ def test_commands_that_wait_together_go_as_one_group_up_to_its_bytes(client: Cli
     assert sizes == [[60, 40], [1], [200]]
 
 
-def test_an_applied_group_is_answered_in_order_and_once(client: Client) -> None:
+def test_applied_group_resolves_its_callers_in_order_and_once(client: Client) -> None:
     client.submit(b"a")
     client.submit(b"b")
     group = client.proposals.take_group(T1, 0)
@@ -65,7 +65,7 @@ def test_an_applied_group_is_answered_in_order_and_once(client: Client) -> None:
     assert client.proposals.in_flight == 0
 
 
-def test_answers_to_an_earlier_life_of_the_node_are_ignored(client: Client) -> None:
+def test_results_for_an_earlier_run_of_the_node_are_ignored(client: Client) -> None:
     client.submit(b"a")
     client.proposals.applied(12345, [answer(1)])
     assert client.told == []
@@ -84,7 +84,7 @@ def test_an_entry_of_a_later_term_proves_that_a_group_is_lost(client: Client) ->
     assert client.told[1:] == [(b"b", answer(7))]
 
 
-def test_a_group_that_was_not_given_to_anybody_waits_again_before_the_others(client: Client) -> None:
+def test_unsent_group_is_requeued_first(client: Client) -> None:
     client.submit(b"a")
     client.submit(b"b")
     group = client.proposals.take_group(T1, 0)
@@ -94,7 +94,7 @@ def test_a_group_that_was_not_given_to_anybody_waits_again_before_the_others(cli
     assert client.told == []
 
 
-def test_a_group_that_is_missing_before_a_later_one_waits_again(client: Client) -> None:
+def test_group_skipped_by_a_later_one_is_requeued(client: Client) -> None:
     for command in (b"a", b"b"):
         client.submit(command)
         client.proposals.take_group(T1, 0)
@@ -110,7 +110,7 @@ def test_a_group_that_is_missing_before_a_later_one_waits_again(client: Client) 
     assert client.proposals.in_flight == 2
 
 
-def test_a_group_without_commands_asks_whether_those_before_it_were_lost(client: Client) -> None:
+def test_empty_probe_group_detects_lost_groups(client: Client) -> None:
     client.submit(b"a")
     client.proposals.take_group(T1, 0)
     probe = client.proposals.take_group(T1, 500)
@@ -120,7 +120,7 @@ def test_a_group_without_commands_asks_whether_those_before_it_were_lost(client:
     assert client.told == []
 
 
-def test_a_loss_is_suspected_when_the_leader_is_silent_about_what_it_was_given(client: Client) -> None:
+def test_loss_is_suspected_when_forwarded_groups_get_no_response(client: Client) -> None:
     suspects = client.proposals.suspects_loss
     assert not suspects(T1, 10_000), "nothing was given"
     client.submit(b"a")
@@ -136,7 +136,7 @@ def test_a_loss_is_suspected_when_the_leader_is_silent_about_what_it_was_given(c
     assert not suspects(T1, 10_000), "nobody waits any more"
 
 
-def test_a_question_that_is_refused_is_not_asked_again_at_once(client: Client) -> None:
+def test_refused_probe_is_not_retried_immediately(client: Client) -> None:
     client.submit(b"a")
     client.proposals.take_group(T1, 0)
     question = client.proposals.take_group(T1, 500)
@@ -156,7 +156,7 @@ def test_a_refusal_that_comes_too_late_changes_nothing(client: Client) -> None:
     assert not client.proposals.has_waiting
 
 
-def test_a_refusal_for_leadership_lets_the_commands_wait_for_the_next_leader(client: Client) -> None:
+def test_not_leader_refusal_requeues_commands_for_the_next_leader(client: Client) -> None:
     client.submit(b"a")
     group = client.proposals.take_group(T1, 0)
     client.proposals.refused(group.group_id, Reason.NO_LEADER)
@@ -165,7 +165,7 @@ def test_a_refusal_for_leadership_lets_the_commands_wait_for_the_next_leader(cli
     assert client.proposals.has_waiting
 
 
-def test_an_overloaded_leader_is_told_to_the_callers(client: Client) -> None:
+def test_leader_overload_is_reported_to_callers(client: Client) -> None:
     client.submit(b"a")
     client.proposals.refused(client.proposals.take_group(T1, 0).group_id, Reason.OVERLOADED)
     assert client.told == [(b"a", Reason.OVERLOADED)]
@@ -184,7 +184,7 @@ def test_without_space_deletes_continue(client: Client) -> None:
     assert client.told[1:] == [(b"delete", Reason.NO_SPACE)], "there is room for nothing at all"
 
 
-def test_what_waits_too_long_was_not_applied_what_is_pending_is_unknown(client: Client) -> None:
+def test_timeout_is_not_applied_if_queued_and_unknown_if_proposed(client: Client) -> None:
     client.submit(b"pending")
     client.proposals.take_group(T1, 0)
     client.submit(b"waiting", now_ms=100)
@@ -196,7 +196,7 @@ def test_what_waits_too_long_was_not_applied_what_is_pending_is_unknown(client: 
     assert client.told[1:] == [(b"pending", Reason.OUTCOME_UNKNOWN)]
 
 
-def test_without_a_leader_everybody_is_answered_within_the_leaderless_timeout(client: Client) -> None:
+def test_leaderless_proposals_fail_within_the_leaderless_timeout(client: Client) -> None:
     client.submit(b"pending")
     client.proposals.take_group(T1, 0)
     client.submit(b"waiting", now_ms=700)
@@ -213,7 +213,7 @@ def test_a_snapshot_leaves_pending_groups_unknown(client: Client) -> None:
     assert client.told == [(b"a", Reason.OUTCOME_UNKNOWN)]
 
 
-def test_the_limits_of_what_waits_hold_for_commands_and_bytes(client: Client) -> None:
+def test_proposal_queue_is_bounded_in_commands_and_bytes(client: Client) -> None:
     client.submit(b"x" * 1_000)
     client.submit(b"y")
     assert client.told == [(b"y", Reason.OVERLOADED)]
@@ -259,7 +259,7 @@ def test_a_heavy_command_alone_may_be_more_than_the_limit_and_waits_for_its_turn
     assert client.proposals.take_group(T1, 0).commands == (b"x",)
 
 
-def test_a_question_alone_is_not_asked_again(client: Client) -> None:
+def test_outstanding_probe_alone_triggers_no_further_probe(client: Client) -> None:
     """It has no commands that could be lost."""
     client.submit(b"a")
     group = client.proposals.take_group(T1, 0)

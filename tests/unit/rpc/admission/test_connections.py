@@ -9,7 +9,7 @@ from pathlib import Path
 from kvraft.rpc.admission import connections
 
 
-def test_it_ends_that_connection_and_leaves_no_descriptor(tmp_path: Path) -> None:
+def test_ending_a_connection_spares_others_and_leaks_no_descriptor(tmp_path: Path) -> None:
     with (
         socket.create_server(("127.0.0.1", 0)) as server,
         socket.create_connection(server.getsockname()) as client,

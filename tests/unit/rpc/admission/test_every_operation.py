@@ -101,7 +101,7 @@ def admitted(monkeypatch: pytest.MonkeyPatch) -> list[Operation]:
 
 
 @pytest.mark.parametrize(("method", "way"), WAYS, ids=name)
-def test_it_passes_once(
+def test_every_operation_passes_admission_exactly_once(
     service: Service, admitted: list[Operation], method: MethodDescriptor, way: Way
 ) -> None:
     async def call() -> None:
@@ -120,7 +120,7 @@ def test_it_passes_once(
     assert Counter(admitted) == Counter(ROWS[request] for _, request in way[carriers:])
 
 
-def test_it_is_shut_for_what_comes_on_a_stream_that_was_open_before(service: Service) -> None:
+def test_admission_also_refuses_requests_on_an_open_stream(service: Service) -> None:
     reads = pipeline_pb2.ReadBatch(keys=[b"k"], consistency=common_pb2.CONSISTENCY_STALE)
 
     async def call() -> None:
@@ -138,7 +138,7 @@ def test_it_is_shut_for_what_comes_on_a_stream_that_was_open_before(service: Ser
 @pytest.mark.parametrize(
     "kind", [kind for kind, each in carried(UserDataCommand).items() if ROWS[each].access == ACCESS_NODE]
 )
-def test_what_nodes_say_to_each_other_is_refused_to_clients(service: Service, kind: str) -> None:
+def test_internal_operations_are_refused_to_clients(service: Service, kind: str) -> None:
     """Also while auth is disabled, as it is here."""
     service.node.told.feature_level = features.LATEST
     command = pipeline_pb2.WriteCommand(user_data={kind: {}})

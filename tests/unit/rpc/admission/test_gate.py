@@ -65,7 +65,7 @@ def info(error: grpc.aio.AioRpcError) -> error_details_pb2.ErrorInfo:
 
 @pytest.mark.parametrize("method", METHODS, ids=lambda method: method.full_name)
 @pytest.mark.parametrize("bodies", [(NONSENSE,), ()], ids=["nonsense", "nothing"])
-def test_what_is_no_request_is_refused_by_name(
+def test_malformed_request_is_refused_as_invalid_argument(
     runner: asyncio.Runner, port: Port, method: MethodDescriptor, bodies: tuple[bytes, ...]
 ) -> None:
     if not bodies and method.client_streaming:
@@ -80,7 +80,7 @@ def test_what_is_no_request_is_refused_by_name(
     "called",
     ["/kvraft.v1.KvService/Nothing", "/kvraft.internal.v1.RaftService/RequestVote", "/nothing/Nothing", "/"],
 )
-def test_a_method_that_is_not_served_is_certainly_not_applied(
+def test_unimplemented_method_is_reported_as_not_applied(
     runner: asyncio.Runner, port: Port, called: str
 ) -> None:
     error = runner.run(refusal_of(port.channel, called))
@@ -93,7 +93,7 @@ def test_a_call_with_hundreds_of_headers_is_refused(runner: asyncio.Runner, port
     assert (info(error).reason, info(error).metadata["applied"]) == ("INVALID_ARGUMENT", "no")
 
 
-def test_what_came_before_nonsense_on_a_pipeline_is_answered(service: Service) -> None:
+def test_pipeline_answers_requests_before_a_malformed_one(service: Service) -> None:
     put = pipeline_pb2.PipelineRequest(tag=7, writes={"commands": [{"put": {"key": b"k", "value": b"v"}}]})
 
     async def requests():  # type: ignore[no-untyped-def]
@@ -111,7 +111,7 @@ def test_what_came_before_nonsense_on_a_pipeline_is_answered(service: Service) -
     service.runner.run(story())
 
 
-def test_only_a_stream_that_is_refused_at_its_opening_was_not_read(service: Service) -> None:
+def test_only_a_stream_refused_at_opening_is_marked_unread(service: Service) -> None:
     """The same refusal is told to those whose writes were under way."""
     refusal = service.node.refusal = errors.diverged()
     refused = service.runner.run(refusal_of(service.channel, "/kvraft.v1.PipelineService/Pipeline"))
@@ -147,7 +147,7 @@ async def until(condition: Callable[[], bool]) -> None:
             await asyncio.sleep(0.005)
 
 
-def test_answers_that_are_not_taken_are_bounded_and_others_are_served(service: Service) -> None:
+def test_unread_responses_are_bounded_and_others_are_served(service: Service) -> None:
     (key,) = put_rows(service.node, 1, value=b"v" * 100_000)
     get = kv_pb2.GetRequest(key=key)
     held = service.gate.calls.unread_bytes = ConnectionLimit(1_000_000)
@@ -165,7 +165,7 @@ def test_answers_that_are_not_taken_are_bounded_and_others_are_served(service: S
     assert not service.gate.calls.in_flight.taken
 
 
-def test_a_connection_without_space_for_an_answer_has_no_more_made(service: Service) -> None:
+def test_connection_over_its_unread_budget_gets_no_new_responses(service: Service) -> None:
     """Until one that waits is taken, or given up."""
     (key,) = put_rows(service.node, 1, value=b"v" * 100_000)
     get = kv_pb2.GetRequest(key=key).SerializeToString()
@@ -186,7 +186,7 @@ def test_a_connection_without_space_for_an_answer_has_no_more_made(service: Serv
     untaken(service, story)
 
 
-def test_a_write_whose_answer_is_not_kept_says_that_its_outcome_is_not_told(service: Service) -> None:
+def test_write_with_an_oversized_response_reports_an_unknown_outcome(service: Service) -> None:
     put_rows(service.node, 1, value=b"v" * 100_000, prefix=b"k")
     service.gate.calls.unread_bytes = ConnectionLimit(100_000)
     put = kv_pb2.PutRequest(key=b"k000000", value=b"new", return_previous=True)
@@ -196,7 +196,7 @@ def test_a_write_whose_answer_is_not_kept_says_that_its_outcome_is_not_told(serv
     assert service.call(service.kv.Get, kv_pb2.GetRequest(key=b"k000000")).kv.value == b"new"
 
 
-def test_a_pipeline_makes_no_answers_while_many_wait(service: Service) -> None:
+def test_pipeline_applies_backpressure_while_responses_are_unread(service: Service) -> None:
     keys = put_rows(service.node, 3, value=b"v" * (1 << 20))
     read = pipeline_pb2.PipelineRequest(tag=1, reads={"keys": keys}).SerializeToString()
     held = service.gate.calls.unread_bytes
@@ -213,7 +213,7 @@ def test_a_pipeline_makes_no_answers_while_many_wait(service: Service) -> None:
     service.runner.run(until(lambda: not held.taken))
 
 
-def test_a_connection_that_takes_nothing_is_ended(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connection_that_reads_nothing_is_closed(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
     (key,) = put_rows(service.node, 1, value=b"v" * 100_000)
     monkeypatch.setattr("kvraft.rpc.admission.calls.STALL_TIMEOUT_S", 0.05)
     monkeypatch.setattr("kvraft.rpc.admission.calls.IDLE_BYTES_MAX", 150_000)
@@ -277,7 +277,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize(("called", "body"), REFUSED.values(), ids=REFUSED)
-def test_a_refused_call_is_let_go_of_without_a_collection(service: Service, called: str, body: bytes) -> None:
+def test_refused_call_is_freed_without_garbage_collection(service: Service, called: str, body: bytes) -> None:
     kept = kept_frames(service, lambda: service.runner.run(outcome(service.channel, called, body)))
     assert set(kept) <= {"serve_with_status"}  # the gate's own, which holds nothing any more
 
@@ -287,7 +287,7 @@ def contexts() -> int:
     return sum(type(each).__name__ == "_ServicerContext" for each in gc.get_objects())
 
 
-def test_a_call_that_has_ended_is_gone_without_a_collection(service: Service) -> None:
+def test_finished_call_is_freed_without_garbage_collection(service: Service) -> None:
     service.call(service.kv.Get, kv_pb2.GetRequest(key=b"k"))
     gc.collect()
     gc.disable()

@@ -9,7 +9,7 @@ from kvraft.api.reasons import Reason
 from kvraft.wire.rate_limit import Pace
 
 
-def test_what_was_asked_for_together_is_paid_for_afterwards() -> None:
+def test_rate_limiter_admits_a_large_batch_and_charges_it_afterwards() -> None:
     now_s = 0.0
     pace = Pace(10, lambda: now_s)
     pace.take(9)

@@ -63,7 +63,7 @@ RPCS = [
 
 
 @pytest.mark.parametrize("rpc", RPCS)
-def test_the_text_of_an_unexpected_error_stays_inside(service: Service, rpc: str) -> None:
+def test_unexpected_error_text_is_not_sent_to_the_client(service: Service, rpc: str) -> None:
     service.node.failure = KeyError(SECRET)
     service.node.machine = None  # Status asks nobody and meets this instead
     method, request = every_call(service)[rpc]
@@ -114,7 +114,7 @@ def test_a_failing_disk_stops_the_node(service: Service, rpc: str) -> None:
     ],
     ids=lambda value: value.reason.name if isinstance(value, RequestError) else None,
 )
-def test_a_refusal_is_told_in_full(
+def test_refusal_status_has_all_its_details(
     service: Service, error: RequestError, code: str, applied: str, retry_after_ms: int | None
 ) -> None:
     service.node.failure = error
@@ -139,7 +139,7 @@ def test_a_status_fits_the_metadata_of_a_cautious_client() -> None:
     assert len(details) < 4_096
 
 
-def test_grpc_is_told_when_to_try_again() -> None:
+def test_status_carries_the_grpc_retry_pushback() -> None:
     assert dict(to_status(errors.no_leader(0)).trailing_metadata)["grpc-retry-pushback-ms"] == "200"
 
 

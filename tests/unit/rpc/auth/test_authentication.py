@@ -89,12 +89,14 @@ def authenticated(node: FakeNode, caller: Caller) -> str | Reason:
         ({"peer": "unix:"}, "local"),
     ],
 )
-def test_a_token_goes_before_a_certificate(node: FakeNode, shown: dict[str, Any], principal: str) -> None:
+def test_token_takes_precedence_over_a_certificate(
+    node: FakeNode, shown: dict[str, Any], principal: str
+) -> None:
     node.wall_ms = 999
     assert authenticated(node, Caller(**shown)) == principal
 
 
-def test_a_change_counts_for_the_next_call_after_it_was_applied(node: FakeNode) -> None:
+def test_auth_change_applies_to_the_next_call(node: FakeNode) -> None:
     async def story() -> list[str | None]:
         authority, told = Authority(node), list[str | None]()
         for is_enabled in (True, False, True):
@@ -143,7 +145,7 @@ def test_an_expired_token_ends_its_streams(node: FakeNode) -> None:
     assert asyncio.run(story()) == [Reason.RIGHTS_CHANGED, Reason.RIGHTS_CHANGED]
 
 
-def test_a_stream_continues_with_what_its_caller_has_shown_since_over_its_connection(node: FakeNode) -> None:
+def test_stream_continues_with_a_token_renewed_on_its_connection(node: FakeNode) -> None:
     next_token = auth_pb2.Token(principal="ann", expire_time={"seconds": 100})
     node.state.put(keys.token_key(sha256(b"next").digest()), next_token.SerializeToString(), None)
     other = "ipv4:10.0.0.9:2"

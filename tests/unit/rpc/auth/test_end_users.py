@@ -95,7 +95,7 @@ def authenticated(node: FakeNode, token: str, at: Authority | None = None) -> En
     return permissions
 
 
-def test_a_good_token_is_its_user(node: FakeNode) -> None:
+def test_valid_jwt_authenticates_its_user(node: FakeNode) -> None:
     user = authenticated(node, signed(dev="phone"))
     assert isinstance(user, EndUser)
     assert (user.user_id, user.device_id, user.caller.name) == ("ann", "phone", "user:ann")
@@ -133,7 +133,7 @@ def test_a_good_token_is_its_user(node: FakeNode) -> None:
         "\N{SNOWMAN}.e30.e30",
     ],
 )
-def test_no_other_token_is_anybody(node: FakeNode, token: str) -> None:
+def test_invalid_jwt_is_refused(node: FakeNode, token: str) -> None:
     refused = authenticated(node, token)
     assert isinstance(refused, Refused)
     assert refused.reason is Reason.CREDENTIALS_INVALID
@@ -148,7 +148,7 @@ JSON = st.recursive(
 
 
 @given(st.dictionaries(st.sampled_from(("iss", "aud", "sub", "dev", "iat", "exp", "nbf")), JSON))
-def test_whatever_stands_in_a_token_is_no_accident(changed: dict[str, Any]) -> None:
+def test_arbitrary_jwt_claims_cause_no_crash(changed: dict[str, Any]) -> None:
     node = FakeNode()
     issuer = auth_pb2.Issuer(name=ISSUER, audience=AUDIENCE, jwks=json.dumps({"keys": [PUBLIC]}))
     node.state.put(keys.issuer_key(ISSUER), issuer.SerializeToString(), None)
@@ -158,7 +158,7 @@ def test_whatever_stands_in_a_token_is_no_accident(changed: dict[str, Any]) -> N
     authenticated(node, token)
 
 
-def test_who_is_logged_out_needs_another_token(node: FakeNode) -> None:
+def test_logged_out_user_needs_a_new_token(node: FakeNode) -> None:
     authority_, token = Authority(node), signed(dev="phone")
     assert isinstance(authenticated(node, token, authority_), EndUser)
     row = node.state.get(keys.user_key("ann"))
@@ -271,11 +271,11 @@ def sent(sender: str, **more: Any) -> message_pb2.SendMessageRequest:
         (auth_pb2.GetAuthRequest(), False),
     ],
 )
-def test_what_is_theirs(node: FakeNode, request_: Message, is_let_in: bool) -> None:
+def test_end_users_can_access_only_their_own_data(node: FakeNode, request_: Message, is_let_in: bool) -> None:
     assert may(node, request_) is is_let_in
 
 
-def test_a_token_for_a_device_is_for_no_other(node: FakeNode) -> None:
+def test_device_token_is_refused_for_other_devices(node: FakeNode) -> None:
     request = message_pb2.AcknowledgeMessagesRequest(user_id="ann", device_id="phone")
     assert may(node, request, device="phone")
     assert not may(node, request, device="laptop")
@@ -321,7 +321,7 @@ def test_every_omitted_actor_is_the_subject(node: FakeNode) -> None:
             assert attrgetter(path)(request) == "ann"
 
 
-def test_nobody_administers_or_asks_for_what_names_nobody(node: FakeNode) -> None:
+def test_end_users_may_make_only_lease_and_client_calls_without_an_owner(node: FakeNode) -> None:
     """Of the whole contract, with empty requests."""
     of_nodes = (operation_pb2.RESOURCE_NODE, operation_pb2.RESOURCE_STREAM)
     let_in = {
@@ -358,7 +358,7 @@ ED = ed25519.Ed25519PrivateKey.from_private_bytes(b"1" * 32).public_key()
         ([], "not a JSON Web Key Set"),
     ],
 )
-def test_key_sets(found: object, problem: str | None) -> None:
+def test_jwks_is_validated(found: object, problem: str | None) -> None:
     text = json.dumps(found)
     if problem is None:
         assert jwks.normalize(text) == text

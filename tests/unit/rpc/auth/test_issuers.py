@@ -306,7 +306,7 @@ def wait(port: SecuredPort, seconds: int) -> None:
         {"erase_user": {"user_id": "ann"}},
     ],
 )
-def test_a_refreshed_token_stays_out_and_a_new_login_works(logout: dict[str, Any]) -> None:
+def test_revocation_refuses_a_refreshed_token_but_not_a_new_login(logout: dict[str, Any]) -> None:
     async def story() -> None:
         async with secured_port() as port:
             assert await register(port, shared_users=True, login_time_claim="auth_time") == ""

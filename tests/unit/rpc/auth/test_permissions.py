@@ -73,11 +73,11 @@ def may(request: Message, *grants: auth_pb2.Grant) -> bool:
         (client_pb2.RegisterClientRequest(), True),
     ],
 )
-def test_keys(request_: Message, is_let_in: bool) -> None:
+def test_key_requests_are_checked_against_range_grants(request_: Message, is_let_in: bool) -> None:
     assert may(request_, keys(WRITE, prefix=b"b/"), keys(READ, start=b"r")) is is_let_in
 
 
-def test_what_is_granted_in_two_parts_is_granted() -> None:
+def test_adjacent_grants_cover_a_range_together() -> None:
     request = kv_pb2.RangeRequest(range=Range(start=b"a", end=b"z"))
     parts = [keys(READ, start=b"m", end=b"z"), keys(WRITE, start=b"a", end=b"m")]
     assert may(request, *parts)
@@ -86,7 +86,7 @@ def test_what_is_granted_in_two_parts_is_granted() -> None:
 
 
 @pytest.mark.parametrize("kind", ["put", "delete"])
-def test_each_of_those_that_come_together(kind: str) -> None:
+def test_every_operation_of_a_batch_is_authorized(kind: str) -> None:
     def batch(*names: bytes) -> kv_pb2.BatchWriteRequest:
         return kv_pb2.BatchWriteRequest(operations=[{kind: {"key": name}} for name in names])
 
@@ -146,12 +146,14 @@ def configured(peer_id: str, **fields: dict) -> message_pb2.UpdateConversationSe
         (kv_pb2.GetRequest(key=b"acme/"), False),
     ],
 )
-def test_users_and_groups(request_: Message, is_let_in: bool) -> None:
+def test_user_and_group_requests_are_checked_against_prefix_grants(
+    request_: Message, is_let_in: bool
+) -> None:
     assert may(request_, users(WRITE, "acme/")) is is_let_in
     assert may(request_, users(ADMIN), keys(READ))
 
 
-def test_who_may_only_look_changes_nothing() -> None:
+def test_read_only_role_cannot_write() -> None:
     everything = [keys(READ), users(READ), auth_pb2.Grant(access=READ, resource="RESOURCE_CLUSTER")]
     for request, operation in operations().items():
         if operation.access in (WRITE, ADMIN) and operation.resource != operation_pb2.RESOURCE_STREAM:

@@ -112,7 +112,7 @@ def test_a_recipe_admits_only_finished_logins(judge, provider: str) -> None:
             assert f"the token's `{claim}` " in str(verify(finished | changes))
 
 
-def test_supabase_with_optional_second_factors(judge) -> None:
+def test_supabase_recipe_supports_optional_second_factors(judge) -> None:
     (name,), options = recipes()["Supabase"]
     new, old = re.search("require `(.*?)` instead of `(.*?)`", PAGE).groups()
     claim = re.search(r"'\{claims,(\w+)\}'", PAGE)[1]

@@ -25,7 +25,7 @@ GET = kv_pb2.GetRequest(key=b"k")
     ],
     ids=lambda each: type(each).__name__,
 )
-def test_data_is_refused(request_: Message) -> None:
+def test_require_auth_refuses_data_requests_while_auth_is_disabled(request_: Message) -> None:
     async def story() -> None:
         async with secured_port() as port:
             port.port.authority.is_required = True

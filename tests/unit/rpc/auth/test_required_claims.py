@@ -111,7 +111,7 @@ def test_below_level_5_a_node_refuses_requirements_and_applies_them_as_released(
     asyncio.run(story())
 
 
-def test_kvctl_and_the_library() -> None:
+def test_kvctl_and_the_library_set_and_clear_required_claims() -> None:
     with serving() as served, served.client() as client:
 
         def required(*options: str, exit_code: int = 0) -> list[str]:

@@ -53,7 +53,7 @@ def error(service: Service, request: Request) -> pipeline_pb2.PipelineError:
     return response.error
 
 
-def test_every_command_has_its_answer_and_revision(service: Service) -> None:
+def test_each_pipelined_command_has_its_own_result_and_revision(service: Service) -> None:
     first, second = pipeline(
         service,
         writes(
@@ -90,7 +90,7 @@ def test_every_command_has_its_answer_and_revision(service: Service) -> None:
     assert len(service.node.log) == 1, "one command of the log"
 
 
-def test_a_transaction_is_a_command_too(service: Service) -> None:
+def test_pipeline_accepts_transactions(service: Service) -> None:
     txn = kv_pb2.TxnRequest(success=[kv_pb2.TxnOperation(put=kv_pb2.PutRequest(key=b"t", value=b"1"))])
     (response,) = pipeline(service, writes(1, put(b"a"), WriteCommand(txn=txn)))
     assert response.results[1].txn.succeeded
@@ -154,7 +154,7 @@ def test_the_stream_continues_after_a_batch_that_failed(service: Service) -> Non
     assert [response.HasField("error") for response in responses] == [True, False, False]
 
 
-def test_a_failure_says_what_a_unary_call_would(service: Service) -> None:
+def test_pipeline_error_matches_the_unary_error(service: Service) -> None:
     service.node.failure = no_leader(250)
     for request in (writes(1, put(b"a")), reads(1, b"a")):
         failed = error(service, request)
@@ -167,7 +167,7 @@ def test_a_failure_says_what_a_unary_call_would(service: Service) -> None:
     assert len(service.node.failures) == 1
 
 
-def test_a_numbered_batch_is_applied_once(service: Service) -> None:
+def test_batch_with_a_request_id_is_applied_once(service: Service) -> None:
     client = service.call(service.client.RegisterClient, client_pb2.RegisterClientRequest())
     assert client.client_id == client.header.revision == 1
     number = common_pb2.RequestId(client_id=client.client_id, sequence=1, first_unacknowledged=1)
@@ -182,7 +182,7 @@ def test_a_numbered_batch_is_applied_once(service: Service) -> None:
     assert error(service, batch).reason == "UNKNOWN_CLIENT"
 
 
-def test_a_unary_write_can_be_numbered_as_well(service: Service) -> None:
+def test_unary_write_with_a_request_id_is_applied_once(service: Service) -> None:
     client = service.call(service.client.RegisterClient, client_pb2.RegisterClientRequest())
     number = common_pb2.RequestId(client_id=client.client_id, sequence=1)
     request = kv_pb2.PutRequest(key=b"a", value=b"1", return_previous=True, request_id=number)
@@ -194,7 +194,7 @@ def test_a_unary_write_can_be_numbered_as_well(service: Service) -> None:
     assert (failed.value.reason, failed.value.applied) == ("UNKNOWN_CLIENT", "no")
 
 
-def test_no_client_is_number_0(service: Service) -> None:
+def test_client_id_0_is_refused(service: Service) -> None:
     with pytest.raises(Failed) as failed:
         service.call(service.client.UnregisterClient, client_pb2.UnregisterClientRequest())
     assert failed.value.field == "client_id"
@@ -209,7 +209,7 @@ def test_no_client_is_number_0(service: Service) -> None:
         (common_pb2.CONSISTENCY_STALE, 0, []),
     ],
 )
-def test_the_reads_of_a_batch_wait_once(
+def test_reads_of_a_batch_share_one_consistency_wait(
     service: Service, consistency: int, min_revision: int, waits: list[str]
 ) -> None:
     pipeline(service, writes(1, put(b"a")))
@@ -219,7 +219,7 @@ def test_the_reads_of_a_batch_wait_once(
     assert service.node.waits == waits
 
 
-def test_values_that_do_not_fit_are_to_be_asked_for_again(service: Service) -> None:
+def test_values_beyond_the_response_limit_must_be_requested_again(service: Service) -> None:
     for number in range(5):
         pipeline(service, writes(1, put(b"%d" % number, bytes(1 << 20))))
     (response,) = pipeline(service, reads(2, *(b"%d" % number for number in range(5)), b"none"))
@@ -227,7 +227,7 @@ def test_values_that_do_not_fit_are_to_be_asked_for_again(service: Service) -> N
     assert response.ByteSize() < 4 << 20
 
 
-def test_no_more_is_done_than_can_be_answered(service: Service) -> None:
+def test_writes_beyond_the_response_limit_are_not_applied(service: Service) -> None:
     """What is left is to come again: nobody could give back a value that was deleted without an answer."""
     for number in range(4):
         pipeline(service, writes(1, put(b"%d" % number, bytes(1 << 20))))
@@ -242,7 +242,7 @@ def test_no_more_is_done_than_can_be_answered(service: Service) -> None:
     assert [value.HasField("kv") for value in response.values] == [False, True, True, True]
 
 
-def test_answers_come_as_they_are_ready_and_a_window_bounds_what_is_in_flight(
+def test_pipeline_responds_out_of_order_within_a_bounded_window(
     service: Service, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(outbox, "BATCHES_MAX", 3)
@@ -284,7 +284,9 @@ def test_answers_come_as_they_are_ready_and_a_window_bounds_what_is_in_flight(
 
 
 @pytest.mark.parametrize("reader_timeout_s", [0.2])
-def test_a_caller_that_does_not_read_is_cut_off(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pipeline_caller_that_does_not_read_is_disconnected(
+    service: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
     pipeline(service, writes(1, put(b"k", bytes(1 << 20))))
     given_up = asyncio.Event()
 

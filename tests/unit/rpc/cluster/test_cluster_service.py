@@ -15,7 +15,7 @@ def status(service: Service) -> cluster_pb2.StatusResponse:
     return service.call(service.cluster.Status, cluster_pb2.StatusRequest())
 
 
-def test_the_status_of_a_node(service: Service) -> None:
+def test_status_returns_the_node_its_members_and_alarms(service: Service) -> None:
     alarm = cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_NO_SPACE, member_id=1, message="full")
     service.node.told.alarms.append(alarm)
     answer = status(service)
@@ -32,7 +32,7 @@ def test_the_status_of_a_node(service: Service) -> None:
     ]
 
 
-def test_a_member_without_addresses(service: Service) -> None:
+def test_status_lists_a_member_without_addresses(service: Service) -> None:
     service.node.told.members.add(id=9, learner=True)
     *_, learner = status(service).members
     assert (learner.id, learner.learner, learner.peer_address) == (9, True, "")

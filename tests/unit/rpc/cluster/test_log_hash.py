@@ -13,7 +13,7 @@ from kvraft.rpc.cluster.log_hash import hash_log
 from tests.unit.storage.log_samples import create, entry, write
 
 
-def test_only_the_entries_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_hash_depends_only_on_the_entries(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     one, other, wrong = (create(tmp_path / name) for name in ("one", "other", "wrong"))
     one.append(write(1, 9))
     for first in (1, 4, 7):

@@ -54,7 +54,7 @@ def test_partial_copies_of_a_moving_shard_are_skipped(status: int) -> None:
     assert [each.id for each in scan.response().users] == ["bob"]
 
 
-def test_the_limit_is_bounded(service: Service) -> None:
+def test_usage_result_limit_is_bounded(service: Service) -> None:
     with pytest.raises(Failed) as raised:
         service.call(service.cluster.ListLargestOwners, ListLargestOwnersRequest(limit=1_001))
     assert (raised.value.reason, raised.value.field) == ("INVALID_ARGUMENT", "limit")

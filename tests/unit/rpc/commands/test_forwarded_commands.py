@@ -108,12 +108,12 @@ BAD = {
 
 
 @pytest.mark.parametrize("data", GOOD.values(), ids=GOOD)
-def test_what_a_correct_node_forwards(data: bytes) -> None:
+def test_valid_forwarded_commands_are_accepted(data: bytes) -> None:
     check_commands([data], TERM)
 
 
 @pytest.mark.parametrize("data", BAD.values(), ids=BAD)
-def test_what_no_correct_node_forwards(data: bytes) -> None:
+def test_invalid_forwarded_commands_are_refused(data: bytes) -> None:
     with pytest.raises(RequestError):
         check_commands([GOOD["put"], data], TERM)
 
@@ -131,7 +131,7 @@ class Follower:
         return Answer(1, RenewLeasesResult((1_000,) * len(lease_ids)))
 
 
-def test_renewals_that_a_node_has_batched() -> None:
+def test_batched_lease_renewals_pass_the_forwarding_check() -> None:
     async def renew() -> None:
         node = Follower()
         renewals = Renewals(node)  # type: ignore[arg-type]
@@ -142,7 +142,7 @@ def test_renewals_that_a_node_has_batched() -> None:
     asyncio.run(renew())
 
 
-def test_what_an_operator_asks_in_multibyte_characters() -> None:
+def test_multibyte_audit_entry_passes_the_forwarding_check() -> None:
     node = Follower()
     labels = dict.fromkeys("abcd", "λ" * 32)
     request = cluster_pb2.UpdateMemberRequest(member_id=3, labels=labels, set_labels=True)

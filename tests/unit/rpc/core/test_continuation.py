@@ -68,7 +68,7 @@ def test_large_results_are_completed() -> None:
 
 
 @pytest.mark.parametrize("options", [{"allow_partial": True}, {"level": 1}], ids=str)
-def test_the_tail_is_left_to_the_client(options: dict[str, Any]) -> None:
+def test_batch_tail_that_is_not_continued_fails_with_too_much_work(options: dict[str, Any]) -> None:
     (response,) = asyncio.run(send(puts(100, bytes(20_000)), **options))
     assert versions(response)[-1] == "TOO_MUCH_WORK"
 

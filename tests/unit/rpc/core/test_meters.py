@@ -16,7 +16,7 @@ from kvraft.v1 import message_pb2
 from tests.unit.rpc.fake_node import FakeNode
 
 
-def test_a_slow_call_is_logged_with_where_its_time_went() -> None:
+def test_slow_call_is_logged_with_its_stage_timings() -> None:
     meters = Meters()
     meter = meters.calls["Put"]
     with capture_logs() as lines:

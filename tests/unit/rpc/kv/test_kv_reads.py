@@ -91,9 +91,7 @@ def test_each_read_waits_as_its_consistency_says(service: Service, fields: dict,
         ({"consistency": STALE, "min_revision": 1}, "min_revision"),
     ],
 )
-def test_a_consistency_that_cannot_be_is_refused_everywhere(
-    service: Service, fields: dict, field: str
-) -> None:
+def test_invalid_consistency_is_refused_by_every_read(service: Service, fields: dict, field: str) -> None:
     for method, request in (
         (service.kv.Get, kv_pb2.GetRequest(key=b"a", **fields)),
         (service.kv.Range, kv_pb2.RangeRequest(**fields)),
@@ -105,7 +103,7 @@ def test_a_consistency_that_cannot_be_is_refused_everywhere(
         assert (raised.value.reason, raised.value.field) == ("INVALID_ARGUMENT", field)
 
 
-def test_a_get_tells_the_history_of_the_key(service: Service) -> None:
+def test_get_returns_the_revisions_and_version_of_a_key(service: Service) -> None:
     (key,) = put_rows(service.node, 1, value=b"1")
     put_rows(service.node, 1, value=b"2")
     answer = service.call(service.kv.Get, kv_pb2.GetRequest(key=key))
@@ -113,7 +111,7 @@ def test_a_get_tells_the_history_of_the_key(service: Service) -> None:
     assert answer.header.revision == 2
 
 
-def test_a_key_that_does_not_exist_is_an_answer(service: Service) -> None:
+def test_get_of_a_missing_key_is_not_an_error(service: Service) -> None:
     assert not service.call(service.kv.Get, kv_pb2.GetRequest(key=b"a")).HasField("kv")
 
 
@@ -199,13 +197,13 @@ def test_the_longest_keys_can_be_paged(service: Service) -> None:
     assert keys_of(pages(service, page_size=1, reverse=True)) == keys[::-1]
 
 
-def test_the_page_size_may_change_on_the_way(service: Service) -> None:
+def test_page_size_may_change_between_pages(service: Service) -> None:
     keys = put_rows(service.node, 6)
     first = page(service, page_size=1)
     assert keys_of([page(service, page_size=5, page_token=first.next_page_token)]) == keys[1:]
 
 
-def test_a_token_of_another_query_is_refused(service: Service) -> None:
+def test_page_token_of_another_query_is_refused(service: Service) -> None:
     put_rows(service.node, 4)
     token = page(service, range={"prefix": b"key"}, page_size=2).next_page_token
     for fields in (
@@ -220,7 +218,7 @@ def test_a_token_of_another_query_is_refused(service: Service) -> None:
     assert page(service, range={"start": b"key", "end": b"kez"}, page_token=token).kvs
 
 
-def test_garbage_is_not_a_token(service: Service) -> None:
+def test_malformed_page_token_is_refused(service: Service) -> None:
     put_rows(service.node, 4)
     token = page(service, page_size=2).next_page_token
     whole = base64.urlsafe_b64decode(token)
@@ -239,7 +237,7 @@ def test_garbage_is_not_a_token(service: Service) -> None:
         refused(service, "page_token", page_token=garbage)
 
 
-def test_a_token_cannot_lead_out_of_its_range(service: Service) -> None:
+def test_page_token_cannot_escape_its_range(service: Service) -> None:
     put_rows(service.node, 4)
     fields = {"range": {"start": b"key", "end": b"kez"}, "page_size": 1}
     whole = base64.urlsafe_b64decode(page(service, **fields).next_page_token)
@@ -252,7 +250,7 @@ def test_a_token_cannot_lead_out_of_its_range(service: Service) -> None:
 
 
 @pytest.mark.parametrize("count", [0, 1, 99, 100, 101, 1_000])
-def test_a_count_counts(service: Service, count: int) -> None:
+def test_count_only_returns_the_number_of_keys(service: Service, count: int) -> None:
     put_rows(service.node, count)
     put_rows(service.node, 3, prefix=b"other")
     answer = page(service, range={"prefix": b"key"}, count_only=True)
@@ -260,7 +258,7 @@ def test_a_count_counts(service: Service, count: int) -> None:
     assert [view.closed.is_set() for view in service.node.state.views] == [True]
 
 
-def test_a_count_has_no_pages(service: Service) -> None:
+def test_count_only_is_not_paginated(service: Service) -> None:
     put_rows(service.node, 4)
     token = page(service, page_size=2).next_page_token
     refused(service, "page_token", count_only=True, page_token=token)
@@ -291,7 +289,7 @@ def test_a_stream_brings_the_range_at_one_revision(service: Service, count: int)
     assert [view.closed.is_set() for view in service.node.state.views] == [True, True]
 
 
-def test_a_stream_of_nothing_tells_its_revision(service: Service) -> None:
+def test_empty_range_stream_reports_its_revision(service: Service) -> None:
     put_rows(service.node, 1)
     (answer,) = stream(service, range={"prefix": b"none"})
     assert (answer.header.revision, len(answer.kvs)) == (1, 0)
@@ -323,7 +321,7 @@ def test_a_stream_sees_no_later_write(service: Service) -> None:
     assert {kv.value for answer in answers for kv in answer.kvs} == {b"v"}
 
 
-def test_a_node_reads_a_limited_number_of_moments(service: Service) -> None:
+def test_concurrent_read_snapshots_are_limited(service: Service) -> None:
     service.node.views.limit = ConnectionLimit(2)
     keys = put_rows(service.node, 60, value=b"v" * (1 << 20))
 
@@ -343,7 +341,7 @@ def test_a_node_reads_a_limited_number_of_moments(service: Service) -> None:
     assert service.call(service.kv.Range, kv_pb2.RangeRequest(count_only=True)).count == len(keys)
 
 
-def test_a_stream_outlives_the_state_it_began_with(service: Service) -> None:
+def test_range_stream_survives_replacement_of_the_state(service: Service) -> None:
     keys = put_rows(service.node, 60, value=b"v" * (1 << 20))
 
     async def read_on() -> list[kv_pb2.StreamRangeResponse]:
@@ -359,7 +357,7 @@ def test_a_stream_outlives_the_state_it_began_with(service: Service) -> None:
 
 
 @pytest.mark.parametrize("reader_timeout_s", [0.2])
-def test_a_caller_that_reads_nothing_is_cut_off(service: Service) -> None:
+def test_range_stream_caller_that_does_not_read_is_disconnected(service: Service) -> None:
     put_rows(service.node, 60, value=b"v" * (1 << 20))
 
     async def read_late() -> None:
@@ -375,7 +373,7 @@ def test_a_caller_that_reads_nothing_is_cut_off(service: Service) -> None:
     assert (raised.value.code, raised.value.reason) == (grpc.StatusCode.UNAVAILABLE, "SLOW_READER")
 
 
-def test_a_cancelled_stream_lets_go_of_its_view(service: Service, reader_timeout_s: float) -> None:
+def test_canceled_stream_releases_its_read_snapshot(service: Service, reader_timeout_s: float) -> None:
     put_rows(service.node, 60, value=b"v" * (1 << 20))
 
     async def cancel() -> None:

@@ -47,7 +47,7 @@ def refused(service: Service, method, request, field: str) -> str:
     return failed.message
 
 
-def test_a_put_answers_with_its_revision_and_header(service: Service) -> None:
+def test_put_returns_its_revision_and_header(service: Service) -> None:
     answer = put(service, b"a", b"1")
     assert answer.header.cluster_id == CLUSTER_ID
     assert (answer.header.member_id, answer.header.leader_id, answer.header.term) == (1, 3, 2)
@@ -61,14 +61,14 @@ def test_a_node_without_a_leader_says_leader_0(service: Service) -> None:
     assert put(service, b"a").header.leader_id == 0
 
 
-def test_a_put_returns_what_the_key_held_if_asked(service: Service) -> None:
+def test_put_returns_the_previous_value_on_request(service: Service) -> None:
     assert not put(service, b"a", b"1", return_previous=True).HasField("previous")
     previous = put(service, b"a", b"2", return_previous=True).previous
     assert previous == kv_pb2.KeyValue(key=b"a", value=b"1", create_revision=1, mod_revision=1, version=1)
     assert not put(service, b"a", b"3").HasField("previous")
 
 
-def test_a_delete_tells_whether_the_key_existed(service: Service) -> None:
+def test_delete_reports_whether_the_key_existed(service: Service) -> None:
     put(service, b"a", b"1")
     answer = service.call(service.kv.Delete, kv_pb2.DeleteRequest(key=b"a", return_previous=True))
     assert (answer.deleted, answer.previous.value, answer.header.revision) == (True, b"1", 2)
@@ -94,7 +94,7 @@ def test_the_default_limit_of_a_deletion_is_the_largest(service: Service) -> Non
     assert command_pb2.Command.FromString(command).delete_range.limit == 10_000
 
 
-def test_compare_and_set(service: Service) -> None:
+def test_compare_and_set_writes_only_at_the_expected_revision(service: Service) -> None:
     def cas(expected: int, **update: object) -> kv_pb2.CompareAndSetResponse:
         request = kv_pb2.CompareAndSetRequest(key=b"a", expected_revision=expected, **update)
         return service.call(service.kv.CompareAndSet, request)
@@ -116,7 +116,7 @@ def test_a_batch_is_one_revision(service: Service) -> None:
     assert not get(service, b"a").HasField("kv")
 
 
-def test_only_what_can_grow_the_state_says_so(service: Service) -> None:
+def test_only_writes_that_can_grow_the_state_are_flagged_as_growing(service: Service) -> None:
     put(service, b"a")
     service.call(service.kv.CompareAndSet, kv_pb2.CompareAndSetRequest(key=b"b", value=b""))
     batch(service, delete_operation(b"x"), put_operation(b"a"))
@@ -130,7 +130,7 @@ def test_only_what_can_grow_the_state_says_so(service: Service) -> None:
 # --- limits -----------------------------------------------------------------------------------------
 
 
-def test_the_longest_key_is_taken_everywhere(service: Service) -> None:
+def test_longest_key_is_accepted_by_every_call(service: Service) -> None:
     key = b"k" * KEY_BYTES_MAX
     put(service, key)
     assert get(service, key).kv.key == key
@@ -140,7 +140,7 @@ def test_the_longest_key_is_taken_everywhere(service: Service) -> None:
 
 
 @pytest.mark.parametrize("key", [b"", b"k" * (KEY_BYTES_MAX + 1)], ids=["empty", "too long"])
-def test_a_key_that_cannot_be_is_refused_everywhere(service: Service, key: bytes) -> None:
+def test_invalid_key_is_refused_by_every_call(service: Service, key: bytes) -> None:
     kv = service.kv
     message = refused(service, kv.Put, kv_pb2.PutRequest(key=key), "key")
     assert message == f"key has {len(key)} bytes; 1 to 480 are allowed"
@@ -159,7 +159,7 @@ def test_a_key_that_cannot_be_is_refused_everywhere(service: Service, key: bytes
         )
 
 
-def test_the_largest_value_is_taken_everywhere(service: Service) -> None:
+def test_largest_value_is_accepted_by_every_call(service: Service) -> None:
     value = b"v" * VALUE_BYTES_MAX
     put(service, b"a", value)
     assert get(service, b"a").kv.value == value
@@ -186,7 +186,7 @@ def test_a_batch_holds_1_to_1000_operations(service: Service) -> None:
     assert len(batch(service, operations[0]).existed) == 1
 
 
-def test_a_request_holds_4_mib(service: Service) -> None:
+def test_request_size_is_limited_to_4_mib(service: Service) -> None:
     def request_of(size_bytes: int) -> kv_pb2.BatchWriteRequest:
         values = [b"v" * VALUE_BYTES_MAX] * 3 + [b"v" * (VALUE_BYTES_MAX >> 1)] * 2
         operations = [put_operation(b"%d" % number, value) for number, value in enumerate(values)]
@@ -201,7 +201,7 @@ def test_a_request_holds_4_mib(service: Service) -> None:
     assert len(service.call(service.kv.BatchWrite, request_of(REQUEST_BYTES_MAX)).existed) == 5
 
 
-def test_an_operation_that_says_nothing_is_refused(service: Service) -> None:
+def test_empty_batch_operation_is_refused(service: Service) -> None:
     request = kv_pb2.BatchWriteRequest(operations=[put_operation(b"a"), kv_pb2.WriteOperation()])
     refused(service, service.kv.BatchWrite, request, "operations[1]")
     refused(service, service.kv.CompareAndSet, kv_pb2.CompareAndSetRequest(key=b"a"), "update")
@@ -225,7 +225,7 @@ RANGES = {
 
 
 @pytest.mark.parametrize(("key_range", "field"), RANGES.values(), ids=RANGES.keys())
-def test_a_range_that_cannot_be_is_refused_everywhere(
+def test_invalid_range_is_refused_by_every_call(
     service: Service, key_range: kv_pb2.KeyRange, field: str
 ) -> None:
     kv = service.kv
@@ -246,7 +246,7 @@ def test_a_range_that_cannot_be_is_refused_everywhere(
         kv_pb2.KeyRange(),
     ],
 )
-def test_a_range_at_its_limits_is_taken_everywhere(service: Service, key_range: kv_pb2.KeyRange) -> None:
+def test_range_at_its_limits_is_accepted_by_every_call(service: Service, key_range: kv_pb2.KeyRange) -> None:
     kv = service.kv
     assert service.call(kv.DeleteRange, kv_pb2.DeleteRangeRequest(range=key_range)).deleted == 0
     assert not service.call(kv.Range, kv_pb2.RangeRequest(range=key_range)).kvs

@@ -28,7 +28,7 @@ def put(service: Service, key: bytes, lease_id: int) -> None:
     service.call(service.kv.Put, kv_pb2.PutRequest(key=key, value=b"v", lease_id=lease_id))
 
 
-def test_a_grant_answers_with_the_lease(service: Service) -> None:
+def test_grant_returns_the_lease(service: Service) -> None:
     answer = service.call(service.lease.GrantLease, lease_pb2.GrantLeaseRequest(ttl_ms=5_000))
 
     assert answer.lease == lease_pb2.Lease(lease_id=1, ttl_ms=5_000, remaining_ms=5_000, create_revision=1)
@@ -37,12 +37,12 @@ def test_a_grant_answers_with_the_lease(service: Service) -> None:
 
 
 @pytest.mark.parametrize("ttl_ms", [1_000, YEAR_MS])
-def test_the_shortest_and_the_longest_life(service: Service, ttl_ms: int) -> None:
+def test_minimum_and_maximum_ttl_are_accepted(service: Service, ttl_ms: int) -> None:
     assert grant(service, ttl_ms) == 1
 
 
 @pytest.mark.parametrize("ttl_ms", [0, 999, YEAR_MS + 1])
-def test_a_life_beyond_the_limits_is_refused(service: Service, ttl_ms: int) -> None:
+def test_out_of_range_ttl_is_refused(service: Service, ttl_ms: int) -> None:
     with pytest.raises(Failed) as failed:
         grant(service, ttl_ms)
 
@@ -50,7 +50,7 @@ def test_a_life_beyond_the_limits_is_refused(service: Service, ttl_ms: int) -> N
     assert service.node.log == []
 
 
-def test_an_id_in_use_is_refused(service: Service) -> None:
+def test_lease_id_in_use_is_refused(service: Service) -> None:
     grant(service, lease_id=7)
 
     with pytest.raises(Failed) as failed:
@@ -60,7 +60,7 @@ def test_an_id_in_use_is_refused(service: Service) -> None:
     assert failed.value.applied == "no"
 
 
-def test_numbered_writes_are_applied_once(service: Service) -> None:
+def test_lease_writes_with_request_ids_are_applied_once(service: Service) -> None:
     registration = command_pb2.Command(register_client={}).SerializeToString()
     service.runner.run(service.node.write(registration, grows_state=True))
     request = lease_pb2.GrantLeaseRequest(
@@ -78,7 +78,7 @@ def test_numbered_writes_are_applied_once(service: Service) -> None:
     assert service.node.revision == 3
 
 
-def test_a_renewal_gives_the_full_time_again(service: Service) -> None:
+def test_renewal_resets_the_ttl(service: Service) -> None:
     lease_id = grant(service)
     service.node.wall_ms += 9_000
     assert get(service, lease_id).lease.remaining_ms == 1_000
@@ -98,7 +98,7 @@ def test_renewals_are_possible_when_the_disk_is_nearly_full(service: Service) ->
 
 
 @pytest.mark.parametrize("method", ["KeepAliveLease", "RevokeLease", "GetLease"])
-def test_what_does_not_exist_is_not_found(service: Service, method: str) -> None:
+def test_missing_lease_returns_not_found(service: Service, method: str) -> None:
     request_type = getattr(lease_pb2, f"{method}Request")
     with pytest.raises(Failed) as failed:
         service.call(getattr(service.lease, method), request_type(lease_id=9))
@@ -160,7 +160,7 @@ def test_remaining_time_is_never_negative(service: Service) -> None:
     assert get(service, lease_id).lease.remaining_ms == 0
 
 
-def test_reads_wait_as_they_are_told(service: Service) -> None:
+def test_lease_reads_honor_the_requested_consistency(service: Service) -> None:
     lease_id = grant(service)
     get(service, lease_id)
     get(service, lease_id, consistency=common_pb2.CONSISTENCY_STALE)
@@ -197,14 +197,14 @@ def test_leases_are_listed_by_id_in_pages(service: Service) -> None:
 
 
 @pytest.mark.parametrize("token", ["nonsense", "AAAA", "é"])
-def test_a_token_of_somebody_else_is_refused(service: Service, token: str) -> None:
+def test_foreign_page_token_is_refused(service: Service, token: str) -> None:
     with pytest.raises(Failed) as failed:
         service.call(service.lease.ListLeases, lease_pb2.ListLeasesRequest(page_token=token))
 
     assert failed.value.field == "page_token"
 
 
-def test_a_page_has_a_limit(service: Service) -> None:
+def test_lease_page_size_is_limited(service: Service) -> None:
     service.call(service.lease.ListLeases, lease_pb2.ListLeasesRequest(page_size=1_000))
     with pytest.raises(Failed) as failed:
         service.call(service.lease.ListLeases, lease_pb2.ListLeasesRequest(page_size=1_001))
@@ -221,7 +221,7 @@ def keep_alive(service: Service, *requests: list[int]) -> list[list[tuple[int, i
     return [[(each.lease_id, each.ttl_ms) for each in answer.renewals] for answer in answers]
 
 
-def test_a_stream_answers_each_request_in_order(service: Service) -> None:
+def test_keep_alive_stream_responds_to_each_request_in_order(service: Service) -> None:
     one, two = grant(service), grant(service, 2_000)
 
     assert keep_alive(service, [two, one], [99], [one, one]) == [
@@ -234,18 +234,20 @@ def test_a_stream_answers_each_request_in_order(service: Service) -> None:
 @pytest.mark.parametrize(
     ("lease_ids", "field"), [([], "lease_ids"), ([1] * 1_001, "lease_ids"), ([1, 0], "lease_ids[1]")]
 )
-def test_a_stream_refuses_what_breaks_the_limits(service: Service, lease_ids: list[int], field: str) -> None:
+def test_keep_alive_stream_refuses_requests_beyond_the_limits(
+    service: Service, lease_ids: list[int], field: str
+) -> None:
     with pytest.raises(Failed) as failed:
         keep_alive(service, [1], lease_ids)
 
     assert failed.value.field == field
 
 
-def test_a_stream_takes_a_thousand_leases_at_once(service: Service) -> None:
+def test_keep_alive_stream_accepts_1000_leases_at_once(service: Service) -> None:
     assert keep_alive(service, list(range(1, 1_001))) == [[(each, 0) for each in range(1, 1_001)]]
 
 
-def test_a_stream_ends_with_what_the_node_refuses(service: Service) -> None:
+def test_keep_alive_stream_ends_with_the_nodes_error(service: Service) -> None:
     service.node.failure = errors.no_leader(600)
 
     with pytest.raises(Failed) as failed:
@@ -270,7 +272,7 @@ def granted_node(count: int) -> FakeNode:
     return node
 
 
-def test_renewals_that_come_together_are_one_entry() -> None:
+def test_concurrent_renewals_share_one_entry() -> None:
     node = granted_node(3)
 
     async def renew() -> list[tuple[int, list[int]]]:
@@ -283,7 +285,7 @@ def test_renewals_that_come_together_are_one_entry() -> None:
     assert not grows_state
 
 
-def test_renewals_after_each_other_are_entries_of_their_own() -> None:
+def test_sequential_renewals_get_separate_entries() -> None:
     node = granted_node(1)
 
     async def renew() -> None:
@@ -295,7 +297,7 @@ def test_renewals_after_each_other_are_entries_of_their_own() -> None:
     assert len(node.log) == 2
 
 
-def test_a_caller_that_leaves_does_not_take_the_others_with_it() -> None:
+def test_canceled_renewal_does_not_cancel_its_batch() -> None:
     node = granted_node(2)
 
     async def renew() -> tuple[int, list[int]]:
@@ -309,7 +311,7 @@ def test_a_caller_that_leaves_does_not_take_the_others_with_it() -> None:
     assert asyncio.run(renew()) == (2, [5_000])
 
 
-def test_what_fails_fails_for_all_that_came_together() -> None:
+def test_failed_renewal_batch_fails_all_its_callers() -> None:
     node = granted_node(1)
     node.failure = errors.overloaded("too much waits")
 
@@ -321,7 +323,7 @@ def test_what_fails_fails_for_all_that_came_together() -> None:
     assert asyncio.run(renew()) == [node.failure, node.failure]
 
 
-def test_more_than_fit_an_entry_are_two() -> None:
+def test_renewals_beyond_the_entry_limit_are_split() -> None:
     node = FakeNode()
     node.machine = Machine(node.state)
 

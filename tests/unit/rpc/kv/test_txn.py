@@ -64,7 +64,7 @@ def refused(service: Service, request: Txn, field: str) -> str:
 # --- answers ----------------------------------------------------------------------------------------
 
 
-def test_every_kind_of_operation_is_answered_by_its_kind(service: Service) -> None:
+def test_each_txn_operation_gets_a_result_of_its_kind(service: Service) -> None:
     put_rows(service.node, 3)
     request = Txn(
         compares=[Compare(key=b"key000000", relation=GREATER, version=0)],
@@ -100,7 +100,7 @@ def test_every_kind_of_operation_is_answered_by_its_kind(service: Service) -> No
     ]
 
 
-def test_the_other_branch_is_answered_when_a_comparison_fails(service: Service) -> None:
+def test_failed_comparison_returns_the_failure_branch_results(service: Service) -> None:
     put_rows(service.node, 1)
     response = txn(service, Txn(compares=[EXISTS], success=[put(b"k")], failure=[get(b"key000000")]))
     assert (response.succeeded, response.header.revision) == (False, 1)
@@ -111,7 +111,7 @@ def test_an_empty_transaction_succeeds(service: Service) -> None:
     assert txn(service, Txn()) == kv_pb2.TxnResponse(header=txn(service, Txn()).header, succeeded=True)
 
 
-def test_a_missing_lease_is_told_as_not_applied(service: Service) -> None:
+def test_missing_lease_is_reported_as_not_applied(service: Service) -> None:
     with pytest.raises(Failed) as raised:
         txn(service, Txn(success=[put(b"a"), put(b"b", lease_id=9)]))
     failed = raised.value
@@ -119,7 +119,7 @@ def test_a_missing_lease_is_told_as_not_applied(service: Service) -> None:
     assert not txn(service, Txn(success=[get(b"a")])).results[0].get.HasField("kv")
 
 
-def test_a_range_that_is_too_large_is_told_as_not_applied(service: Service) -> None:
+def test_oversized_range_is_reported_as_not_applied(service: Service) -> None:
     put_rows(service.node, 1_001)
     compare = Compare(range=kv_pb2.KeyRange(prefix=b"key"), relation=GREATER, version=0)
     with pytest.raises(Failed) as raised:
@@ -133,7 +133,7 @@ def test_a_range_that_is_too_large_is_told_as_not_applied(service: Service) -> N
     assert not txn(service, Txn(success=[get(b"a")])).results[0].get.HasField("kv")
 
 
-def test_the_largest_answer_fits_a_response(service: Service) -> None:
+def test_largest_txn_result_fits_in_a_response(service: Service) -> None:
     values = [b"v" * (1 << 20), b"v" * (1 << 20), b"v" * ((1 << 20) - 3 * (64 + 1))]
     for key, value in zip((b"a", b"b", b"c"), values, strict=True):
         txn(service, Txn(success=[put(key, value)]))
@@ -141,7 +141,7 @@ def test_the_largest_answer_fits_a_response(service: Service) -> None:
     assert [len(result.get.kv.value) for result in response.results] == list(map(len, values))
 
 
-def test_a_numbered_transaction_is_done_once(service: Service) -> None:
+def test_txn_with_a_request_id_is_applied_once(service: Service) -> None:
     register = command_pb2.Command(register_client={}).SerializeToString()
     client_id = service.runner.run(service.node.write(register, grows_state=False)).result.client_id
     request = Txn(
@@ -159,7 +159,7 @@ def test_a_numbered_transaction_is_done_once(service: Service) -> None:
 # --- the command ------------------------------------------------------------------------------------
 
 
-def test_what_is_not_said_gets_its_default(service: Service) -> None:
+def test_omitted_txn_fields_get_their_defaults(service: Service) -> None:
     txn(
         service,
         Txn(
@@ -193,7 +193,7 @@ def test_what_is_not_said_gets_its_default(service: Service) -> None:
     )
 
 
-def test_only_what_can_grow_the_state_says_so(service: Service) -> None:
+def test_only_txns_that_can_grow_the_state_are_flagged_as_growing(service: Service) -> None:
     delete = Operation(delete=kv_pb2.DeleteRequest(key=b"k"))
     for request in (
         Txn(success=[delete, get(b"k")]),
@@ -205,7 +205,7 @@ def test_only_what_can_grow_the_state_says_so(service: Service) -> None:
     assert [grows for _, grows in service.node.log] == [False, True, True, True]
 
 
-def test_a_transaction_that_only_reads_has_no_answer_kept(service: Service) -> None:
+def test_read_only_txn_stores_no_response(service: Service) -> None:
     """It may be as large as a response. Done again it does no harm."""
     txn(service, Txn(success=[get(b"k")], request_id=REQUEST_ID))
     command = logged(service)
@@ -280,19 +280,19 @@ OPERATIONS = {
 
 
 @pytest.mark.parametrize(("compare", "field"), COMPARES.values(), ids=COMPARES.keys())
-def test_a_compare_that_cannot_be_is_refused(service: Service, compare: Compare, field: str) -> None:
+def test_invalid_comparison_is_refused(service: Service, compare: Compare, field: str) -> None:
     refused(service, Txn(compares=[EXISTS, compare]), f"compares[1].{field}")
 
 
 @pytest.mark.parametrize(("operation", "field"), OPERATIONS.values(), ids=OPERATIONS.keys())
-def test_an_operation_that_cannot_be_is_refused_in_both_branches(
+def test_invalid_operation_is_refused_in_both_branches(
     service: Service, operation: Operation, field: str
 ) -> None:
     refused(service, Txn(success=[put(b"a"), put(b"b"), operation]), f"success[2]{field}")
     refused(service, Txn(failure=[operation]), f"failure[0]{field}")
 
 
-def test_a_number_must_be_whole(service: Service) -> None:
+def test_incomplete_request_id_is_refused(service: Service) -> None:
     refused(service, Txn(request_id=common_pb2.RequestId(sequence=1)), "request_id.client_id")
     refused(service, Txn(request_id=common_pb2.RequestId(client_id=1)), "request_id.sequence")
 
@@ -313,7 +313,7 @@ def test_128_compares_and_operations_are_counted_through_all_levels(service: Ser
     refused(service, Txn(compares=[EXISTS] * 129), "compares[128]")
 
 
-def test_8_transactions_are_inside_each_other(service: Service) -> None:
+def test_txn_nesting_is_limited_to_8_levels(service: Service) -> None:
     response = txn(service, deep(8))
     for _ in range(7):
         response = response.results[0].txn
@@ -322,7 +322,7 @@ def test_8_transactions_are_inside_each_other(service: Service) -> None:
     refused(service, deep(9), "success[0].txn." * 7 + "success[0].txn")
 
 
-def test_a_request_holds_4_mib(service: Service) -> None:
+def test_txn_request_size_is_limited_to_4_mib(service: Service) -> None:
     def request_of(size_bytes: int) -> Txn:
         large = b"v" * (1 << 20)
         request = Txn(success=[put(b"a", large)] * 3, failure=[put(b"b", large[: 1 << 19])] * 2)

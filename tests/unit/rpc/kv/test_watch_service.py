@@ -78,7 +78,7 @@ def of(response: kv_pb2.WatchResponse) -> list[tuple[int, bytes, int]]:
     return [(event.kind, event.kv.key, event.kv.mod_revision) for event in response.events]
 
 
-def test_changes_come_as_they_are_made(service: Service) -> None:
+def test_watch_streams_live_changes(service: Service) -> None:
     async def story(stream: Stream) -> None:
         created = await stream.create(7, range={"start": b"key", "end": b"key\0"})
         assert (created.watch_id, created.created, created.header.revision) == (7, True, 0)
@@ -96,7 +96,7 @@ def test_changes_come_as_they_are_made(service: Service) -> None:
     watching_story(service, story)
 
 
-def test_the_past_comes_first_then_the_present(service: Service) -> None:
+def test_watch_replays_history_before_live_changes(service: Service) -> None:
     put_rows(service.node, 3)  # revision 1
 
     async def story(stream: Stream) -> None:
@@ -110,7 +110,7 @@ def test_the_past_comes_first_then_the_present(service: Service) -> None:
     watching_story(service, story)
 
 
-def test_a_revision_that_is_not_there_yet_is_waited_for(service: Service) -> None:
+def test_watch_waits_for_a_future_start_revision(service: Service) -> None:
     async def story(stream: Stream) -> None:
         assert (await stream.create(1, start_revision=3)).created
         for _ in range(3):
@@ -120,7 +120,7 @@ def test_a_revision_that_is_not_there_yet_is_waited_for(service: Service) -> Non
     watching_story(service, story)
 
 
-def test_previous_values_and_kinds_as_asked_for(service: Service) -> None:
+def test_watch_honors_previous_value_and_event_filters(service: Service) -> None:
     async def story(stream: Stream) -> None:
         await stream.create(1, previous=True, exclude=[PUT])
         await stream.put(b"key", b"old")
@@ -132,7 +132,7 @@ def test_previous_values_and_kinds_as_asked_for(service: Service) -> None:
     watching_story(service, story)
 
 
-def test_many_watches_on_one_stream_and_one_of_them_canceled(service: Service) -> None:
+def test_canceling_one_watch_keeps_the_others_on_its_stream(service: Service) -> None:
     async def story(stream: Stream) -> None:
         await stream.create(1, range={"prefix": b"a"})
         await stream.create(2, range={"start": b"ab", "end": b"ac"})
@@ -148,7 +148,7 @@ def test_many_watches_on_one_stream_and_one_of_them_canceled(service: Service) -
     watching_story(service, story)
 
 
-def test_what_one_watch_gets_wrong_does_not_end_the_others(service: Service) -> None:
+def test_invalid_watch_does_not_end_the_others(service: Service) -> None:
     async def story(stream: Stream) -> None:
         await stream.create(1)
         refused = await stream.create(2, range={"prefix": b"a", "start": b"b"})
@@ -193,7 +193,7 @@ def test_a_stream_has_a_limited_number_of_watches(service: Service, monkeypatch:
     watching_story(service, story)
 
 
-def test_a_start_older_than_the_history_is_told_what_is_there(service: Service) -> None:
+def test_compacted_start_revision_reports_the_oldest_revision(service: Service) -> None:
     node = service.node
     put_rows(node, 3)
     # As after the installation of a snapshot: the history begins behind what it brought.
@@ -210,7 +210,7 @@ def test_a_start_older_than_the_history_is_told_what_is_there(service: Service) 
     watching_story(service, story)
 
 
-def test_a_disk_that_fails_under_the_history_stops_the_node(service: Service) -> None:
+def test_disk_error_in_the_watch_history_stops_the_node(service: Service) -> None:
     failure = StorageError("checksum of a secret")
 
     async def story(stream: Stream) -> None:
@@ -246,7 +246,7 @@ def test_a_large_revision_comes_in_fragments(service: Service, monkeypatch: pyte
     watching_story(service, story)
 
 
-def test_progress_when_asked_for(service: Service) -> None:
+def test_watch_reports_progress_on_request(service: Service) -> None:
     async def story(stream: Stream) -> None:
         await stream.create(1, range={"prefix": b"nothing"})
         await stream.put(b"key")
@@ -270,7 +270,7 @@ def test_a_node_that_stops_says_where_to_resume(service: Service) -> None:
     watching_story(service, story)
 
 
-def test_a_stream_ends_when_nothing_more_is_asked_for_and_no_watch_is_left(service: Service) -> None:
+def test_half_closed_stream_ends_with_its_last_watch(service: Service) -> None:
     async def story(stream: Stream) -> None:
         await stream.create(1)
         await stream.done_writing()
@@ -309,7 +309,7 @@ async def _requests(*creates: dict[str, Any]) -> AsyncIterator[kv_pb2.WatchReque
     await asyncio.Event().wait()
 
 
-def test_a_stream_that_is_not_read_learns_where_to_resume(
+def test_slow_watch_reader_gets_its_resume_revision(
     service: Service, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def story() -> None:
@@ -334,7 +334,7 @@ def test_a_stream_that_is_not_read_learns_where_to_resume(
     service.runner.run(story())
 
 
-def test_a_stream_that_is_not_read_at_all_is_cut_off(service: Service) -> None:
+def test_stalled_watch_reader_is_disconnected(service: Service) -> None:
     async def story() -> None:
         node, reader = service.node, SlowReader()
         server = WatchService(node, ResponseHeaders(node, 1), reader_timeout_s=0.02)
@@ -347,7 +347,7 @@ def test_a_stream_that_is_not_read_at_all_is_cut_off(service: Service) -> None:
     service.runner.run(story())
 
 
-def test_quiet_watches_that_want_it_are_told_how_far_they_are(service: Service) -> None:
+def test_idle_watches_get_requested_progress_notifications(service: Service) -> None:
     async def story() -> None:
         node, reader = service.node, SlowReader()
         server = WatchService(node, ResponseHeaders(node, 1), reader_timeout_s=10, progress_interval_s=0.02)

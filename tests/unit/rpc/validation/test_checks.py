@@ -42,7 +42,7 @@ SEEN = [
 
 
 @pytest.mark.parametrize("letter", UNSEEN, ids=ascii)
-def test_a_new_id_holds_nothing_that_cannot_be_seen(letter: str) -> None:
+def test_new_id_rejects_invisible_characters(letter: str) -> None:
     with pytest.raises(RequestError, match=rf"user_id contains the invisible character U\+{ord(letter):04X}"):
         checks.check_new_id("user_id", f"e{letter}ve")
 
@@ -82,11 +82,13 @@ NEW: list[tuple[Callable[..., None], Message]] = [
 
 
 @pytest.mark.parametrize(("check", "request_"), NEW)
-def test_where_ids_come_into_being(check: Callable[..., None], request_: Message) -> None:
+def test_requests_that_create_ids_reject_control_characters(
+    check: Callable[..., None], request_: Message
+) -> None:
     with pytest.raises(RequestError, match=r"U\+009B"):
         check(request_)
 
 
-def test_what_is_stored_can_be_read_and_removed() -> None:
+def test_stored_id_with_control_characters_can_be_removed() -> None:
     check_fields(session_pb2.RemoveDeviceRequest(user_id=BAD, device_id=BAD))
     check_of(contact_pb2.UnblockUserRequest)(contact_pb2.UnblockUserRequest(user_id="u", blocked_id=BAD))

@@ -26,7 +26,7 @@ def ask(port: int, path: str, method: str = "GET") -> tuple[int, str]:
             return error.code, error.read().decode()
 
 
-def test_a_node_that_hangs_is_seen_to_hang(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hung_event_loop_fails_the_liveness_probe(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(endpoint, "HANGS_S", 0.01)
     monkeypatch.setattr(endpoint, "ANSWER_TIMEOUT_S", 0.2)
     (port,) = free_ports(1)

@@ -33,7 +33,7 @@ def test_the_page_of_alerts_and_alarms_is_current() -> None:
     assert monitoring_page.PATH.read_text() == monitoring_page.page(), "run `make docs`"
 
 
-def test_metrics_are_named_as_prometheus_wants_them() -> None:
+def test_metric_names_follow_prometheus_conventions() -> None:
     names = [metric.name for metric in METRICS]
     assert len(set(names)) == len(names)
     for metric in METRICS:
@@ -43,7 +43,7 @@ def test_metrics_are_named_as_prometheus_wants_them() -> None:
 
 
 @pytest.mark.parametrize("path", [RULES, CASES, DASHBOARD, RUNBOOK], ids=lambda path: path.name)
-def test_who_uses_a_metric_uses_one_that_exists(path: Path) -> None:
+def test_every_referenced_metric_exists(path: Path) -> None:
     names = {metric.name for metric in METRICS}
     names |= {f"{metric.name}_bucket" for metric in METRICS if metric.kind is Kind.HISTOGRAM}
     used = set(re.findall(r"\bkvraft_[a-z_]+\b", path.read_text()))
@@ -51,13 +51,13 @@ def test_who_uses_a_metric_uses_one_that_exists(path: Path) -> None:
     assert used - names == set()
 
 
-def test_alerts_go_by_reasons_that_exist() -> None:
+def test_alerts_reference_existing_reasons() -> None:
     (reasons,) = re.findall(r'reason=~"([A-Z_|]+)"', RULES.read_text())
     assert set(reasons.split("|")) - set(Reason.__members__) == set()
 
 
 @pytest.mark.parametrize("alert", ALERTS)
-def test_an_alert_is_tried_and_says_what_to_do(alert: str) -> None:
+def test_every_alert_has_a_test_case_and_a_runbook(alert: str) -> None:
     assert len(re.findall(rf"alertname: {alert}\n +exp_alerts", CASES.read_text())) >= 1
     (section,) = re.findall(
         rf"alert: {alert}\n(?:.+\n)+? +runbook: docs/operating/monitoring\.md#(\w+)\n", RULES.read_text()
@@ -66,14 +66,14 @@ def test_an_alert_is_tried_and_says_what_to_do(alert: str) -> None:
     assert section in headings
 
 
-def test_each_panel_asks_for_something() -> None:
+def test_every_dashboard_panel_has_a_query() -> None:
     panels = [panel for panel in json.loads(DASHBOARD.read_text())["panels"] if panel["type"] != "row"]
     assert panels
     assert [panel["title"] for panel in panels if not panel["targets"]] == []
 
 
 @pytest.mark.needs("prometheus")
-def test_alerts_come_when_they_must_and_not_before() -> None:
+def test_alert_rules_fire_when_due_and_not_before() -> None:
     ran = subprocess.run(
         ["promtool", "test", "rules", CASES.name],
         cwd=CASES.parent,

@@ -63,7 +63,7 @@ def ids(page: contact_pb2.ListContactsResponse) -> list[str]:
     return [each.contact_id for each in page.contacts]
 
 
-def test_a_contact_from_its_creation_to_its_end(alice: Service) -> None:
+def test_contact_is_created_updated_and_deleted(alice: Service) -> None:
     created = update(alice, "bob", display_name="Bob")
     assert (created.header.revision, created.contact.etag) == (2, "2")
 
@@ -146,14 +146,14 @@ def test_an_update_that_breaks_a_rule_names_its_field(alice: Service, bad: Conta
     assert len(alice.node.log) == writes
 
 
-def test_the_largest_contact_there_is(alice: Service) -> None:
+def test_largest_contact_is_accepted(alice: Service) -> None:
     last = {"seconds": 253_402_300_799, "nanos": 999_999_999}
     created = update(alice, "x" * 64, display_name="ä" * 128, data=b"x" * 4_096, mute_until=last)
 
     assert created.contact.data == b"x" * 4_096
 
 
-def test_other_rules(alice: Service) -> None:
+def test_invalid_contact_requests_name_their_field(alice: Service) -> None:
     stub = alice.contact
     many = [contact_of(contact_id=f"{number}") for number in range(501)]
     cases: list[tuple[Callable[[Any], Any], Any, str]] = [
@@ -193,7 +193,7 @@ def test_other_rules(alice: Service) -> None:
     update_many(alice, *(f"{number}" for number in range(500)))
 
 
-def test_a_user_without_devices(alice: Service) -> None:
+def test_contact_calls_for_an_unknown_user_return_not_found(alice: Service) -> None:
     stub = alice.contact
     cases: list[tuple[Callable[[Any], Any], Any]] = [
         (stub.UpdateContact, contact_pb2.UpdateContactRequest(user_id="eve", update=contact_of())),
@@ -207,7 +207,7 @@ def test_a_user_without_devices(alice: Service) -> None:
         assert (failed.value.code, failed.value.reason) == (grpc.StatusCode.NOT_FOUND, "USER_NOT_FOUND")
 
 
-def test_a_numbered_write_is_applied_once(alice: Service) -> None:
+def test_contact_write_with_a_request_id_is_applied_once(alice: Service) -> None:
     registration = command_pb2.Command(register_client={}).SerializeToString()
     answer = alice.runner.run(alice.node.write(registration, grows_state=True))
     request = contact_pb2.UpdateContactRequest(
@@ -239,7 +239,7 @@ def test_contacts_are_listed_by_id_in_pages(alice: Service) -> None:
     assert alice.node.waits == ["fresh", "at least 2", "at least 2"]
 
 
-def test_what_changes_while_pages_are_read_is_in_the_next_synchronisation(alice: Service) -> None:
+def test_changes_during_paging_appear_in_the_next_sync(alice: Service) -> None:
     update_many(alice, "a", "b", "c")  # revision 2
     first = list_page(alice, page_size=1)
     update(alice, "a", display_name="changed")  # 3
@@ -285,7 +285,7 @@ def refused(service: Service, **fields: Any) -> Failed:
     return failed.value
 
 
-def test_a_copy_that_is_too_old_has_to_begin_again(alice: Service, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_outdated_contact_replica_requires_a_resync(alice: Service, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(contacts, "DELETIONS_MAX", 1)
     update_many(alice, "a", "b", "c")  # 2
     for contact_id in ("a", "b"):
@@ -297,7 +297,7 @@ def test_a_copy_that_is_too_old_has_to_begin_again(alice: Service, monkeypatch: 
     assert ids(list_page(alice, since_revision=0)) == ["c"]
 
 
-def test_a_copy_of_the_contacts_of_a_user_who_was_erased_has_to_begin_again(alice: Service) -> None:
+def test_contact_replica_of_an_erased_user_requires_a_resync(alice: Service) -> None:
     update(alice, "bob")
     since = list_page(alice).sync_revision
     for row_key, _ in list(alice.node.state.scan(*keys.user_range("alice"))):
@@ -329,7 +329,7 @@ def test_a_deletion_that_is_forgotten_between_two_pages_is_not_missed(
     assert (ids(rest), rest.sync_revision) == (["d"], 4)
 
 
-def test_a_revision_that_is_ahead(alice: Service) -> None:
+def test_sync_from_a_future_revision_is_refused(alice: Service) -> None:
     for since in (2, 2**64 - 1):
         ahead = refused(alice, since_revision=since)
         assert (ahead.code, ahead.reason) == (grpc.StatusCode.OUT_OF_RANGE, "RESYNC_REQUIRED")
@@ -339,7 +339,7 @@ def test_a_revision_that_is_ahead(alice: Service) -> None:
         assert behind.reason == "REVISION_NOT_REACHED"
 
 
-def test_a_page_is_no_larger_than_what_gets_through(alice: Service) -> None:
+def test_contact_page_is_bounded_in_bytes(alice: Service) -> None:
     contact_ids = [f"{number:03}" for number in range(1_000)]
     for half in (contact_ids[:500], contact_ids[500:]):
         update_many(alice, *half, data=b"x" * 4_096)
@@ -351,7 +351,7 @@ def test_a_page_is_no_larger_than_what_gets_through(alice: Service) -> None:
         assert ids(first) + ids(rest) == contact_ids
 
 
-def test_a_token_belongs_to_its_query(alice: Service) -> None:
+def test_page_token_is_bound_to_its_query(alice: Service) -> None:
     update_many(alice, "a", "b", "c")
     token = list_page(alice, page_size=1).next_page_token
 

@@ -174,7 +174,9 @@ def test_an_export_that_is_refused_is_not_audited(alice: Service) -> None:
     assert len(alice.node.log) == before
 
 
-def test_an_export_is_of_one_revision_and_in_pieces(alice: Service, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_export_is_streamed_in_chunks_at_one_revision(
+    alice: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(admin_service, "SLICE_ROWS", 2)
     responses = alice.call(alice.admin.ExportUser, admin_pb2.ExportUserRequest(user_id="alice"))
     assert len(responses) > 5
@@ -189,14 +191,16 @@ def test_an_export_leaves_its_audit_entry_first(alice: Service) -> None:
     assert (entry.action, entry.note) == (admin_pb2.AuditEntry.ACTION_EXPORT_USER, "request 17")
 
 
-def test_an_export_of_nobody_is_not_found(service: Service) -> None:
+def test_export_of_an_unknown_user_returns_not_found(service: Service) -> None:
     with pytest.raises(Failed) as failed:
         export(service)
     assert (failed.value.code, failed.value.reason) == (grpc.StatusCode.NOT_FOUND, "USER_NOT_FOUND")
 
 
 @pytest.mark.parametrize(("user_id", "note", "field"), [("", "", "user_id"), ("alice", "x" * 257, "note")])
-def test_exports_and_erasures_are_checked(service: Service, user_id: str, note: str, field: str) -> None:
+def test_export_and_erase_requests_are_validated(
+    service: Service, user_id: str, note: str, field: str
+) -> None:
     for call in (export, erase):
         with pytest.raises(Failed) as failed:
             call(service, user_id, note=note)
@@ -207,7 +211,7 @@ def test_exports_and_erasures_are_checked(service: Service, user_id: str, note: 
 # --- erasure ------------------------------------------------------------------------------------
 
 
-def test_an_erasure_names_itself(alice: Service) -> None:
+def test_erasure_returns_its_revision_as_its_id(alice: Service) -> None:
     erased = erase(alice, note="request 18")
     assert erased.existed
     assert erased.erasure_id == erased.header.revision == alice.node.revision
@@ -221,7 +225,7 @@ def test_a_full_disk_does_not_forbid_an_erasure(alice: Service) -> None:
     assert alice.node.log[-1][1] is False
 
 
-def test_the_answer_to_where_an_erasure_is_comes_from_the_node(service: Service) -> None:
+def test_get_erasure_returns_the_nodes_progress(service: Service) -> None:
     service.node.erasures[5] = ErasureProgress(applied=True, log_clean=True, state_clean=False, clean_ms=None)
     response = service.call(service.admin.GetErasure, admin_pb2.GetErasureRequest(erasure_id=5))
     assert (response.applied, response.log_clean, response.state_clean) == (True, True, False)
@@ -237,14 +241,16 @@ def test_the_answer_to_where_an_erasure_is_comes_from_the_node(service: Service)
 # --- checks -------------------------------------------------------------------------------------
 
 
-def test_a_check_of_a_sound_state_says_how_much_it_has_seen(alice: Service) -> None:
+def test_check_of_a_valid_state_reports_how_much_it_scanned(alice: Service) -> None:
     (response,) = check(alice)
     assert response.findings == []
     assert response.checked_rows == response.total_rows > 10
     assert response.header.revision == alice.node.revision
 
 
-def test_a_check_says_what_is_wrong_where(alice: Service, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_check_reports_each_violation_and_its_location(
+    alice: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(admin_service, "SLICE_ROWS", 1)
     monkeypatch.setattr(admin_service, "PROGRESS_S", 0.0)
     row_key = keys.user_key("alice")
@@ -259,7 +265,7 @@ def test_a_check_says_what_is_wrong_where(alice: Service, monkeypatch: pytest.Mo
     assert all(view.closed.is_set() for view in alice.node.state.views)
 
 
-def test_a_check_ends_with_as_many_findings_as_are_wanted(alice: Service) -> None:
+def test_check_stops_at_the_findings_limit(alice: Service) -> None:
     for number in range(500):
         alice.node.state.rows[keys.due_key(1, f"nobody{number}", "phone")] = b""
     responses = check(alice, max_findings=250)
@@ -290,7 +296,7 @@ def test_audit_entries_come_newest_first_in_pages(service: Service) -> None:
 
 
 @pytest.mark.parametrize("after", [b"\x07", b"\x07" + bytes(600), b"\x01" + bytes(8), b"\xff" * 9])
-def test_a_token_of_no_page_is_refused(service: Service, after: bytes) -> None:
+def test_invalid_audit_page_token_is_refused(service: Service, after: bytes) -> None:
     """It would become a bound of a scan: of a length that no disk knows, or outside of the entries."""
     token = page_tokens.encode(b"ListAuditEntries", 1, after)
     with pytest.raises(Failed) as failed:

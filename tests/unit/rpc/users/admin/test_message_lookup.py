@@ -89,7 +89,7 @@ def test_a_delivered_message_has_no_records(store: Support) -> None:
     assert store.log_rows() == []
 
 
-def test_an_unknown_or_old_id_says_how_far_the_answer_reaches(store: Support) -> None:
+def test_lookup_of_an_unknown_or_old_id_reports_its_coverage(store: Support) -> None:
     store.post()
     store.receive()
     store.receive("laptop")
@@ -142,7 +142,7 @@ def test_an_expiry_is_reported_before_it_is_processed_and_for_a_week(store: Supp
     assert (store.outcomes(), store.log_rows()) == (["not-found"] * 2, [])
 
 
-def test_a_message_disappears() -> None:
+def test_lookup_reports_a_disappeared_message() -> None:
     store, settings = Support(), {"disappear_after": {"seconds": 60}}
     request = message_pb2.UpdateConversationSettingsRequest(settings=settings, **store.conversation())
     store.do("update_conversation_settings", request)
@@ -197,7 +197,7 @@ def test_a_canceled_message_is_never_reported_as_acknowledged(store: Support) ->
     assert (store.outcomes(), store.lookup().deleted) == (["unknown"] * 2, True)
 
 
-def test_full_queues(store: Support, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lookup_reports_full_queues(store: Support, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(queues, "MESSAGES_MAX", 1)
     store.post("first")
     store.post()  # refused
@@ -211,7 +211,7 @@ def test_full_queues(store: Support, monkeypatch: pytest.MonkeyPatch) -> None:
     assert store.outcomes() == ["queued", "queue-full"]
 
 
-def test_devices_come_and_go(store: Support) -> None:
+def test_lookup_reports_devices_added_or_removed_after_the_send(store: Support) -> None:
     store.post()
     store.register("bob", "tablet")
     assert store.outcomes() == ["queued", "queued", "registered-later"]
@@ -305,7 +305,7 @@ def test_a_loss_before_the_upgrade_is_unknown(store: Support) -> None:
     assert (store.outcomes(), store.outcomes("new")) == (["unknown"] * 2, ["acknowledged", "queued"])
 
 
-def test_a_restore_limits_the_answer(store: Support) -> None:
+def test_restore_limits_the_lookup_coverage(store: Support) -> None:
     store.post()
     store.receive()
     store.restore()

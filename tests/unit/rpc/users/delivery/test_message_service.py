@@ -62,19 +62,19 @@ def queue(service: Service, user_id: str = "bob", device_id: str = "phone") -> m
 
 
 class TestSend:
-    def test_a_sender_learns_that_it_was_accepted(self, service: Service) -> None:
+    def test_sender_view_reports_acceptance(self, service: Service) -> None:
         answer = send(service)
         assert answer.accept_time.ToMilliseconds() == NOW_MS
         assert (answer.header.revision, answer.header.member_id) == (2, 1)
         assert (answer.outcome, answer.queued_devices, list(answer.device_results)) == (0, 0, [])
 
-    def test_a_service_learns_everything(self, service: Service) -> None:
+    def test_service_view_reports_per_device_results(self, service: Service) -> None:
         answer = send(service, view=SERVICE)
         assert (answer.outcome, answer.queued_devices) == (message_pb2.SEND_OUTCOME_QUEUED, 1)
         (result,) = answer.device_results
         assert (result.user_id, result.device_id, result.seq) == ("bob", "phone", 1)
 
-    def test_the_answer_to_a_duplicate_is_the_first_one_at_its_revision(self, service: Service) -> None:
+    def test_duplicate_send_returns_the_original_response_and_revision(self, service: Service) -> None:
         first = send(service, view=SERVICE)
         send(service, "m2")
         again = send(service, view=SERVICE)
@@ -92,7 +92,7 @@ class TestSend:
         outcome = send(service, "m2", view=SERVICE).outcome
         assert outcome == message_pb2.SEND_OUTCOME_BLOCKED
 
-    def test_what_the_state_does_not_allow_is_told(self, service: Service) -> None:
+    def test_unknown_recipient_and_reused_id_return_their_errors(self, service: Service) -> None:
         failed = refusal(service, "SendMessage", request(message=message(user_id="eve")))
         assert (failed.code, failed.reason) == (grpc.StatusCode.NOT_FOUND, Reason.USER_NOT_FOUND.name)
         send(service)
@@ -127,7 +127,9 @@ class TestSend:
             ("message.media.sha256", {"media": {"uri": "x", "sha256": b"x"}}),
         ],
     )
-    def test_a_message_keeps_the_rules(self, service: Service, field: str, fields: dict[str, Any]) -> None:
+    def test_invalid_message_fields_are_refused(
+        self, service: Service, field: str, fields: dict[str, Any]
+    ) -> None:
         asked = request(message=message(**fields))
         for method, sent in (("SendMessage", asked), ("SendMessage", _ephemeral(asked))):
             failed = refusal(service, method, sent)
@@ -154,14 +156,16 @@ class TestSend:
             ("collapse_key", {"ephemeral": True, "collapse_key": "x"}),
         ],
     )
-    def test_a_request_keeps_the_rules(self, service: Service, field: str, fields: dict[str, Any]) -> None:
+    def test_invalid_send_request_fields_are_refused(
+        self, service: Service, field: str, fields: dict[str, Any]
+    ) -> None:
         failed = refusal(service, "SendMessage", request(**fields))
         assert (failed.code, failed.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
-    def test_a_message_is_needed(self, service: Service) -> None:
+    def test_send_without_a_message_is_refused(self, service: Service) -> None:
         assert refusal(service, "SendMessage", message_pb2.SendMessageRequest()).field == "message"
 
-    def test_no_receipt_of_an_ephemeral_message(self, service: Service) -> None:
+    def test_ephemeral_message_cannot_request_a_receipt(self, service: Service) -> None:
         asked = request(message=message(request_receipt=True), ephemeral=True)
         assert refusal(service, "SendMessage", asked).field == "message.request_receipt"
 
@@ -208,13 +212,13 @@ class TestBatch:
         assert (answer.header.revision, answer.header.member_id) == (2, 1)
         assert queue(service).next_seq == 2
 
-    def test_a_batch_of_nothing_but_errors_is_no_command(self, service: Service) -> None:
+    def test_batch_of_only_invalid_sends_proposes_nothing(self, service: Service) -> None:
         writes = len(service.node.log)
         batch = message_pb2.BatchSendMessagesRequest(requests=[request("")])
         assert service.call(service.message.BatchSendMessages, batch).header.revision == 1
         assert len(service.node.log) == writes
 
-    def test_a_numbered_batch_is_sent_once(self, service: Service) -> None:
+    def test_send_batch_with_a_request_id_is_applied_once(self, service: Service) -> None:
         registered = service.call(service.client.RegisterClient, client_pb2.RegisterClientRequest())
         number = {"client_id": registered.client_id, "sequence": 1}
         batch = message_pb2.BatchSendMessagesRequest(requests=[request()], request_id=number)
@@ -222,7 +226,7 @@ class TestBatch:
         assert service.call(service.message.BatchSendMessages, batch) == first
         assert not first.results[0].response.duplicate
 
-    def test_a_number_inside_is_refused(self, service: Service) -> None:
+    def test_request_id_inside_a_batch_item_is_refused(self, service: Service) -> None:
         batch = message_pb2.BatchSendMessagesRequest(requests=[request(request_id={"client_id": 1})])
         (result,) = service.call(service.message.BatchSendMessages, batch).results
         assert "request_id" in result.error.message
@@ -239,7 +243,7 @@ class TestBatch:
 
 
 class TestPipeline:
-    def test_the_view_of_a_sender_is_that_of_a_unary_call(self, service: Service) -> None:
+    def test_pipelined_send_returns_the_same_view_as_a_unary_send(self, service: Service) -> None:
         commands = [
             pipeline_pb2.WriteCommand(user_data={"send_message": each})
             for each in (request("m1"), request("m1", view=SERVICE), _ephemeral(request("m2")))
@@ -291,14 +295,14 @@ class TestAcknowledge:
             ("nacks[0].delay", {"nacks": [{"seq": 1, "delay": {"seconds": 3_601}}]}),
         ],
     )
-    def test_an_acknowledgement_keeps_the_rules(
+    def test_invalid_acknowledgement_is_refused(
         self, service: Service, field: str, fields: dict[str, Any]
     ) -> None:
         asked = message_pb2.AcknowledgeMessagesRequest(**{"user_id": "bob", "device_id": "phone"} | fields)
         failed = refusal(service, "AcknowledgeMessages", asked)
         assert (failed.code, failed.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
-    def test_a_number_that_was_not_given_is_refused(self, service: Service) -> None:
+    def test_unassigned_sequence_number_is_refused(self, service: Service) -> None:
         asked = message_pb2.AcknowledgeMessagesRequest(user_id="bob", device_id="phone", through_seq=1)
         assert refusal(service, "AcknowledgeMessages", asked).reason == Reason.SEQ_NOT_GIVEN.name
 
@@ -315,10 +319,10 @@ class TestQueues:
                 Reason.DEVICE_NOT_FOUND.name,
             )
 
-    def test_a_queue_without_messages_begins_with_one(self, service: Service) -> None:
+    def test_new_queue_starts_at_sequence_number_1(self, service: Service) -> None:
         assert queue(service) == message_pb2.Queue(user_id="bob", device_id="phone", next_seq=1)
 
-    def test_reads_wait_as_they_are_asked_to(self, service: Service) -> None:
+    def test_queue_reads_honor_the_requested_consistency(self, service: Service) -> None:
         asked = message_pb2.GetQueueRequest(
             user_id="bob",
             device_id="phone",
@@ -359,7 +363,7 @@ class TestQueues:
                 return found
             asked.page_token = answer.next_page_token
 
-    def test_a_page_looks_at_no_more_than_a_page_may_hold(
+    def test_filtered_queue_listing_scans_at_most_one_page(
         self, service: Service, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.setattr("kvraft.rpc.users.delivery.queue_pages.PAGE_SIZE_MAX", 2)
@@ -375,7 +379,7 @@ class TestQueues:
         assert failed.reason == Reason.USER_NOT_FOUND.name
 
     @pytest.mark.parametrize("token", ["?", "eve", base64.urlsafe_b64encode(struct.pack(">BQQ", 1, 1, 1))])
-    def test_tokens_of_others_are_refused(self, service: Service, token: str | bytes) -> None:
+    def test_foreign_page_tokens_are_refused(self, service: Service, token: str | bytes) -> None:
         text = token if isinstance(token, str) else token.decode()
         for method, asked in (
             ("ListQueues", message_pb2.ListQueuesRequest(page_token=text)),
@@ -433,7 +437,7 @@ class TestDeadLetters:
         assert (found.live, found.dead, found.dead_letters, found.next_seq) == (1, 3, 0, 5)
 
     @pytest.mark.parametrize("method", ["RedriveDeadLetters", "DeleteDeadLetters"])
-    def test_numbers_are_checked(self, service: Service, method: str) -> None:
+    def test_dead_letter_sequence_numbers_are_validated(self, service: Service, method: str) -> None:
         kind = getattr(message_pb2, f"{method}Request")
         device = {"user_id": "bob", "device_id": "phone"}
         assert refusal(service, method, kind(**device, seqs=[0])).field == "seqs[0]"

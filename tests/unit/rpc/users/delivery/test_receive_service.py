@@ -152,7 +152,7 @@ def test_many_devices_share_a_stream() -> None:
     with_world(scenario)
 
 
-def test_a_node_that_does_not_lead_says_who_does_and_the_stream_stays() -> None:
+def test_follower_names_the_leader_and_keeps_the_stream_open() -> None:
     async def scenario(world: World) -> None:
         epoch = await world.device("phone")
         world.node.leads = False
@@ -186,7 +186,7 @@ def test_a_node_that_does_not_lead_says_who_does_and_the_stream_stays() -> None:
         ),
     ],
 )
-def test_what_breaks_a_limit_is_refused(field: str, order: Command.Attach) -> None:
+def test_attach_beyond_a_limit_is_refused(field: str, order: Command.Attach) -> None:
     async def scenario(world: World) -> None:
         receiving = world.receive()
         receiving.say(Command(attach=order))
@@ -222,7 +222,7 @@ def test_an_acknowledgement_that_breaks_a_rule_is_refused_individually(said: dic
     with_world(scenario)
 
 
-def test_a_frame_that_makes_no_sense_is_refused_and_the_stream_continues() -> None:
+def test_invalid_frame_is_refused_and_the_stream_continues() -> None:
     async def scenario(world: World) -> None:
         epoch = await world.device("phone")
         await world.send()
@@ -256,7 +256,7 @@ def test_events_are_batched_up_to_a_limit() -> None:
     with_world(scenario)
 
 
-def test_a_client_that_asks_for_nothing_more_is_served_while_it_is_attached() -> None:
+def test_half_closed_stream_is_served_while_attached() -> None:
     async def scenario(world: World) -> None:
         epoch = await world.device("phone")
         receiving = world.receive()
@@ -364,7 +364,7 @@ def test_pulls_have_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     with_world(scenario)
 
 
-def test_an_ephemeral_message_at_a_follower_says_who_leads() -> None:
+def test_follower_refuses_an_ephemeral_message_and_names_the_leader() -> None:
     async def scenario(world: World) -> None:
         await world.device("phone")
         world.node.leads = False

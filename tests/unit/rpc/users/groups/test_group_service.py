@@ -37,7 +37,7 @@ def create(service: Service, group_id: str, owner_id: str = "ada", *member_ids: 
     return service.call(service.group.CreateGroup, request)
 
 
-def test_a_group_from_its_creation_to_its_end(users: Service) -> None:
+def test_group_is_created_updated_and_deleted(users: Service) -> None:
     stub = users.group
     created = create(users, "g", "ada", "bob")
     assert (created.header.revision, created.group.etag, created.group.member_count) == (5, "5", 2)
@@ -68,7 +68,7 @@ def test_a_group_from_its_creation_to_its_end(users: Service) -> None:
     assert [grows for _, grows in users.node.log[4:]] == [True, False, True] + [False] * 4
 
 
-def test_failures_have_their_codes(users: Service) -> None:
+def test_group_failures_map_to_status_codes(users: Service) -> None:
     stub = users.group
     create(users, "g", "ada", "bob")
     cases: list[tuple[Callable[[Any], Any], Any, grpc.StatusCode, str]] = [

@@ -26,7 +26,7 @@ from tests.unit.rpc.users.delivery.test_message_service import message, request
         ({"silent": True, "scope_group_id": "g"}, {"deliver_time": {}}, "message.scope_group_id"),
     ],
 )
-def test_a_role_that_does_not_fit_is_refused(fields: Any, options: Any, field: str) -> None:
+def test_invalid_message_role_is_refused(fields: Any, options: Any, field: str) -> None:
     with pytest.raises(RequestError) as failed:
         message_requests.check_send(request(message=message(**fields), **options))
     assert (failed.value.reason, failed.value.field) == (Reason.INVALID_ARGUMENT, field)

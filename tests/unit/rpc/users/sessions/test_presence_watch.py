@@ -152,7 +152,9 @@ def test_a_snapshot_is_compared_and_a_shutdown_ends_the_stream(service: Service)
 
 
 @pytest.mark.parametrize("limit", ["connection", "viewer"])
-def test_subscriptions_are_limited(service: Service, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+def test_presence_subscriptions_are_limited(
+    service: Service, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
     if limit == "viewer":
         monkeypatch.setattr(subscriptions, "VIEWER_USERS_MAX", 3)
     else:
@@ -177,7 +179,7 @@ def test_feature_level_1_refuses_a_subscription(service: Service) -> None:
 
 
 @pytest.mark.parametrize("count", [0, 501])
-def test_the_number_of_users_is_checked(service: Service, count: int) -> None:
+def test_presence_watch_validates_the_number_of_users(service: Service, count: int) -> None:
     async def story(it: Viewer, _: int) -> None:
         with pytest.raises(grpc.aio.AioRpcError, match="user_ids"):
             await it.subscribe(*map(str, range(count)))

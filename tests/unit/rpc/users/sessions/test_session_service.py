@@ -109,7 +109,7 @@ class TestWrites:
         shown = [each.revoke_time.ToMilliseconds() for each in (listed, *listed.devices)]
         assert shown == ([0, shown_ms, 0] if device_id else [shown_ms, 0, 0])
 
-    def test_only_what_ends_something_is_done_on_a_full_disk(self, service: Service) -> None:
+    def test_closing_and_removing_are_not_flagged_as_growing_the_state(self, service: Service) -> None:
         register(service)
         register(service, device_id="laptop")
         opened = open_(service, grant(service))
@@ -122,7 +122,7 @@ class TestWrites:
             service.call(getattr(service.session, method), request)
         assert [grows for _, grows in service.node.log] == [True] * 4 + [False] * 3
 
-    def test_a_repeated_opening_is_the_first_one(self, service: Service) -> None:
+    def test_retried_open_returns_the_original_session(self, service: Service) -> None:
         register(service)
         lease_id = grant(service)
         registered = service.call(service.client.RegisterClient, client_pb2.RegisterClientRequest())
@@ -197,7 +197,7 @@ WRONG = [
 
 
 @pytest.mark.parametrize(("method", "field", "request_"), WRONG)
-def test_what_breaks_a_rule_is_refused_by_the_name_of_its_field(
+def test_invalid_session_request_names_its_field(
     service: Service, method: str, field: str, request_: Message
 ) -> None:
     failed = refusal(service, method, request_)
@@ -222,7 +222,7 @@ def test_requests_at_the_limit_are_accepted(service: Service) -> None:
     assert len(service.call(service.session.GetPresence, many).presences) == 100
 
 
-def test_who_is_not_there_is_named_by_the_reason(service: Service) -> None:
+def test_unknown_user_and_expired_lease_have_distinct_reasons(service: Service) -> None:
     nobody = refusal(service, "ListDevices", session_pb2.ListDevicesRequest(user_id="nobody"))
     assert (nobody.code, nobody.reason) == (grpc.StatusCode.NOT_FOUND, Reason.USER_NOT_FOUND.name)
     register(service)
@@ -237,7 +237,7 @@ class TestList:
         response = service.call(service.session.ListSessions, session_pb2.ListSessionsRequest(**request))
         return [(each.user_id, each.device_id) for each in response.sessions], response.next_page_token
 
-    def test_the_sessions_of_a_user_and_of_a_lease(self, service: Service) -> None:
+    def test_sessions_are_listed_by_user_and_by_lease(self, service: Service) -> None:
         first, second = grant(service), grant(service)
         for user_id in ("alice", "bob"):
             for device_id in ("phone", "laptop"):
@@ -252,7 +252,7 @@ class TestList:
         assert self.listed(service, user_id="nobody") == ([], "")
 
     @pytest.mark.parametrize("count", [3, 4])
-    def test_pages_follow_each_other(self, service: Service, count: int) -> None:
+    def test_sessions_are_listed_in_pages(self, service: Service, count: int) -> None:
         lease_id = grant(service)
         for number in range(count):
             register(service, f"user{number}")
@@ -267,7 +267,7 @@ class TestList:
         assert pages == 2
         assert service.node.waits[-1] == f"at least {service.node.revision}"
 
-    def test_a_token_of_another_list_or_of_nobody_is_refused(self, service: Service) -> None:
+    def test_foreign_or_malformed_page_token_is_refused(self, service: Service) -> None:
         lease_id = grant(service)
         for user_id in ("alice", "bob"):
             register(service, user_id)
@@ -286,7 +286,7 @@ class TestList:
 
 
 class TestPresence:
-    def test_each_user_is_as_the_viewer_may_see_them(self, service: Service) -> None:
+    def test_presence_is_filtered_for_the_viewer(self, service: Service) -> None:
         lease_id = grant(service)
         for user_id in ("online", "away", "blocks"):
             register(service, user_id)
@@ -312,7 +312,7 @@ class TestPresence:
         assert not any(each.HasField("last_seen_day") for each in others)
 
 
-def test_reads_are_as_fresh_as_they_are_asked_to_be(service: Service) -> None:
+def test_session_reads_honor_the_requested_consistency(service: Service) -> None:
     register(service)
     listing = session_pb2.ListDevicesRequest(user_id="alice")
     service.call(service.session.ListDevices, listing)

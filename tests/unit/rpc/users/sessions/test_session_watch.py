@@ -107,7 +107,7 @@ def brief(events: list[session_pb2.SessionEvent]) -> list[tuple[int, str, int]]:
     return [(event.kind, event.session.user_id, event.revision) for event in events]
 
 
-def test_everything_that_happens_to_a_session_is_told_apart(service: Service) -> None:
+def test_each_session_change_has_a_distinct_event(service: Service) -> None:
     async def story(it: Story) -> None:
         for device_id in ("phone", "laptop"):
             await it.device("alice", device_id)
@@ -135,7 +135,7 @@ def test_everything_that_happens_to_a_session_is_told_apart(service: Service) ->
     told(service, story)
 
 
-def test_of_many_users_everything_comes_in_one_order_and_nothing_of_others(service: Service) -> None:
+def test_watch_of_many_users_gets_only_their_events_in_order(service: Service) -> None:
     async def story(it: Story) -> None:
         names = ["alice", "bob", "bobby", "carol"]
         for user_id in names:
@@ -252,7 +252,7 @@ def test_a_node_watches_a_limited_number_of_users(service: Service) -> None:
     assert service.node.watches.limit.taken == 0
 
 
-def test_a_disk_that_fails_under_the_history_stops_the_node(service: Service) -> None:
+def test_disk_error_in_the_watch_history_stops_the_node(service: Service) -> None:
     failure = StorageError("checksum of a secret")
 
     async def story(it: Story) -> None:
@@ -286,7 +286,7 @@ class Caller:
         self.taken.put_nowait(session_pb2.WatchSessionsResponse.FromString(response))
 
 
-def test_a_caller_that_does_not_read_is_told_so(service: Service) -> None:
+def test_slow_session_watcher_gets_an_error(service: Service) -> None:
     async def story(it: Story) -> None:
         caller = Caller()
         watch = SessionWatch(service.node, ResponseHeaders(service.node, 1), reader_timeout_s=0.02)
@@ -304,7 +304,7 @@ def test_a_caller_that_does_not_read_is_told_so(service: Service) -> None:
     told(service, story)
 
 
-def test_a_quiet_watch_is_told_how_far_it_is(service: Service) -> None:
+def test_idle_session_watch_gets_progress_notifications(service: Service) -> None:
     async def story(it: Story) -> None:
         caller = Caller()
         watch = SessionWatch(
