@@ -14,7 +14,7 @@ import (
 
 // What becomes of it on nodes that fail is proven by tests/clients of the repository.
 
-func TestARequestIsEncodedAsTheCommandThatItIs(t *testing.T) {
+func TestRequestIsEncodedAsItsWriteCommand(t *testing.T) {
 	put := &kvraftv1.PutRequest{Key: []byte("a"), Value: []byte("1")}
 	erase := &kvraftv1.EraseUserRequest{UserId: "bob"}
 	ofUser := &kvraftv1.UserDataCommand{Command: &kvraftv1.UserDataCommand_EraseUser{EraseUser: erase}}
@@ -35,14 +35,14 @@ func TestARequestIsEncodedAsTheCommandThatItIs(t *testing.T) {
 	}
 }
 
-func TestWhatHasANumberOfItsOwnGoesByItself(t *testing.T) {
+func TestRequestWithItsOwnIDBypassesThePipeline(t *testing.T) {
 	numbered := &kvraftv1.PutRequest{RequestId: &kvraftv1.RequestId{IdempotencyKey: []byte("0123456789abcdef")}}
 	if newCall(numbered, &kvraftv1.PutResponse{}) != nil {
 		t.Error("the pipeline would refuse it")
 	}
 }
 
-func TestOnlyWhatWasDeliveredIsAcknowledged(t *testing.T) {
+func TestOnlyDeliveredMessagesAreAcknowledged(t *testing.T) {
 	i := newInboxes(&nodes{}).newInbox(Device{})
 	i.all.open[i.id] = i
 	for seq := uint64(1); seq <= 4; seq++ {
@@ -77,7 +77,7 @@ func TestOnlyWhatWasDeliveredIsAcknowledged(t *testing.T) {
 	}
 }
 
-func TestAnErrorIsItsReasonAndWhatEndedIt(t *testing.T) {
+func TestErrorMatchesItsReasonAndContextError(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	var err error = late(ctx, &Error{Reason: NoLeader, Message: "nobody leads"}, true)
@@ -112,7 +112,7 @@ func TestAnErrorFromTheClientItselfHasEmptyMetadata(t *testing.T) {
 	}
 }
 
-func TestATokenStaysWithinTheMachineOrIsEncrypted(t *testing.T) {
+func TestTokenRequiresTLSOrALocalEndpoint(t *testing.T) {
 	token := func(context.Context) (string, error) { return "secret", nil }
 	for endpoint, isAllowed := range map[string]bool{
 		"127.0.0.1:1": true, "unix:/run/kvraft.sock": true, "10.0.0.1:1": false,

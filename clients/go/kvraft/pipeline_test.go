@@ -11,7 +11,7 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-func TestWhatWasToldNotToBeAppliedIsNotSentAgain(t *testing.T) {
+func TestWriteReportedAsNotAppliedIsNotResent(t *testing.T) {
 	p := newPipeline(&nodes{})
 	p.batches.client = 7
 	put := func(key string) *call {
@@ -51,7 +51,7 @@ func TestWhatWasToldNotToBeAppliedIsNotSentAgain(t *testing.T) {
 	isSent("3 from 2: b e")
 }
 
-func TestAWriteWhoseAnswerIsGoneWhenItIsAskedAgainEnds(t *testing.T) {
+func TestRetryFailsIfTheStoredResponseIsGone(t *testing.T) {
 	for _, reason := range []Reason{AnswerErased, AnswerTooLarge} {
 		q := &batches{client: 7}
 		c := newCall(&kvraftv1.PutRequest{Key: []byte("k")}, &kvraftv1.PutResponse{})
@@ -69,7 +69,7 @@ func TestAWriteWhoseAnswerIsGoneWhenItIsAskedAgainEnds(t *testing.T) {
 	}
 }
 
-func TestWhatNobodyWaitsForIsForgottenWithoutANode(t *testing.T) {
+func TestAbandonedCallIsDroppedWhileDisconnected(t *testing.T) {
 	p := newPipeline(&nodes{})
 	c := newCall(&kvraftv1.GetRequest{}, &kvraftv1.GetResponse{})
 	p.batches.reads = []*call{c}

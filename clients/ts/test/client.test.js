@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { promisify } from "node:util";
 import { Client } from "kvraft";
 
-test("a token is for encrypted links, or for this machine", () => {
+test("a token requires TLS or a local endpoint", () => {
   const token = "secret";
   const tls = { caFile: "ca.pem" };
   new Client({ endpoints: ["127.0.0.1:1", "[::1]:1", "localhost:1", "unix:/run/kvraft"], token });
@@ -14,7 +14,7 @@ test("a token is for encrypted links, or for this machine", () => {
   }
 });
 
-test("a client that nobody waits for keeps no process running", { timeout: 20_000 }, async () => {
+test("an idle client does not keep the process running", { timeout: 20_000 }, async () => {
   const program = `
     import { Client } from "kvraft";
     const client = new Client({ endpoints: ["127.0.0.1:1"], timeoutMs: 100 });

@@ -20,7 +20,7 @@ function writesOf({ batch }) {
 /** @param {string} key */
 const put = (key) => ({ key: Buffer.from(key) });
 
-test("calls that are made together travel together", async (t) => {
+test("concurrent calls are batched", async (t) => {
   /** @type {PipelineRequest[]} */
   const seen = [];
   const client = await clientOf(t, (request) => {
@@ -47,7 +47,7 @@ test("a batch that waits for a cell delays no other call", async (t) => {
   await Promise.all(waiting);
 });
 
-test("a call that is refused takes no other with it", async (t) => {
+test("a refused call does not fail the rest of its batch", async (t) => {
   /** @type {PipelineRequest[]} */
   const seen = [];
   const client = await clientOf(t, (request) => {
@@ -70,7 +70,7 @@ test("a call that is refused takes no other with it", async (t) => {
   ]);
 });
 
-test("what was refused is not sent again for who has given up", async (t) => {
+test("a refused write is not resent once its caller has given up", async (t) => {
   /** @type {PipelineRequest[]} */
   const seen = [];
   const stop = new AbortController();
@@ -90,7 +90,7 @@ test("what was refused is not sent again for who has given up", async (t) => {
   ]);
 });
 
-test("a write whose answer is gone when it is asked again ends", async (t) => {
+test("a retry fails if the stored response is gone", async (t) => {
   for (const reason of ["ANSWER_ERASED", "ANSWER_TOO_LARGE"]) {
     const said = ["OUTCOME_UNKNOWN", reason];
     const client = await clientOf(t, () => ({
@@ -100,7 +100,7 @@ test("a write whose answer is gone when it is asked again ends", async (t) => {
   }
 });
 
-test("a client that was forgotten registers again", async (t) => {
+test("an expired client registers again", async (t) => {
   const client = await clientOf(t, (request) => {
     const { clientId } = writesOf(request);
     if (clientId === 1n) return { error: { code: FAILED_PRECONDITION, reason: "UNKNOWN_CLIENT" } };
@@ -109,7 +109,7 @@ test("a client that was forgotten registers again", async (t) => {
   assert.equal((await client.kv.put(put("a"))).header?.revision, 2n);
 });
 
-test("a value that did not fit the answer is asked for again", async (t) => {
+test("a value omitted from a full response is requested again", async (t) => {
   const client = await clientOf(t, ({ batch }) => {
     assert(batch.case === "reads");
     return { values: batch.value.keys.map((key, place) => (place ? { omitted: true } : { kv: { key, value: key } })) };
@@ -121,7 +121,7 @@ test("a value that did not fit the answer is asked for again", async (t) => {
   );
 });
 
-test("a write that is cancelled under way may be applied, and one that never left is not", async (t) => {
+test("a canceled write may be applied if in flight, but not if unsent", async (t) => {
   const arrived = new EventEmitter();
   const client = await clientOf(t, () => {
     arrived.emit("write");
