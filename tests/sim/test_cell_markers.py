@@ -265,13 +265,13 @@ MUTANTS = {
         lower_feature_level,
     ],
 )
-def test_a_marker_has_the_result_that_the_log_gives(steps) -> None:
+def test_read_marker_result_matches_the_log_order(steps) -> None:
     play(steps)
 
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("steps", MUTANTS)
-def test_a_missing_safeguard_changes_a_result(steps, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_removing_a_read_marker_safeguard_is_detected(steps, monkeypatch: pytest.MonkeyPatch) -> None:
     MUTANTS[steps](monkeypatch)
     with pytest.raises(AssertionError, match="At index 0 diff"):
         play(steps)

@@ -309,7 +309,7 @@ def test_sends_pass_a_follower_of_an_earlier_release(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.parametrize("event", ["an election", "an outage"])
-def test_the_alarm_ends_when_no_follower_names_that_leader(event: str) -> None:
+def test_partition_alarm_clears_when_no_follower_names_that_leader(event: str) -> None:
     async def story(site: ThreeCells) -> None:
         site.world.network.separate(site.node(0), site.node(1))
         await within(60, lambda: alarms(site))

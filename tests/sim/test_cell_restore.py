@@ -272,7 +272,7 @@ async def test_a_channel_remembers_500_lost_sends_among_new_ones(chat: Story) ->
 
 @pytest.mark.acceptance
 @story
-async def test_another_message_with_a_lost_id_is_no_retry(chat: Story) -> None:
+async def test_different_message_under_an_id_lost_in_a_restore_is_delivered(chat: Story) -> None:
     await chat.create_team()
     backup = await chat.back_up(0)
     await chat.post(ANN, "1")

@@ -46,7 +46,7 @@ def test_two_hanging_cells_are_waited_for_together() -> None:
     on_three_cells(story)
 
 
-def test_a_move_and_a_short_election_mark_nothing() -> None:
+def test_shard_move_and_short_election_mark_no_user_unavailable() -> None:
     async def story(site: ThreeCells) -> None:
         site.world.cells[1].elect(0.3)
         moving = asyncio.create_task(site.move(site.user(2), 1))

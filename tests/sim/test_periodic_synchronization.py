@@ -33,7 +33,7 @@ def updates(response: SynchronizeResponse) -> int:
 
 
 @chatting
-async def test_an_idle_call_asks_no_other_cell_and_loses_no_reaction(chat: Chat) -> None:
+async def test_idle_periodic_sync_asks_no_other_cell_and_loses_no_reaction(chat: Chat) -> None:
     devices, cursor = Connected(chat), await cursor_before_a_reaction(chat)
     assert (await devices.take())[BOB] == [{"c": 1}]
     with pytest.MonkeyPatch.context() as patch:
@@ -44,7 +44,7 @@ async def test_an_idle_call_asks_no_other_cell_and_loses_no_reaction(chat: Chat)
 
 
 @pytest.mark.parametrize("cause", ["message", "marker", "pending effect", "stream", "no events", "age"])
-def test_a_periodic_call_is_complete_unless_the_device_is_current(cause: str) -> None:
+def test_periodic_sync_is_complete_unless_the_device_is_current(cause: str) -> None:
     @chatting
     async def run(chat: Chat) -> None:
         cursor = await cursor_before_a_reaction(chat)

@@ -31,7 +31,7 @@ async def pause_restore_test(cluster: Cluster) -> int:
 
 
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL], ids=lambda each: each.name)
-def test_a_node_is_not_clean_until_its_restore_test_is_gone(tmp_path: Path, how: signal.Signals) -> None:
+def test_erasure_is_incomplete_while_a_restore_test_holds_a_copy(tmp_path: Path, how: signal.Signals) -> None:
     async def story() -> None:
         cluster = Cluster(
             tmp_path / "nodes", nodes=1, flags=["--erasure-delay-ms=0", "--flush-interval-ms=100"]
@@ -72,7 +72,7 @@ def test_a_node_is_not_clean_until_its_restore_test_is_gone(tmp_path: Path, how:
     asyncio.run(story())
 
 
-def test_a_node_is_not_clean_beside_the_data_that_a_restore_has_replaced(tmp_path: Path) -> None:
+def test_erasure_is_incomplete_while_data_replaced_by_a_restore_remains(tmp_path: Path) -> None:
     async def story() -> None:
         cluster = Cluster(tmp_path, nodes=1, flags=["--erasure-delay-ms=0", "--flush-interval-ms=100"])
         async with cluster, cluster.client() as client:

@@ -87,7 +87,7 @@ def test_certificates_are_asked_for_and_renewed_under_load(cluster: LocalCluster
         ).is_there()
 
 
-def test_policy_is_reloaded_unless_invalid(cluster: LocalCluster, tmp_path: Path) -> None:
+def test_only_a_valid_policy_file_takes_effect_on_reload(cluster: LocalCluster, tmp_path: Path) -> None:
     policy, log = tmp_path / "policy.toml", tmp_path / "log"
     policy.write_text('methods = ["Put"]')
     with secured_front(cluster, f"--policy-file={policy}", log=log) as gateway:

@@ -57,7 +57,7 @@ def flood(attacker: Device, victim: str) -> Counter[str]:
 
 @pytest.mark.parametrize("attackers_cell", [0, pytest.param(1, marks=pytest.mark.nightly)])
 @pytest.mark.release(
-    covered_by="unit/machine/users/test_queue_quotas.py::test_a_flood_leaves_space_for_others"
+    covered_by="unit/machine/users/test_queue_quotas.py::test_flood_leaves_queue_space_for_other_senders"
 )
 def test_flood_stays_within_the_quota_and_does_not_block_friends(tmp_path: Path, attackers_cell: int) -> None:
     with running(Cells(tmp_path, auth=True)) as site:

@@ -231,7 +231,7 @@ def test_the_writer_encodes_like_protobuf(seq: int, time_ms: int, size: int) -> 
 
 @pytest.mark.parametrize("devices", [["phone"], ["phone", "tablet"]])
 @pytest.mark.parametrize("row", [QueueRow(), QueueRow(suspect_seq=1, attempts=3)])
-def test_both_forms_of_a_delivery_agree(devices: list[str], row: QueueRow) -> None:
+def test_fast_delivery_encoding_matches_protobuf(devices: list[str], row: QueueRow) -> None:
     store = MessageStore(*(("bob", device) for device in devices))
     store.send(payload=bytes(300), media={"uri": "u"})
     (queued,) = store.live()

@@ -148,7 +148,7 @@ def test_a_node_is_busy_while_turns_take_much_of_its_time() -> None:
 
 
 @pytest.mark.parametrize("method", ["Propose", "ProposeAll"])
-def test_a_write_of_another_cell_counts_until_it_ends(method: str) -> None:
+def test_write_from_another_cell_is_counted_while_in_flight(method: str) -> None:
     async def story(leader: Leader) -> None:
         servicer = CellPeerServicer(leader.node, None, "test", None, None)
         servicer.authenticate = lambda _: asyncio.Event().wait()

@@ -97,7 +97,7 @@ def test_a_damaged_service_account_is_not_quoted(file: Path) -> None:
     assert run("check", "--config", file).output.endswith("private_key: not an RSA private key\n")
 
 
-def test_a_worker_needs_a_provider(file: Path) -> None:
+def test_push_worker_requires_a_provider(file: Path) -> None:
     file.write_text(ENDPOINTS)
     assert "no provider is configured" in run("--config", file).output
 

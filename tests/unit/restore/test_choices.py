@@ -34,7 +34,7 @@ def test_history_from_a_new_site_does_not_replace_the_original(world: World, is_
     assert users(restored) == ["ann", "bob"]
 
 
-def test_a_choice_holds_although_the_other_history_ran_longer(world: World) -> None:
+def test_later_restores_keep_the_chosen_history_over_a_longer_one(world: World) -> None:
     register(first := with_ann(world), "bob")
     time_ms = first.archive()
     (served := world.restore()[0]).archive()

@@ -92,7 +92,7 @@ def test_restore_plan_lists_access_changes_and_warns(
     ]
 
 
-def test_the_option_is_checked_and_ends_the_warning(world: World, before_ms: int) -> None:
+def test_skip_later_option_is_validated_and_silences_the_access_warning(world: World, before_ms: int) -> None:
     for flags in (["--skip-later=erasures"], ["--skip-later="], ["--skip-later=grants", "--rejoin"]):
         assert plan(world, before_ms, *flags).exit_code == 2
     result = plan(world, before_ms, "--skip-later=grants,devices")

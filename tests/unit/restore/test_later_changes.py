@@ -103,7 +103,7 @@ def test_an_erasure_that_release_0_5_has_repeated_spares_the_next_owner(
 
 
 @pytest.mark.parametrize("stray", ["a rehearsal", "empty nodes"])
-def test_strays_in_an_archive_of_release_0_5_need_a_choice(world: World, stray: str) -> None:
+def test_ambiguous_archive_of_release_0_5_requires_a_history_id(world: World, stray: str) -> None:
     site = world.found(level=4)
     register(site, "ann")
     before_ms = site.archive()

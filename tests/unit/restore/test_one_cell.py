@@ -21,7 +21,7 @@ def test_other_shard_ranges_are_refused(text: str) -> None:
         parse_ranges(text)
 
 
-def test_only_shards_at_rest_can_be_misplaced() -> None:
+def test_moving_shards_are_not_reported_as_misplaced() -> None:
     # Shards 2 and 3 are of aborted moves, 4 of a finished one, and 5 is moving.
     table = bytes((OWNED, ABSENT, FROZEN, INCOMING, CLEANING, OWNED, OWNED, ABSENT))
     shard_map = ShardMap(owners=[1, 0, 1, 0, 0, 0, 0, 1], moves=[{"first_shard": 5, "shard_count": 1}])

@@ -313,7 +313,7 @@ def test_expired_change_events_become_a_gap() -> None:
     assert kept.message.message_id == "3"
 
 
-def test_a_flood_loses_its_own_events_and_is_never_refused() -> None:
+def test_flood_drops_only_its_own_change_events_and_is_never_refused() -> None:
     feed = Feed(max_bytes=10_000)
     feed.send("quiet", sender_id="carol", user_id="bob")
     for number in range(50):

@@ -43,7 +43,7 @@ def test_flood_evicts_only_its_own_history(store) -> None:
     assert stored_bytes(store) <= sizes.history_bytes(store.state, "bob") <= QUOTA
 
 
-def test_a_conversation_that_begins_after_a_flood_takes_its_space(store) -> None:
+def test_new_conversation_evicts_the_history_of_an_earlier_flood(store) -> None:
     store.set_quota(QUOTA)
     chat(store, "eve", 20)
     kept = chat(store, "ada", 3)
@@ -72,7 +72,7 @@ def test_many_strangers_evict_no_known_conversation(store, friend, size) -> None
     assert len(list(conversations.by_activity(store.state, "bob"))) <= 64  # 1 KiB each, in what is left
 
 
-def test_a_newcomer_finds_space_and_earlier_strangers_stay(store) -> None:
+def test_history_quota_admits_a_new_sender_and_keeps_earlier_strangers(store) -> None:
     store.set_quota(QUOTA // 8)
     first = chat(store, "ada", 1, 1)
     for number in range(60):

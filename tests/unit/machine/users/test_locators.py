@@ -24,7 +24,7 @@ def work_of(store, action) -> int:
 
 @pytest.mark.parametrize("fate", ["queued", "acknowledged", "scheduled", "due", "redriven"])
 @pytest.mark.parametrize("change", [edit, delete])
-def test_a_change_costs_the_same_behind_a_backlog(store, change, fate) -> None:
+def test_edit_or_deletion_cost_is_independent_of_the_backlog(store, change, fate) -> None:
     def work(message_id: str, backlog: int) -> int:
         due = {"deliver_time": in_days(store, 1)} if fate in ("scheduled", "due") else {}
         store.purge()
@@ -126,7 +126,7 @@ def test_a_member_who_rejoins_can_edit_a_scheduled_message_unless_leaving_cancel
 
 
 @pytest.mark.parametrize("groups", [False, True])
-def test_a_block_reads_only_what_it_cancels(store, groups) -> None:
+def test_block_reads_only_the_scheduled_messages_that_it_cancels(store, groups) -> None:
     def work(backlog: int) -> int:
         for _ in range(backlog):
             store.send(deliver_time=in_days(store, 1), sender_id="cy")

@@ -343,7 +343,7 @@ def test_only_the_newest_call_advances_a_resumable_upload(store: MediaStore) -> 
 
 
 @pytest.mark.parametrize("progress", ["claimed", "partial", "complete"])
-def test_only_a_hash_continues_an_upload_that_has_content(store: MediaStore, progress: str) -> None:
+def test_recreating_a_started_upload_requires_its_hash(store: MediaStore, progress: str) -> None:
     name = store.reserve(resumable=True)
     store.step(Update.STEP_CLAIM, name, writer=1, timeout_ms=DAY_MS)
     if progress != "claimed":
@@ -356,7 +356,7 @@ def test_only_a_hash_continues_an_upload_that_has_content(store: MediaStore, pro
     assert media_rows.find(store.state, media_rows.file_key("ada", "f")).object_name == name
 
 
-def test_a_creation_without_content_is_repeated_or_replaced(store: MediaStore) -> None:
+def test_recreating_an_empty_upload_reuses_or_replaces_it(store: MediaStore) -> None:
     fields, file = {"resumable": True, "sha256": b""}, media_rows.file_key("ada", "f")
     name = store.reserve(**fields, file_name="a.png")
     store.reserve(**fields, file_name="a.png")

@@ -198,7 +198,7 @@ def test_each_device_gets_its_own_key(store: HistoryStore) -> None:
 
 
 @pytest.mark.parametrize("covers_groups", [False, True])
-def test_a_scope_applies_the_blocks_of_its_group(store: HistoryStore, covers_groups: bool) -> None:
+def test_group_scoped_message_obeys_group_blocks(store: HistoryStore, covers_groups: bool) -> None:
     expected = answer(store, **KEY)
     store.acknowledge(1)
     store.block("bob", "ada", groups=covers_groups)
@@ -212,7 +212,7 @@ def test_a_scope_applies_the_blocks_of_its_group(store: HistoryStore, covers_gro
     assert [each.event.deleted.message_id for each in queued(store)] == ([] if covers_groups else ["key"])
 
 
-def test_a_scope_needs_both_members(store: HistoryStore) -> None:
+def test_group_scoped_message_requires_both_users_to_be_members(store: HistoryStore) -> None:
     request = store.request(silent=True, scope_group_id="other")
     assert store.refused("send_message", request) is Reason.GROUP_NOT_FOUND
     for user_id in ("ada", "bob"):

@@ -186,7 +186,7 @@ def test_a_browser_gets_only_alerts_and_retractions(phone) -> None:
     assert phone.pushes() == ["retract 0"]
 
 
-def test_a_worker_without_the_options_gets_the_earlier_results(phone) -> None:
+def test_push_worker_without_notification_options_gets_legacy_entries(phone) -> None:
     phone.chat("a")
     phone.pushes()
     phone.options = {}
@@ -198,7 +198,7 @@ def test_a_worker_without_the_options_gets_the_earlier_results(phone) -> None:
     assert not push_feed.find(phone.state, **WEB).HasField("notifications")
 
 
-def test_the_options_have_no_effect_below_their_level(phone) -> None:
+def test_notification_options_are_ignored_below_their_feature_level(phone) -> None:
     phone.level = 5
     phone.mute(600, peer_id="ada")
     phone.chat("a")
@@ -206,7 +206,7 @@ def test_the_options_have_no_effect_below_their_level(phone) -> None:
 
 
 @pytest.mark.parametrize("command", ["delete_push_token", "remove_device", "erase_user"])
-def test_a_waiting_update_ends_with_its_token(phone, command) -> None:
+def test_pending_notification_update_is_dropped_with_its_push_token(phone, command) -> None:
     phone.mute(600, group_id="g")
     phone.chat("a")
     phone.pushes()

@@ -114,7 +114,7 @@ def test_of_two_holders_from_level_2_the_later_device_stays() -> None:
     assert [each.user_id for each in store.lease()] == ["cy"]
 
 
-def test_a_later_registration_stands_against_a_rejection() -> None:
+def test_reregistered_push_token_survives_a_stale_rejection() -> None:
     store = Phones()
     store.say("m")
     (stale,) = store.lease()

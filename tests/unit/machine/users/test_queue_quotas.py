@@ -44,7 +44,7 @@ def requests_to_synchronize(store):
 
 @pytest.mark.parametrize("payload", [b"hi", LARGE], ids=["small", "large"])
 @pytest.mark.parametrize("is_scheduled", [False, True])
-def test_a_flood_leaves_space_for_others(store, payload, is_scheduled) -> None:
+def test_flood_leaves_queue_space_for_other_senders(store, payload, is_scheduled) -> None:
     time = {"deliver_time": {"seconds": (store.now_ms + 365 * DAY_MS) // 1_000}} if is_scheduled else {}
     for stranger in ("eve", "mallory", "trudy"):
         assert flood(store, stranger, payload=payload, **time) > 0
@@ -71,7 +71,7 @@ def test_a_sender_gains_nothing_by_creating_groups(store) -> None:
     assert store.queue().live == before
 
 
-def test_a_share_is_freed_with_its_messages(store) -> None:
+def test_senders_queue_share_is_freed_with_its_messages(store) -> None:
     accepted = flood(store, payload=LARGE)
     store.acknowledge(store.seqs()[-1])
     assert flood(store, payload=LARGE) == accepted

@@ -123,7 +123,7 @@ def test_an_edit_skips_a_user_who_has_cleared_the_message(
     assert ("edited", b"cleared") in queued(store, "ada", "web")
 
 
-def test_a_clearing_does_not_cover_a_scheduled_message_and_is_forgotten(store) -> None:
+def test_clear_marker_spares_scheduled_messages_and_expires(store) -> None:
     store.send("m", deliver_time={"seconds": store.now_ms // 1_000 + 60})
     before = set(store.rows())
     store.clear("bob", "ada")

@@ -108,7 +108,7 @@ def test_removed_reactions_do_not_keep_their_space() -> None:
     assert (group.reacted(), group.findings()) == (list(range(20, 33)), [])
 
 
-def test_one_message_cannot_exceed_the_limit_and_gives_way_in_steps() -> None:
+def test_reactions_to_one_message_are_capped_and_evicted_gradually() -> None:
     group = Group(20, others=40)
     assert [group.accepts(0, user_id=each) for each in group.others] == [True] * 34 + [False] * 6
     totals = []

@@ -422,7 +422,7 @@ def test_reactions_evict_at_most_an_eighth_of_a_group(store: Store) -> None:
     assert store.react("bob", GROUP, kept[-4], "x" * 128).reactions.total == 1
 
 
-def test_a_blocked_replacement_is_a_removal_until_it_is_repeated(store: Store) -> None:
+def test_changing_a_reaction_while_blocked_removes_it_for_the_blocker(store: Store) -> None:
     message = store.post("bob", "ada", "hi")
     store.react("ada", "bob", message, "a")
     store.block("bob", "ada")
@@ -499,7 +499,7 @@ def test_the_check_finds_a_lost_row(tag: bytes) -> None:
 
 
 @BOTH
-def test_a_reaction_makes_its_entry_an_updated_one(store: Store, to: str) -> None:
+def test_synchronize_reports_a_reacted_message_as_updated(store: Store, to: str) -> None:
     message, _ = store.post("ada", to, "one"), store.post("ada", to, "two")
     cursor = store.page().cursor
     store.react("ada", to, message, "yes")
@@ -603,7 +603,7 @@ def test_the_feed_forgets_a_reaction_with_its_message_or_user(to: str, end: str)
 
 @BOTH
 @pytest.mark.parametrize("wait_ms", [None, 1_000])
-def test_a_deletion_removes_more_reactions_than_it_rewrites(to: str, wait_ms, monkeypatch) -> None:
+def test_deletion_scrubs_feed_reactions_beyond_its_rewrite_limit(to: str, wait_ms, monkeypatch) -> None:
     monkeypatch.setattr(partitions, "ENTRIES_AT_ONCE", 3)
     feed = FeedStore()
     message, other = feed.post("ada", to, "hi"), feed.post("ada", to, "other")

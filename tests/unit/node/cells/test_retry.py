@@ -64,7 +64,7 @@ def test_retries_time_out_with_an_error_that_released_clients_know() -> None:
         ([UNKNOWN], False, Reason.OUTCOME_UNKNOWN),
     ],
 )
-def test_a_final_error_covers_all_attempts(
+def test_final_retry_error_reflects_all_attempts(
     failures: list[RequestError], is_idempotent: bool, reason: Reason
 ) -> None:
     with pytest.raises(RequestError) as failed:

@@ -185,12 +185,12 @@ def test_rewrites_take_5_percent_of_the_time_and_members_take_turns() -> None:
     assert min(later - earlier for earlier, later in pairwise(starts)) >= HOUR_MS
 
 
-def test_the_deadline_overrides_the_budget() -> None:
+def test_erasure_deadline_overrides_the_rewrite_budget() -> None:
     first, second = rewrites_of(12 * HOUR_MS, 8 * 24)
     assert 4 * DAY_MS < second - first < 7 * DAY_MS
 
 
-def test_an_explicit_delay_has_no_budget_and_no_turns() -> None:
+def test_explicit_erasure_delay_disables_the_budget_and_staggering() -> None:
     assert rewrites_of(HOUR_MS, 12, delay_ms=HOUR_MS, position=2) == [HOUR_MS, 6 * HOUR_MS, 11 * HOUR_MS]
 
 

@@ -58,7 +58,7 @@ def overlaps(port: SecuredPort) -> list[str]:
     return [each.message for each in found if each.kind == cluster_pb2.ALARM_KIND_ISSUERS_OVERLAP]
 
 
-def test_a_second_issuer_needs_a_choice() -> None:
+def test_second_issuer_needs_a_user_prefix_or_shared_users() -> None:
     async def story() -> None:
         async with secured_port() as port:
             assert await register(port) == "ISSUER_CONFLICT"
@@ -191,7 +191,7 @@ def test_a_removed_issuer_gains_no_other_users_by_returning() -> None:
     asyncio.run(story())
 
 
-def test_only_the_latest_removals_are_remembered() -> None:
+def test_only_the_latest_issuer_removals_are_remembered() -> None:
     async def story() -> None:
         async with secured_port() as port:
             for number in range(257):
@@ -216,7 +216,7 @@ def test_the_development_issuer_does_not_conflict(names: tuple[str, str]) -> Non
     asyncio.run(story())
 
 
-def test_level_4_decides_as_its_release_did() -> None:
+def test_issuer_conflicts_at_level_4_match_the_release() -> None:
     async def story() -> None:
         async with secured_port() as port:
             port.node.told.feature_level = port.node.machine_level = 4
@@ -267,7 +267,7 @@ def test_an_initial_auth_file_is_checked_before_it_is_applied() -> None:
     assert initial_auth.commands_of(document)
 
 
-def test_kvctl_explains_the_choice() -> None:
+def test_kvctl_explains_how_to_resolve_an_issuer_conflict() -> None:
     with serving() as served:
         served.node.node.told.feature_level = features.LATEST
         assert served.run("issuer", "set", "own", str(JWKS), "--audience=chat").exit_code == 0
@@ -341,7 +341,7 @@ def test_an_issuer_of_a_released_program_is_judged_by_iat(as_released: bool, cla
     asyncio.run(story())
 
 
-def test_a_refresh_is_enough_after_a_restore() -> None:
+def test_refreshed_token_is_accepted_after_a_restore() -> None:
     async def story() -> None:
         async with secured_port() as port:
             assert await register(port, shared_users=True, login_time_claim="auth_time") == ""
@@ -357,7 +357,7 @@ def test_a_refresh_is_enough_after_a_restore() -> None:
 UUID = "123e4567-e89b-12d3-a456-426614174000"
 
 
-def test_a_shared_secret_is_named_as_the_cause() -> None:
+def test_jwt_signed_with_a_shared_secret_is_refused_with_that_cause() -> None:
     async def story() -> None:
         async with secured_port() as port:
             token = signed("s" * 64, algorithm="HS256", headers={"kid": "legacy"})

@@ -125,7 +125,7 @@ def test_open_calls_end_without_another_delivery(event: str, is_idle: bool) -> N
 
 @pytest.mark.parametrize("earlier_writes", [0, 2])
 @pytest.mark.parametrize("event", ["auth enabled", "token deleted"])
-def test_a_write_that_crosses_the_end_of_its_stream_is_not_in_doubt(
+def test_write_racing_a_stream_revocation_is_reported_as_not_applied(
     event: str, earlier_writes: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The refusal of the retry cannot settle the first attempt, so the end of the stream must."""

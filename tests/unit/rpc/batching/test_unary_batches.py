@@ -248,7 +248,7 @@ def test_calls_beyond_the_response_budget_of_a_list_are_proposed_again(run):
     run(story)
 
 
-def test_no_list_is_heavy_enough_to_wait_behind_other_connections(run):
+def test_unary_batches_stay_below_the_heavy_work_threshold(run):
     async def story(batch):
         works, propose = [], batch.node.propose
         batch.node.propose = lambda command, **given: (works.append(given["work"]), propose(command, **given))

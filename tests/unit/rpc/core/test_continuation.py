@@ -125,7 +125,9 @@ async def overlap(first: list[Any], *, fails: bool = False, **second: Any) -> tu
     ids=["many devices", "large results"],
 )
 @pytest.mark.parametrize("allow_partial", [False, True])
-def test_a_later_batch_does_not_overtake_the_tail(first: list[Any], allow_partial: bool) -> None:
+def test_later_batch_does_not_overtake_the_rest_of_a_split_batch(
+    first: list[Any], allow_partial: bool
+) -> None:
     _, earlier, later = asyncio.run(overlap(first, allow_partial=allow_partial))
     revisions = [each.revision for each in (*earlier.results, *later.results)]
     assert len(revisions) == len(first) + 1
