@@ -43,7 +43,11 @@ def parse_address(text: str) -> tuple[str, int]:
 
 def is_loopback(address: str) -> bool:
     """Whether only this machine can reach a (valid) address."""
-    host, _ = parse_address(address)
+    return is_loopback_host(parse_address(address)[0])
+
+
+def is_loopback_host(host: str) -> bool:
+    """Whether a host name or IP address refers to the loopback interface."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:

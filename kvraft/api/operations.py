@@ -93,8 +93,13 @@ def carried(carrier: type[Message]) -> dict[str, type[Message]]:
 @cache
 def names_of_rpcs() -> Mapping[str, str]:
     """Returns the RPC names by path."""
+    return {path: method.name for path, method in rpcs().items()}
+
+
+def rpcs() -> Mapping[str, MethodDescriptor]:
+    """Returns the RPCs of the public gRPC API by path."""
     return {
-        f"/{service.full_name}/{method.name}": method.name
+        f"/{service.full_name}/{method.name}": method
         for file in contract()
         for service in file.services_by_name.values()
         for method in service.methods

@@ -16,9 +16,14 @@ def runs_of(shards: Iterable[int]) -> list[range]:
     return [range(run[0], run[-1] + 1) for run in runs]
 
 
+def span_text(first: int, count: int) -> str:
+    """Returns "7" or "7-9"."""
+    return str(first) if count == 1 else f"{first}-{first + count - 1}"
+
+
 def format_ranges(shards: Iterable[int]) -> str:
     """Returns what `parse_ranges` reads."""
-    return ",".join(f"{run[0]}-{run[-1]}" if len(run) > 1 else str(run[0]) for run in runs_of(shards))
+    return ",".join(span_text(run.start, len(run)) for run in runs_of(shards))
 
 
 def parse_ranges(text: str) -> list[int]:

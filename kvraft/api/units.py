@@ -45,3 +45,10 @@ def parse_duration_ms(text: str, *, default_unit: str) -> Decimal:
     if "M" in units and all(_UNITS[each.lower()] != _UNITS["h"] for each in units[: units.index("M")]):
         raise ValueError(f"{text!r} is not a duration: M could mean months, so write m for minutes, or use d")
     return Decimal(sum(Decimal(number) * _UNITS[unit.lower()] for number, unit in parts))
+
+
+def size_text(size_bytes: int) -> str:
+    """Returns a size in a binary unit, such as `64 MiB`."""
+    exponent = min(max(0, size_bytes.bit_length() - 1) // 10, len(SIZE_PREFIXES))
+    unit = f"{SIZE_PREFIXES[exponent - 1]}iB" if exponent else "B"
+    return f"{round(size_bytes / 1024**exponent, 1):.12g} {unit}"

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from kvraft.process.usage import refuse
+from kvraft.process.usage import refuse, refuse_missing_extra
 from kvraft.proxy.web import WebSettings, begin, web_flags
 from kvraft.tls.files import TlsError
 
@@ -26,9 +26,7 @@ def console(**flags: Any) -> None:
         from kvraft.console.app import application
         from kvraft.proxy.web_server import serve
     except ModuleNotFoundError as error:
-        refuse(
-            f"{error.name} is not installed; in the kvraft source directory, run: pip install '.[console]'"
-        )
+        refuse_missing_extra(error, "console")
     settings = WebSettings(**flags)
     begin(settings)
     try:

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 from markupsafe import Markup, escape
 
+from kvraft.api.units import size_text
 from kvraft.console.values import printable
 
 _UNITS = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
@@ -14,15 +15,6 @@ _UNITS = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
 
 def number(value: float) -> str:
     return f"{value:,.0f}"
-
-
-def size(size_bytes: float) -> str:
-    """Formats a size, such as "1.2 MiB". The units are binary, like those of limits and quotas."""
-    for unit in ("B", "KiB", "MiB", "GiB"):
-        if size_bytes < 1_024:
-            return f"{round(size_bytes, 1):g} {unit}"
-        size_bytes /= 1_024
-    return f"{size_bytes:,.1f} TiB"
 
 
 def duration(seconds: float) -> str:
@@ -48,7 +40,7 @@ def code_spans(text: str) -> Markup:
 
 FILTERS = {
     "number": number,
-    "size": size,
+    "size": size_text,
     "duration": duration,
     "timestamp": timestamp,
     "printable": printable,

@@ -12,7 +12,7 @@ from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 
-from kvraft.api.operations import contract
+from kvraft.api.operations import rpcs
 from kvraft.client.wire.endpoint import Endpoint, answer
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_of_attempt
@@ -99,9 +99,4 @@ async def _responses(stream: _Stream[ResponseT], timeout_s: float) -> AsyncItera
 @cache
 def _methods() -> Mapping[type[Message], MethodDescriptor]:
     """Returns kvraft's RPCs by request type."""
-    return {
-        message_factory.GetMessageClass(method.input_type): method
-        for file in contract()
-        for service in file.services_by_name.values()
-        for method in service.methods
-    }
+    return {message_factory.GetMessageClass(method.input_type): method for method in rpcs().values()}

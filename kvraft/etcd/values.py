@@ -5,47 +5,18 @@ Revisions are identical in both. Lease IDs have the same 64 bits, but are signed
 
 from __future__ import annotations
 
-from typing import Protocol
-
+from kvraft.client.results import KeyValue
 from kvraft.etcd.errors import ErrorKind, EtcdError
 from kvraft.etcd.v3 import kv_pb2 as mvcc
 from kvraft.etcd.v3 import rpc_pb2
-from kvraft.v1 import kv_pb2
+from kvraft.v1 import common_pb2, kv_pb2
 
 _NO_END = b"\0"
 """etcd's `range_end` for a range without an upper bound."""
 _LEASE_ID_COUNT = 1 << 64
 
 
-class _KeyValue(Protocol):
-    """A key as the library gives it, or as it comes over the wire."""
-
-    @property
-    def key(self) -> bytes: ...
-    @property
-    def value(self) -> bytes: ...
-    @property
-    def create_revision(self) -> int: ...
-    @property
-    def mod_revision(self) -> int: ...
-    @property
-    def version(self) -> int: ...
-    @property
-    def lease_id(self) -> int: ...
-
-
-class _Header(Protocol):
-    @property
-    def cluster_id(self) -> int: ...
-    @property
-    def member_id(self) -> int: ...
-    @property
-    def term(self) -> int: ...
-    @property
-    def revision(self) -> int: ...
-
-
-def key_value(kv: _KeyValue) -> mvcc.KeyValue:
+def key_value(kv: KeyValue | kv_pb2.KeyValue) -> mvcc.KeyValue:
     """Converts a key-value pair to etcd's message."""
     return mvcc.KeyValue(
         key=kv.key,
@@ -57,7 +28,7 @@ def key_value(kv: _KeyValue) -> mvcc.KeyValue:
     )
 
 
-def header(header: _Header) -> rpc_pb2.ResponseHeader:
+def header(header: common_pb2.ResponseHeader) -> rpc_pb2.ResponseHeader:
     """Converts a response header. An empty store reports revision 1, as etcd does, because a client that
     sends 0 back would request the latest revision."""
     return rpc_pb2.ResponseHeader(

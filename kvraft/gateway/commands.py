@@ -15,7 +15,7 @@ from kvraft.api import origins
 from kvraft.api.addresses import AddressError, listen
 from kvraft.gateway.config_file import config_option
 from kvraft.process import exit_codes, signals
-from kvraft.process.usage import EXISTING_FILE, refuse
+from kvraft.process.usage import EXISTING_FILE, refuse, refuse_missing_extra
 from kvraft.proxy.web import begin, web_flags
 from kvraft.tls.files import TlsError, WatchedFiles
 
@@ -101,9 +101,7 @@ def gateway(*, workers: int, stop_at_eof: bool, **flags: Any) -> None:
         from kvraft.gateway.workers import Sockets, become_worker, send_heartbeats, supervise
         from kvraft.proxy.web_server import serve
     except ModuleNotFoundError as error:
-        refuse(
-            f"{error.name} is not installed; in the kvraft source directory, run: pip install '.[gateway]'"
-        )
+        refuse_missing_extra(error, "gateway")
     inherited = become_worker()
     if stop_at_eof and inherited is None:
         signals.stop_at_eof()

@@ -16,7 +16,7 @@ from google.protobuf.message import Message
 from starlette.requests import ClientDisconnect
 from starlette.types import Receive, Send
 
-from kvraft.api.operations import contract
+from kvraft.api.operations import rpcs
 from kvraft.gateway import refusals
 from kvraft.gateway.calls import GatewayCall, Headers, Shared
 from kvraft.gateway.grpc_frames import START, framed, refuse
@@ -40,12 +40,8 @@ class Unary(NamedTuple):
 def unary_methods() -> Mapping[str, Unary]:
     """Returns those that are served, by their path."""
     return {
-        f"/{service.full_name}/{method.name}": Unary(
-            method, message_factory.GetMessageClass(method.input_type)
-        )
-        for file in contract()
-        for service in file.services_by_name.values()
-        for method in service.methods
+        path: Unary(method, message_factory.GetMessageClass(method.input_type))
+        for path, method in rpcs().items()
         if not method.client_streaming and not method.server_streaming
     }
 

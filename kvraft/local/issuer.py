@@ -7,31 +7,19 @@ import time
 from pathlib import Path
 
 import jwt
-from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
 
 from kvraft.api.limits import DAY_MS
 from kvraft.api.subjects import DEVELOPMENT_ISSUER
 from kvraft.local.private_files import write_private
+from kvraft.tls.private_keys import new_key, parse_key, pem_of
 
 NAME = DEVELOPMENT_ISSUER
 AUDIENCE = "chat"
 _ALGORITHM = "ES256"
 _KEY_ID = "dev"
 _KEY_FILE = Path("auth", "issuer-key.pem")
-
-
-def new_key() -> ec.EllipticCurvePrivateKey:
-    """Returns a signing key for ES256."""
-    return ec.generate_private_key(ec.SECP256R1())
-
-
-def pem_of(key: ec.EllipticCurvePrivateKey) -> bytes:
-    """Returns a private key as unencrypted PEM."""
-    return key.private_bytes(
-        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    )
 
 
 def jwks_of(key: ec.EllipticCurvePrivateKey, key_id: str) -> str:
@@ -46,10 +34,7 @@ class LocalIssuer:
     def __init__(self, directory: Path) -> None:
         """Loads the key. Raises OSError, ValueError."""
         path = directory / _KEY_FILE
-        try:
-            key = serialization.load_pem_private_key(path.read_bytes(), None)
-        except (ValueError, TypeError):
-            key = None
+        key = parse_key(path.read_bytes())
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise ValueError(
                 f"{path} is not an EC private key; delete it, and `kvraft dev --auth` creates one"

@@ -43,3 +43,8 @@ def refuse(problem: str, code: int = exit_codes.USAGE) -> NoReturn:
     """Prints an error to stderr, and exits."""
     click.echo(f"kvraft: {problem}", err=True)
     sys.exit(code)
+
+
+def refuse_missing_extra(error: ModuleNotFoundError, extra: str) -> NoReturn:
+    """Exits with the command that installs an optional dependency."""
+    refuse(f"{error.name} is not installed; in the kvraft source directory, run: pip install '.[{extra}]'")

@@ -13,7 +13,7 @@ import click
 from kvraft.api.addresses import AddressError, listen
 from kvraft.process import exit_codes
 from kvraft.process.logs import configure_logs
-from kvraft.process.usage import EXISTING_FILE, UserPath, refuse
+from kvraft.process.usage import EXISTING_FILE, UserPath, refuse, refuse_missing_extra
 from kvraft.tls.files import TlsError
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ def _load(file: Path | None, token_file: Path | None = None) -> tuple[Config, Cl
     try:
         from kvraft.push import config, https, process
     except ModuleNotFoundError as error:
-        refuse(f"{error.name} is not installed; in the kvraft source directory, run: pip install '.[push]'")
+        refuse_missing_extra(error, "push")
     if (file := file or click.get_current_context().meta.get("push.config")) is None:
         raise click.UsageError("Missing option '--config'.")
     try:

@@ -5,23 +5,16 @@ from __future__ import annotations
 import base64
 from pathlib import Path
 
-from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from kvraft.api import text_files
-
-
-def _parse(pem: bytes) -> object:
-    try:
-        return serialization.load_pem_private_key(pem, None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
-        return None
+from kvraft.tls.private_keys import new_key, parse_key, pem_of
 
 
 def read_p256(path: Path) -> ec.EllipticCurvePrivateKey:
     """Reads a key for ES256. Raises ValueError, OSError."""
-    key = _parse(text_files.read_pem(path))
+    key = parse_key(text_files.read_pem(path))
     if not isinstance(key, ec.EllipticCurvePrivateKey) or not isinstance(key.curve, ec.SECP256R1):
         raise ValueError(f"{path} is not an unencrypted P-256 private key in PEM format")
     return key
@@ -29,18 +22,15 @@ def read_p256(path: Path) -> ec.EllipticCurvePrivateKey:
 
 def parse_rsa(pem: str) -> rsa.RSAPrivateKey:
     """Parses a key for RS256. Raises ValueError."""
-    if not isinstance(key := _parse(pem.encode()), rsa.RSAPrivateKey):
+    if not isinstance(key := parse_key(pem.encode()), rsa.RSAPrivateKey):
         raise ValueError("not an RSA private key")
     return key
 
 
 def create_p256(path: Path) -> None:
     """Writes a new key that only its owner can read. Raises OSError, also if the file exists."""
-    pem = ec.generate_private_key(ec.SECP256R1()).private_bytes(
-        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    )
     path.touch(0o600, exist_ok=False)
-    path.write_bytes(pem)
+    path.write_bytes(pem_of(new_key()))
 
 
 def public_text(key: ec.EllipticCurvePrivateKey) -> str:

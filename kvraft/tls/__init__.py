@@ -11,5 +11,6 @@ Modules:
     expiry       warnings and metrics of gateways and other processes without alarms
     peer_names   matches a peer's certificate to its member
     authority    a CA for development and small installations
+    private_keys  generates, encodes and parses keys
     description  the output of `kvraft certs show`
 """

@@ -24,6 +24,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from kvraft.api import text_files
 from kvraft.tls.files import TlsError, TlsFiles
+from kvraft.tls.private_keys import new_key, pem_of
 
 AUTHORITY_LIFE = timedelta(days=3_650)
 LEAF_LIFE = timedelta(days=365)
@@ -72,10 +73,7 @@ class _KeyPair:
 
     def write(self, directory: Path, name: str) -> None:
         """Writes NAME.pem and NAME-key.pem. Raises TlsError."""
-        key = self.key.private_bytes(
-            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-        )
-        _replace(directory / f"{name}-key.pem", key)
+        _replace(directory / f"{name}-key.pem", pem_of(self.key))
         self.write_certificate(directory / f"{name}.pem")
 
     def write_certificate(self, path: Path) -> None:
@@ -145,7 +143,7 @@ class Authorities:
         """Extends all certificates of these CAs, and a CA that would not outlast them. Keys and names stay,
         so old and new files work together. Returns whether each certificate is from these CAs. Raises
         TlsError, and writes nothing if a file cannot be read."""
-        files = {path: _read_bundle(path) for path in self._certificate_files()}
+        files = {path: read_bundle(path) for path in self._certificate_files()}
         now = datetime.now(UTC)
         authorities = [
             _KeyPair(_extended(ca.certificate, ca.key, now + AUTHORITY_LIFE), ca.key)
@@ -207,7 +205,7 @@ class Authorities:
 
     def _has_signed(self, file: Path) -> bool:
         try:
-            return _is_signed(_read_bundle(file)[0], self._callers)
+            return _is_signed(read_bundle(file)[0], self._callers)
         except TlsError:
             return False
 
@@ -225,7 +223,8 @@ def _is_signed(certificate: x509.Certificate, authority: _KeyPair) -> bool:
     return True
 
 
-def _read_bundle(file: Path) -> list[x509.Certificate]:
+def read_bundle(file: Path) -> list[x509.Certificate]:
+    """Returns the certificates of a PEM file. Raises TlsError."""
     try:
         return x509.load_pem_x509_certificates(text_files.read_pem(file))
     except (OSError, ValueError) as error:
@@ -276,7 +275,7 @@ def _sign(
     usages: Sequence[x509.ObjectIdentifier] = (),
 ) -> _KeyPair:
     """Issues a certificate with a new key, or a self-signed CA if `authority` is None. Raises TlsError."""
-    key = ec.generate_private_key(ec.SECP256R1())
+    key = new_key()
     signer = key if authority is None else authority.key
     try:
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])

@@ -8,17 +8,12 @@ from pathlib import Path
 
 from cryptography import x509
 
-from kvraft.api import text_files
-from kvraft.tls.files import TlsError
+from kvraft.tls.authority import read_bundle
 
 
 def describe(file: Path) -> Iterator[str]:
     """Yields the subject, issuer, hosts, usages and expiry of each certificate in a file. Raises TlsError."""
-    try:
-        certificates = x509.load_pem_x509_certificates(text_files.read_pem(file))
-    except (OSError, ValueError) as error:
-        raise TlsError(f"{file} holds no certificate: {error}") from None
-    for certificate in certificates:
+    for certificate in read_bundle(file):
         yield f"subject  {certificate.subject.rfc4514_string()}"
         yield f"issuer   {certificate.issuer.rfc4514_string()}"
         for extension in certificate.extensions:

@@ -7,7 +7,8 @@ from datetime import UTC, datetime
 import click
 import pytest
 
-from kvctl.arguments.units import LIFETIME, SIZE, TIME, Duration, duration_text, size_text
+from kvctl.arguments.units import LIFETIME, SIZE, TIME, Duration, duration_text
+from kvraft.api.units import size_text
 
 DURATION = Duration()
 

@@ -1,6 +1,7 @@
 """Arguments and options that several commands share.
 
 parameters     parameter types
+options        single options, and the arguments that name a device
 encoding       bytes as text
 units          times, durations and sizes
 consistency    the options of reads

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import click
 
+from kvctl.arguments.options import wait_option
 from kvctl.arguments.parameters import Seconds
 
 _Function = Callable[..., None]
@@ -31,12 +32,5 @@ def lease_options(
         metavar="SECONDS",
         help=f"Seconds until unacknowledged {items} return to the feed (default: 30).",
     )
-    wait = click.option(
-        "--wait",
-        "wait_s",
-        type=Seconds(),
-        default=0.0,
-        metavar="SECONDS",
-        help=f"Seconds to wait for an {item} if none is available (default: 0).",
-    )
+    wait = wait_option(help=f"Seconds to wait for an {item} if none is available (default: 0).")
     return lambda command: count(duration(wait(command)))

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from kvctl.arguments.parameters import SECONDS_MAX, UINT64_MAX
-from kvraft.api.units import MILLISECONDS, SIZE_PREFIXES, parse_duration_ms, parse_size
+from kvraft.api.units import MILLISECONDS, parse_duration_ms, parse_size
 
 _SECONDS = {unit: MILLISECONDS[unit] // 1_000 for unit in "dhms"}
 
@@ -106,10 +106,3 @@ def duration_text(seconds: float) -> str:
     """Returns a duration in the largest unit up to days that expresses it exactly, such as `36h`."""
     unit = next((unit for unit in "dhm" if not seconds % _SECONDS[unit]), "s")
     return f"{seconds / _SECONDS[unit]:.12g}{unit}"
-
-
-def size_text(size_bytes: int) -> str:
-    """Returns a size in a binary unit, such as `64 MiB`."""
-    exponent = min(max(0, size_bytes.bit_length() - 1) // 10, len(SIZE_PREFIXES))
-    unit = f"{SIZE_PREFIXES[exponent - 1]}iB" if exponent else "B"
-    return f"{round(size_bytes / 1024**exponent, 1):.12g} {unit}"

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.arguments.parameters import FILE, FILE_THAT_EXISTS, PATH_THAT_EXISTS
-from kvctl.arguments.units import size_text
 from kvctl.cluster.connection import checked, connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, refuse, unavailable_error
@@ -23,6 +22,7 @@ from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import known_map
 from kvctl.sharding.shard_plan import ids_text
+from kvraft.api.units import size_text
 
 if TYPE_CHECKING:
     from kvctl.cluster.restore_points import RestorePoint

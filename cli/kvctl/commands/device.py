@@ -11,6 +11,7 @@ import click
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.conversations import conversation_arguments
 from kvctl.arguments.encoding import to_cell
+from kvctl.arguments.options import device_arguments
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, Table, show
@@ -37,8 +38,7 @@ def device() -> None:
 
 
 @device.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @click.option("--label", default="", metavar="TEXT", help="Display name of the device.")
 @pass_settings
 def add(settings: Settings, *, user_id: str, device_id: str, label: str) -> None:
@@ -130,8 +130,7 @@ def directory(settings: Settings, *, conversation: dict[str, str]) -> None:
 
 
 @device.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @pass_settings
 def rm(settings: Settings, *, user_id: str, device_id: str) -> None:
     """Remove a device, its session and its queued messages.

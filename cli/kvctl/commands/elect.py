@@ -5,7 +5,8 @@ from __future__ import annotations
 import click
 
 from kvctl.arguments.encoding import from_typed, to_cell
-from kvctl.arguments.parameters import BYTES, HELD_TTL
+from kvctl.arguments.options import held_ttl_option
+from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import checked, connect_async
 from kvctl.printing.output import show
 from kvctl.process.signals import run as run_async
@@ -15,15 +16,7 @@ from kvctl.settings import Command, Settings, pass_settings
 @click.command(cls=Command)
 @click.argument("name")
 @click.argument("value", type=BYTES, required=False)
-@click.option(
-    "--ttl",
-    "ttl_s",
-    type=HELD_TTL,
-    default=10.0,
-    show_default=True,
-    metavar="SECONDS",
-    help="Lease TTL in seconds: how long leadership persists if kvctl crashes.",
-)
+@held_ttl_option(help="Lease TTL in seconds: how long leadership persists if kvctl crashes.")
 @click.option("--listen", is_flag=True, help="Print the current leader and each change, without campaigning.")
 @pass_settings
 def elect(settings: Settings, *, name: str, value: str | None, ttl_s: float, listen: bool) -> None:

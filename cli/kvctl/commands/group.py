@@ -8,6 +8,7 @@ import click
 
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.options import actor_option
 from kvctl.arguments.parameters import BYTES
 from kvctl.arguments.retention import RetentionChange, describe, retention_options
 from kvctl.arguments.units import LIFETIME, duration_text
@@ -46,12 +47,8 @@ _DISAPPEAR = click.option(
     metavar="DURATION",
     help="Delete new messages everywhere after this time, such as 12h or 7d, or 'off' (new groups: off).",
 )
-_ACTOR = click.option(
-    "--as",
-    "actor_id",
-    default="",
-    metavar="ACTOR",
-    help="Act as this group member, with the permissions of their role (default: no role restrictions).",
+_ACTOR = actor_option(
+    help="Act as this group member, with the permissions of their role (default: no role restrictions)."
 )
 
 

@@ -12,6 +12,7 @@ import click
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.conversations import conversation_arguments, device_option, settings_text
 from kvctl.arguments.encoding import to_cell
+from kvctl.arguments.options import through_option
 from kvctl.arguments.parameters import POSITIVE, REVISION
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
@@ -196,13 +197,7 @@ def sync(settings: Settings, *, user_id: str, cursor: str) -> None:
 
 @history.command("mark-read", cls=Command)
 @conversation_arguments
-@click.option(
-    "--through",
-    "through_revision",
-    type=POSITIVE,
-    metavar="REVISION",
-    help="Mark the messages up to and including this revision (default: all).",
-)
+@through_option(help="Mark the messages up to and including this revision (default: all).")
 @device_option
 @click.option("--no-receipt", is_flag=True, help="Send no read receipt to other users.")
 @pass_settings
@@ -238,13 +233,7 @@ def mark_read(
 
 @history.command(cls=Command)
 @conversation_arguments
-@click.option(
-    "--through",
-    "through_revision",
-    type=POSITIVE,
-    metavar="REVISION",
-    help="Remove the messages up to and including this revision (default: all).",
-)
+@through_option(help="Remove the messages up to and including this revision (default: all).")
 @device_option
 @pass_settings
 def clear(

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.arguments.encoding import from_typed
+from kvctl.arguments.options import bad_lines_option
 from kvctl.arguments.parameters import BYTES, FILE_THAT_EXISTS, POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
@@ -66,12 +67,8 @@ class _Batch:
     help="Line number at which to start or resume the import (default: 1).",
 )
 @click.option("--dry-run", is_flag=True, help="Validate the input without storing anything.")
-@click.option(
-    "--bad-lines",
-    type=click.Choice(["stop", "skip"]),
-    default="stop",
-    show_default=True,
-    help="Action on an invalid line: stop with exit code 2, or report it on stderr and skip it.",
+@bad_lines_option(
+    help="Action on an invalid line: stop with exit code 2, or report it on stderr and skip it."
 )
 @click.option("--prefix", type=BYTES, default="", metavar="PREFIX", help="Import only keys with this prefix.")
 @click.option(

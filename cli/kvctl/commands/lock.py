@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.arguments.parameters import HELD_TTL
+from kvctl.arguments.options import held_ttl_option
 from kvctl.cluster.connection import checked, connect_async
 from kvctl.process.children import exit_code_of, pass_on, start
 from kvctl.process.signals import run as run_async
@@ -20,15 +20,7 @@ if TYPE_CHECKING:
 
 
 @click.command(cls=Command, context_settings={"allow_interspersed_args": False})
-@click.option(
-    "--ttl",
-    "ttl_s",
-    type=HELD_TTL,
-    default=10.0,
-    show_default=True,
-    metavar="SECONDS",
-    help="Lease TTL in seconds: how long the lock stays held if kvctl crashes.",
-)
+@held_ttl_option(help="Lease TTL in seconds: how long the lock stays held if kvctl crashes.")
 @click.argument("name")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @pass_settings

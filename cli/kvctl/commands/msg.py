@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.arguments.consistency import consistency_option
-from kvctl.arguments.parameters import POSITIVE, REVISION, Seconds
+from kvctl.arguments.options import device_arguments, wait_option
+from kvctl.arguments.parameters import POSITIVE, REVISION
 from kvctl.cluster.connection import connect
 from kvctl.commands.msg_dead import dead
 from kvctl.commands.msg_export import export
@@ -84,8 +85,7 @@ msg.add_command(delete)
 
 
 @msg.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @click.option("--follow", "-f", is_flag=True, help="Keep receiving new messages until Ctrl-C.")
 @click.option(
     "--window",
@@ -125,8 +125,7 @@ def receive(settings: Settings, *, user_id: str, device_id: str, follow: bool, w
 
 
 @msg.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @click.option(
     "--max",
     "max_messages",
@@ -135,14 +134,7 @@ def receive(settings: Settings, *, user_id: str, device_id: str, follow: bool, w
     show_default=True,
     help="Maximum number of messages to print.",
 )
-@click.option(
-    "--wait",
-    "wait_s",
-    type=Seconds(),
-    default=0.0,
-    metavar="SECONDS",
-    help="Seconds to wait for a message if none is available (default: 0).",
-)
+@wait_option(help="Seconds to wait for a message if none is available (default: 0).")
 @click.option(
     "--after",
     "after_seq",
@@ -179,8 +171,7 @@ def pull(
 
 
 @msg.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @click.argument("seqs", metavar="[NUMBER]...", nargs=-1, type=POSITIVE)
 @click.option(
     "--through",
@@ -218,8 +209,7 @@ def ack(
 
 
 @msg.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @click.argument("seqs", metavar="NUMBER...", nargs=-1, required=True, type=POSITIVE)
 @click.option(
     "--reason",
@@ -249,8 +239,7 @@ def nack(
 
 
 @msg.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @consistency_option
 @pass_settings
 def queue(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
@@ -286,8 +275,7 @@ def queues(settings: Settings, *, user_id: str, nonempty: bool, consistency: Con
 
 
 @msg.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @pass_settings
 def purge(settings: Settings, *, user_id: str, device_id: str) -> None:
     """Delete all queued and scheduled messages of a device.

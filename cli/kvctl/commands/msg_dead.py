@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.arguments.consistency import consistency_option
+from kvctl.arguments.options import device_arguments
 from kvctl.arguments.parameters import POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
@@ -32,8 +33,7 @@ def dead() -> None:
 
 
 @dead.command("list", cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @consistency_option
 @pass_settings
 def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
@@ -59,8 +59,7 @@ def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Cons
 
 
 @dead.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @click.argument("seqs", metavar="[NUMBER]...", nargs=-1, type=POSITIVE)
 @pass_settings
 def redrive(settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int, ...]) -> None:
@@ -78,8 +77,7 @@ def redrive(settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int
 
 
 @dead.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @click.argument("seqs", metavar="[NUMBER]...", nargs=-1, type=POSITIVE)
 @pass_settings
 def delete(settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int, ...]) -> None:

@@ -9,6 +9,7 @@ from typing import Any, BinaryIO
 
 import click
 
+from kvctl.arguments.options import bad_lines_option
 from kvctl.arguments.parameters import Seconds
 from kvctl.cluster.connection import connect_async
 from kvctl.exit_codes import ExitCode
@@ -38,12 +39,8 @@ from kvctl.settings import Command, Settings, pass_settings
     show_default=True,
     help="Maximum number of messages in flight.",
 )
-@click.option(
-    "--bad-lines",
-    type=click.Choice(["stop", "skip"]),
-    default="stop",
-    show_default=True,
-    help="Action on an invalid or rejected line: stop with exit code 2, or report it on stderr and skip it.",
+@bad_lines_option(
+    help="Action on an invalid or rejected line: stop with exit code 2, or report it on stderr and skip it."
 )
 @click.option(
     "--full-queues",

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kvctl.arguments.encoding import from_typed
+from kvctl.arguments.options import actor_option
 from kvctl.arguments.parameters import BYTES, FILE_OR_STDIN, REVISION, TEXT, TTL, Seconds
 from kvctl.cluster.connection import connect
 from kvctl.commands.media import upload_file
@@ -226,12 +227,8 @@ def edit(
 @_GROUP
 @_REVISION
 @_DEVICE
-@click.option(
-    "--as",
-    "actor_id",
-    default="",
-    metavar="ACTOR",
-    help="Act as this user: the sender, or an admin or owner of the group (default: as the application).",
+@actor_option(
+    help="Act as this user: the sender, or an admin or owner of the group (default: as the application)."
 )
 @pass_settings
 def delete(settings: Settings, /, *, destination: str, group: bool, **options: Any) -> None:

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.arguments.units import size_text
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
@@ -15,6 +14,7 @@ from kvctl.groups import CommandGroup
 from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import each_cell
+from kvraft.api.units import size_text
 
 if TYPE_CHECKING:
     from kvraft.client import LifetimePolicyPreview, SyncClient

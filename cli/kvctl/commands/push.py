@@ -9,6 +9,7 @@ import click
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.feed_leases import lease_options
+from kvctl.arguments.options import device_arguments
 from kvctl.arguments.parameters import POSITIVE, Seconds
 from kvctl.arguments.units import time_text
 from kvctl.cluster.connection import connect
@@ -63,8 +64,7 @@ def push() -> None:
 
 
 @push.command("set", cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @click.argument("token")
 @click.option(
     "--provider", default="", metavar="NAME", help="Name of the push provider, such as apns or fcm."
@@ -114,8 +114,7 @@ def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Cons
 
 
 @push.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @click.option("--kind", type=_KIND, help="Delete only this token (default: both).")
 @pass_settings
 def rm(settings: Settings, *, user_id: str, device_id: str, kind: str | None) -> None:
@@ -148,8 +147,7 @@ def lease(settings: Settings, *, max_entries: int, lease_s: float, wait_s: float
 
 
 @push.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @click.argument("lease_revision", metavar="LEASE", type=POSITIVE)
 @click.option(
     "--outcome",

@@ -8,7 +8,8 @@ from pathlib import Path
 import click
 
 from kvctl.arguments.encoding import from_typed, to_cell
-from kvctl.arguments.parameters import BYTES, FILE_THAT_EXISTS, POSITIVE
+from kvctl.arguments.options import lease_id_option
+from kvctl.arguments.parameters import BYTES, FILE_THAT_EXISTS
 from kvctl.cluster.connection import connect
 from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
@@ -25,12 +26,8 @@ from kvctl.settings import Command, Settings, pass_settings
     help="Read the raw value from this file.",
 )
 @click.option("--print-previous", is_flag=True, help="Also print the key's previous value.")
-@click.option(
-    "--lease",
-    "lease_id",
-    type=POSITIVE,
-    metavar="ID",
-    help="Attach the key to this lease. The key is deleted when the lease expires or is revoked.",
+@lease_id_option(
+    help="Attach the key to this lease. The key is deleted when the lease expires or is revoked."
 )
 @pass_settings
 def put(

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.arguments.units import SIZE, Duration, duration_text, size_text
+from kvctl.arguments.units import SIZE, Duration, duration_text
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
@@ -16,6 +16,7 @@ from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api.limits import ABSENT_AFTER_MS_MAX, HISTORY_QUOTA_BYTES_MIN
+from kvraft.api.units import size_text
 
 if TYPE_CHECKING:
     from kvraft.client import Quotas, QuotasResult, UpdateQuotasResult

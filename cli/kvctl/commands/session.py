@@ -9,6 +9,7 @@ import click
 
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.options import device_arguments, lease_id_option
 from kvctl.arguments.parameters import BYTES, POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
@@ -47,16 +48,8 @@ def session() -> None:
 
 
 @session.command("open", cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
-@click.option(
-    "--lease",
-    "lease_id",
-    type=POSITIVE,
-    required=True,
-    metavar="ID",
-    help="Lease to attach the session to. The session expires with it.",
-)
+@device_arguments
+@lease_id_option(required=True, help="Lease to attach the session to. The session expires with it.")
 @click.option(
     "--gateway",
     "gateway_address",
@@ -107,8 +100,7 @@ def open_(
 
 
 @session.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @click.argument("epoch", type=POSITIVE)
 @pass_settings
 def close(settings: Settings, *, user_id: str, device_id: str, epoch: int) -> None:
@@ -145,8 +137,7 @@ def revoke(settings: Settings, *, user_id: str, device_id: str) -> None:
 
 
 @session.command(cls=Command)
-@click.argument("user_id", metavar="USER")
-@click.argument("device_id", metavar="DEVICE")
+@device_arguments
 @consistency_option
 @pass_settings
 def get(settings: Settings, *, user_id: str, device_id: str, consistency: Consistency) -> None:
@@ -164,13 +155,7 @@ def get(settings: Settings, *, user_id: str, device_id: str, consistency: Consis
 
 @session.command("list", cls=Command)
 @click.argument("user_id", metavar="[USER]", default="")
-@click.option(
-    "--lease",
-    "lease_id",
-    type=POSITIVE,
-    metavar="ID",
-    help="List the sessions of this lease instead of a user's.",
-)
+@lease_id_option(help="List the sessions of this lease instead of a user's.")
 @consistency_option
 @pass_settings
 def list_(settings: Settings, *, user_id: str, lease_id: int | None, consistency: Consistency) -> None:
@@ -191,13 +176,7 @@ def list_(settings: Settings, *, user_id: str, lease_id: int | None, consistency
 
 @session.command(cls=Command)
 @click.argument("user_ids", metavar="[USER]...", nargs=-1)
-@click.option(
-    "--lease",
-    "lease_id",
-    type=POSITIVE,
-    metavar="ID",
-    help="Watch the sessions of this lease instead of users'.",
-)
+@lease_id_option(help="Watch the sessions of this lease instead of users'.")
 @click.option(
     "--from-revision",
     type=POSITIVE,

@@ -21,8 +21,9 @@ from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding import regions, shard_plan, shard_usage, weighted_plan
 from kvctl.sharding.cells import CELL_ID, find_cell, known_map, sharded_map
 from kvctl.sharding.moving import Mover, Safety, move_shards_option, safety_options
-from kvctl.sharding.shard_plan import Plan, PlannedMove, shards_text, span_text
+from kvctl.sharding.shard_plan import Plan, PlannedMove, shards_text
 from kvraft.api import text_files
+from kvraft.api.shard_ranges import span_text
 from kvraft.api.shards import SHARDS, shard_of
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ import click
 
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.parameters import FILE, POSITIVE
-from kvctl.arguments.units import end_options, size_text, time_text
+from kvctl.arguments.units import end_options, time_text
 from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answered, objects_of, unreachable
 from kvctl.exit_codes import ExitCode
@@ -26,6 +26,7 @@ from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cell_erasure import CellErasure
 from kvctl.sharding.cells import CELL_ID, known_map, selected
 from kvraft.api.shards import shard_of
+from kvraft.api.units import size_text
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, Erasure, KvraftError, SyncClient

@@ -12,7 +12,8 @@ from kvctl.cluster.connection import connect
 from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import CELL_ID, find_cell, sharded_map
-from kvctl.sharding.shard_plan import ids_text, outside_region, span_text
+from kvctl.sharding.shard_plan import ids_text, outside_region
+from kvraft.api.shard_ranges import span_text
 from kvraft.api.shards import REGION_RULE, is_region
 
 if TYPE_CHECKING:

@@ -10,6 +10,7 @@ from itertools import groupby
 from typing import TYPE_CHECKING, Any
 
 from kvraft.api import text_files
+from kvraft.api.shard_ranges import span_text
 from kvraft.api.shards import CELL_ID_MAX, MOVE_SHARDS_MAX, SHARDS
 
 if TYPE_CHECKING:
@@ -235,11 +236,6 @@ def _number(place: str, value: Any) -> int:
     if type(value) is not int or not 0 <= value <= CELL_ID_MAX:
         raise ValueError(f"its `{place}` is {json.dumps(value)}, not an integer from 0 to {CELL_ID_MAX:,}")
     return value
-
-
-def span_text(first: int, count: int) -> str:
-    """Returns "7" or "7-9"."""
-    return str(first) if count == 1 else f"{first}-{first + count - 1}"
 
 
 def shards_text(shards: range) -> str:

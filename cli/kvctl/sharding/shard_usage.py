@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
-from kvctl.arguments.units import size_text
 from kvctl.failure import refuse
 from kvctl.printing.output import Columns, Table, warn
 from kvctl.sharding.weighted_plan import Measure, Weights
 from kvraft.api.shards import SHARDS
+from kvraft.api.units import size_text
 
 if TYPE_CHECKING:
     from kvraft.client import CellStatus, CellUsage, ShardMap, SyncClient

@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import TYPE_CHECKING
 
-from kvctl.arguments.units import size_text
 from kvctl.sharding import shard_plan
 from kvctl.sharding.shard_plan import MOVE_SHARDS, Plan
 from kvraft.api.shards import SHARDS
+from kvraft.api.units import size_text
 
 if TYPE_CHECKING:
     from kvraft.client import ShardMap

@@ -10,9 +10,10 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from kvraft.api.authorization import new_token
-from kvraft.local import issuer as signing
 from kvraft.local.auth import ADMIN, SERVICE
+from kvraft.local.issuer import jwks_of
 from kvraft.server.initial_auth import commands_of
+from kvraft.tls.private_keys import new_key, pem_of
 
 KEY_ID = "1"
 _USER_ADMIN = "user-admin"
@@ -43,8 +44,8 @@ def generate(lifetime: timedelta, issuer: dict[str, Any] | None) -> Secrets:
     expire_time = datetime.now(UTC).replace(microsecond=0) + lifetime
     signing_key = None
     if issuer is not None and not issuer.keys() & {"jwks", "jwks_url"}:
-        key = signing.new_key()
-        signing_key, issuer = signing.pem_of(key), {**issuer, "jwks": signing.jwks_of(key, KEY_ID)}
+        key = new_key()
+        signing_key, issuer = pem_of(key), {**issuer, "jwks": jwks_of(key, KEY_ID)}
     initial_auth: dict[str, Any] = {
         "roles": [{"name": _USER_ADMIN, "grants": [{"access": "ACCESS_ADMIN", "users": ""}]}],
         "principals": [

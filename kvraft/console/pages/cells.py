@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Mapping
-from itertools import groupby
 
 from starlette.exceptions import HTTPException
 
+from kvraft.api.shard_ranges import runs_of, span_text
 from kvraft.api.shards import MOVE_SHARDS_MAX, SHARDS, shard_of
 from kvraft.client import ShardMap
 from kvraft.client.cell_health import LIST_S
@@ -26,26 +25,17 @@ async def cells(request: PageRequest) -> Mapping[str, object]:
     return {
         "map": shard_map,
         "statuses": statuses,
-        "ranges": _ranges(shard_map),
+        "ranges": {status.cell.cell_id: _ranges(shard_map, status.cell.cell_id) for status in statuses},
         "parts": [(status, part) for status in statuses for part in status.moves],
         "owner_id": owner_id,
         "shard": shard_of(owner_id),
     }
 
 
-def _ranges(shard_map: ShardMap) -> dict[int, list[str]]:
-    """Returns each cell's runs of consecutive shards."""
-    found: dict[int, list[str]] = defaultdict(list)
-    first = 0
-    for cell_id, run in groupby(shard_map.owners):
-        count = len(list(run))
-        found[cell_id].append(_span(first, count))
-        first += count
-    return found
-
-
-def _span(first: int, count: int) -> str:
-    return str(first) if count == 1 else f"{first}-{first + count - 1}"
+def _ranges(shard_map: ShardMap, cell_id: int) -> list[str]:
+    """Returns a cell's runs of consecutive shards."""
+    shards = (shard for shard, owner in enumerate(shard_map.owners) if owner == cell_id)
+    return [span_text(run.start, len(run)) for run in runs_of(shards)]
 
 
 @action("Move", cluster_admin)
@@ -64,7 +54,7 @@ async def move_shards(request: PageRequest) -> Plan:
         return "The move was queued."
 
     return Plan(
-        title=f"Move {'shard' if count == 1 else 'shards'} {_span(first, count)} to cell {destination}",
+        title=f"Move {'shard' if count == 1 else 'shards'} {span_text(first, count)} to cell {destination}",
         effects=(
             f"Cell {source} will copy their users and groups to cell {destination} while it serves them.",
             "Their requests will pause briefly at the end of the copy.",
@@ -92,7 +82,7 @@ async def abort_move(request: PageRequest) -> Plan:
         return "The move was aborted."
 
     return Plan(
-        title=f"Abort the move of {_span(move.first_shard, move.shard_count)}",
+        title=f"Abort the move of {span_text(move.first_shard, move.shard_count)}",
         effects=(
             f"Cell {move.source} will keep the shards, and cell {move.destination} will delete its copy.",
         ),

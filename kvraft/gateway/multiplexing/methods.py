@@ -9,7 +9,7 @@ from typing import NamedTuple
 from google.protobuf import message_factory
 from google.protobuf.message import Message
 
-from kvraft.api.operations import Operation, contract, operations
+from kvraft.api.operations import Operation, operations, rpcs
 from kvraft.proxy.parsing import invalid
 
 
@@ -27,14 +27,11 @@ class Method(NamedTuple):
 @cache
 def _methods() -> Mapping[str, Method]:
     found = {}
-    for service in (service for file in contract() for service in file.services_by_name.values()):
-        for method in service.methods:
-            if not (method.client_streaming or method.server_streaming):
-                request, response = map(
-                    message_factory.GetMessageClass, (method.input_type, method.output_type)
-                )
-                can_wait = "wait" in method.input_type.fields_by_name
-                found[method.name] = Method(method.name, operations()[request], request, response, can_wait)
+    for method in rpcs().values():
+        if not (method.client_streaming or method.server_streaming):
+            request, response = map(message_factory.GetMessageClass, (method.input_type, method.output_type))
+            can_wait = "wait" in method.input_type.fields_by_name
+            found[method.name] = Method(method.name, operations()[request], request, response, can_wait)
     return found
 
 

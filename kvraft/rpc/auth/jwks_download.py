@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import time
 import urllib.request
 from http import HTTPStatus
@@ -10,6 +9,7 @@ from http.client import HTTPException
 from typing import Any
 from urllib.parse import urlsplit
 
+from kvraft.api.addresses import is_loopback_host
 from kvraft.api.limits import JWKS_DOWNLOAD_BYTES_MAX
 from kvraft.rpc.auth import jwks
 from kvraft.version import __version__
@@ -26,7 +26,7 @@ def check_url(url: str) -> None:
         raise ValueError("is not a valid URL") from None
     if not is_valid or not parts.hostname or parts.username is not None:
         raise ValueError("must be an ASCII URL with a host and without credentials")
-    if parts.scheme != "https" and not (parts.scheme == "http" and _is_loopback(parts.hostname)):
+    if parts.scheme != "https" and not (parts.scheme == "http" and is_loopback_host(parts.hostname)):
         raise ValueError("must use https; http is allowed only on loopback")
 
 
@@ -35,7 +35,7 @@ def download(url: str) -> tuple[list[Any], list[jwks.Jwk]]:
     opener = urllib.request.OpenerDirector()  # no handlers for redirects or other schemes
     opener.add_handler(urllib.request.HTTPHandler())
     opener.add_handler(urllib.request.HTTPSHandler())
-    if not _is_loopback(urlsplit(url).hostname or ""):
+    if not is_loopback_host(urlsplit(url).hostname or ""):
         opener.add_handler(urllib.request.ProxyHandler())
     opener.addheaders = [("User-Agent", f"kvraft/{__version__}")]
     deadline_s, body = time.monotonic() + TIMEOUT_S, bytearray()
@@ -57,10 +57,3 @@ def download(url: str) -> tuple[list[Any], list[jwks.Jwk]]:
     except ValueError as error:
         raise ValueError(f"the response {error}") from None
     return entries, jwks.usable(entries)
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

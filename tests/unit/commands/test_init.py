@@ -25,6 +25,7 @@ from kvraft.push import keys
 from kvraft.server import initial_auth
 from kvraft.storage.data_directory import DataDirectory
 from kvraft.tls.authority import hosts_of
+from kvraft.tls.private_keys import new_key
 from tests.docs.systemd_hosts import Hosts
 
 LOCAL = ("localhost",) * 3
@@ -112,7 +113,7 @@ def test_git_does_not_add_a_deployment(tmp_path: Path) -> None:
 
 def test_an_existing_issuer_is_registered(tmp_path: Path) -> None:
     jwks = tmp_path / "jwks.json"
-    jwks.write_text(issuer.jwks_of(issuer.new_key(), "k7"))
+    jwks.write_text(issuer.jwks_of(new_key(), "k7"))
     flags = ["--issuer=https://login", "--audience=web", f"--jwks-file={jwks}", "--jwks-url=https://login/k"]
     slip = init(tmp_path / "chat", "localhost", *flags, "--require-claim=aal")
     assert (slip.exit_code, "CLAIM=VALUE" in slip.output, (tmp_path / "chat").exists()) == (2, True, False)
