@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import stat
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -52,7 +53,8 @@ class TlsFiles:
     def exports(self) -> str:
         """A shell `export` command that configures kvctl with these files."""
         files = {"CA": self.ca_file, "CERT": self.cert_file, "KEY": self.key_file}
-        return "export " + " ".join(f"KVRAFT_{name}_FILE={path}" for name, path in files.items() if path)
+        settings = [f"KVRAFT_{name}_FILE={shlex.quote(str(path))}" for name, path in files.items() if path]
+        return "export " + " ".join(settings)
 
 
 def check_private(key_file: Path | None) -> None:

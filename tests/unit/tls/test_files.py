@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from datetime import timedelta
 from pathlib import Path
 
@@ -94,3 +95,9 @@ def test_a_key_that_everybody_can_read_is_refused(authorities: Authorities, tmp_
     with pytest.raises(TlsError, match="chmod 600"):
         check_private(key)
     check_private(tmp_path / "there is none")
+
+
+def test_exports_preserve_paths_with_shell_characters() -> None:
+    path = Path("my certs/ann's $HOME/ca.pem")
+    script = f'{TlsFiles(ca_file=path).exports}; printf %s "$KVRAFT_CA_FILE"'
+    assert subprocess.check_output(["sh", "-c", script], text=True) == str(path)
