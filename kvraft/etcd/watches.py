@@ -119,7 +119,8 @@ class _Stream:
     def forget(self, watch: _Watch) -> None:
         """Removes a watch that has ended."""
         del self._watches[watch.watch_id]
-        self._awaited.discard(watch.watch_id)
+        if watch.watch_id in self._awaited:  # if it was the last, no other would send the notification
+            self.request_progress()
 
 
 class _Watch:

@@ -6,10 +6,13 @@ import asyncio
 from typing import Any
 
 import grpc.aio
+import pytest
 
+from kvraft.etcd import watches
 from kvraft.etcd.v3 import kv_pb2 as mvcc
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.node.settings import NodeSettings
+from kvraft.proxy.changes import Changes
 from kvraft.storage.state.history import History
 from tests.unit.etcd.conftest import Etcd, Tell, refusal
 
@@ -165,3 +168,30 @@ def test_client_disconnect_cancels_its_watches(tell: Tell) -> None:
             await asyncio.sleep(0)
 
     tell(story)
+
+
+def test_progress_request_completes_when_the_last_awaited_watch_is_canceled(
+    tell: Tell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story(etcd: Etcd) -> None:
+        revision = (await etcd.kv.Put(Put(key=b"k"))).header.revision
+        stream = Stream(etcd)
+        await stream.create(key=b"a", progress_notify=True)
+        with monkeypatch.context() as patch:
+            patch.setattr(watches, "Changes", SlowChanges)
+            slow = await stream.create(key=b"b")
+        await stream.ask(progress_request={})
+        assert (await stream.read()).watch_id == 0
+        await stream.ask(cancel_request={"watch_id": slow.watch_id})
+        while (progress := await stream.read()).watch_id != -1:
+            pass
+        assert progress.header.revision == revision
+
+    tell(story)
+
+
+class SlowChanges(Changes):
+    """A watch whose node has not yet responded to the progress request."""
+
+    def request_progress(self) -> None:
+        pass
