@@ -97,7 +97,7 @@ class Growth:
 
     async def _check(self, chat: Conversations, shard_map: ShardMap) -> None:
         screen, total = self._screen, chat.tally()
-        screen.scene("The count")
+        screen.scene("Verification")
         numbers = (
             chat.sent,
             total.accepted,

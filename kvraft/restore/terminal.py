@@ -127,7 +127,7 @@ def _advice(found: Sequence[Found | Unreadable], chosen: Found | None) -> str:
 def _members(configuration: Configuration) -> str:
     voters = ",".join(map(str, configuration.voters))
     learners = ",".join(map(str, configuration.learners))
-    return f"{voters} and learning {learners}" if learners else voters
+    return f"{voters} and learners {learners}" if learners else voters
 
 
 def _size(size_bytes: int) -> str:

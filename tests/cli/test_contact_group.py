@@ -73,7 +73,7 @@ def test_contact_commands_create_update_and_delete_a_contact(run: Run) -> None:
     changed = etag(run("contact", "set", "ada", "bob", "--unmute", "--no-favorite", "--etag", muted))
     assert cells(run("contact", "list", "ada")) == [["bob", "Bob", "x", changed]]
     assert run("contact", "rm", "ada", "bob").stdout == "deleted\n"
-    assert run("contact", "rm", "ada", "bob").stdout == "there was none\n"
+    assert run("contact", "rm", "ada", "bob").stdout == "not found\n"
     assert run("contact", "get", "ada", "bob").exit_code == 1
 
 
@@ -126,7 +126,7 @@ def test_contact_commands_block_unblock_and_list_users(run: Run) -> None:
         ["mal", "direct-and-groups", time],
     ]
     assert run("contact", "unblock", "ada", "mal").stdout == "unblocked\n"
-    assert run("contact", "unblock", "ada", "mal").stdout == "there was no block\n"
+    assert run("contact", "unblock", "ada", "mal").stdout == "not blocked\n"
     assert not json.loads(run("contact", "unblock", "ada", "mal", "-o", "json").stdout)["unblocked"]
     assert json.loads(run("contact", "blocked", "ada", "-o", "json").stdout) == {
         "user_id": "eve",
@@ -153,7 +153,7 @@ def test_group_commands_create_update_and_delete_a_group(run: Run) -> None:
     assert cells(run("group", "list", "cyd")) == [["g", "member", str(added)]]
     assert run("group", "rm", "g", "cyd", "--as", "bob").stdout == "removed 1\n"
     assert run("group", "delete", "g", "--as", "ada").stdout == "deleted\n"
-    assert run("group", "delete", "g").stdout == "there was none\n"
+    assert run("group", "delete", "g").stdout == "not found\n"
 
 
 def test_group_commands_print_json(run: Run) -> None:

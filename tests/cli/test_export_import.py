@@ -30,7 +30,7 @@ def test_export_and_import_round_trip_exactly(run: Run, node: FakeNode, tmp_path
     data = gzip.decompress(file.read_bytes()) if name.endswith(".gz") else file.read_bytes()
     assert all(char.isprintable() or char == "\n" for char in data.decode())
     node.keys.clear()
-    assert run("import", str(file), "--dry-run").stdout == f"{len(KEYS)} keys could be stored, 0 skipped\n"
+    assert run("import", str(file), "--dry-run").stdout == f"{len(KEYS)} keys would be stored, 0 skipped\n"
     assert not node.keys
     assert run("import", str(file)).stdout == f"{len(KEYS)} keys stored, 0 skipped\n"
     assert {key: kv.value for key, kv in node.keys.items()} == KEYS

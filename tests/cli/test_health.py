@@ -18,7 +18,7 @@ from tests.fakes.kv_server import Failure, FakeNode, FakeServer, dead_endpoint
 def test_a_cluster_that_serves_is_healthy(run: Run) -> None:
     result = run("health")
     assert result.exit_code == 0
-    assert result.stdout.endswith("the cluster serves\n")
+    assert result.stdout.endswith("the cluster is available\n")
     assert run("status", "--check").exit_code == 0
 
 
@@ -49,7 +49,7 @@ def test_one_down_node_passes_health_but_fails_status_check(run: Run, server: Fa
     flags = ["--endpoints", f"{server.endpoint},{dead_endpoint()}"]
     result = run(*flags, "health")
     assert result.exit_code == 0
-    assert result.stdout.endswith("the cluster serves\n1 of 2 endpoints is not healthy\n")
+    assert result.stdout.endswith("the cluster is available\n1 of 2 endpoints is not healthy\n")
     assert run(*flags, "status", "--check").exit_code == 3
 
 

@@ -18,7 +18,7 @@ def test_lease_commands_grant_show_and_revoke_a_lease(served: Served) -> None:
     served.node.node.wall_ms += 1_500
 
     assert served.run("lease", "ttl", lease_id, "--keys").stdout == "3.5 s of 5 s\na\nb\n"
-    assert served.run("lease", "keep-alive", lease_id, "--once").stdout == "lives for 5 s\n"
+    assert served.run("lease", "keep-alive", lease_id, "--once").stdout == "renewed for 5 s\n"
     assert served.run("lease", "list").stdout.splitlines()[1].split() == [lease_id, "5", "5", "1"]
     assert served.run("lease", "revoke", lease_id).stdout == "deleted 2\n"
     assert served.run("get", "a").exit_code == 1
@@ -63,7 +63,7 @@ def test_keep_alive_continues_until_the_lease_ends(served: Served) -> None:
     served.run("lease", "grant", "1", "--id", "7")
     with served.process("lease", "keep-alive", "7") as process:
         assert process.stdout is not None
-        assert [process.stdout.readline() for _ in range(2)] == ["lives for 1 s\n"] * 2
+        assert [process.stdout.readline() for _ in range(2)] == ["renewed for 1 s\n"] * 2
         served.expire(7)
         assert process.wait(PATIENCE_S) == 1
 
@@ -133,7 +133,7 @@ def test_elect_holds_leadership_until_interrupted(served: Served) -> None:
             assert listening.stdout.readline().split() == [value, token]
             leading.send_signal(signal.SIGINT)
             assert leading.wait(PATIENCE_S) == 130
-            assert listening.stdout.readline() == "nobody leads\n"
+            assert listening.stdout.readline() == "no leader\n"
 
 
 def test_elect_requires_either_a_value_or_listen(served: Served) -> None:

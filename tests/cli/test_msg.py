@@ -35,7 +35,7 @@ def texts(served: Served, *arguments: str) -> list[str]:
 def test_sent_messages_are_received_as_chat_lines(served: Served) -> None:
     sent = served.run("msg", "send", "alice", "bob", "hello", "--id", "m1").stdout
     assert sent == "m1  queued for 1 device\n"
-    assert served.run("msg", "send", "alice", "bob", "hello", "--id", "m1").stdout.endswith("(sent before)\n")
+    assert served.run("msg", "send", "alice", "bob", "hello", "--id", "m1").stdout.endswith("(duplicate)\n")
     served.run("msg", "send", "alice", "bob", "--type", "image", "--media", "s3://1", "")
     assert texts(served, "msg", "receive", "bob", "phone") == ["alice: hello", "alice: <image s3://1>"]
     assert served.run("msg", "receive", "bob", "phone").stdout == ""
@@ -86,7 +86,7 @@ def test_messages_are_pulled_and_acknowledged(served: Served) -> None:
     assert [line.split("  ")[-1] for line in pulled.stdout.splitlines()] == ["alice: one", "alice: two"]
     assert pulled.stderr == "more messages are queued; continue with --after 2\n"
     acknowledged = served.run("msg", "ack", "bob", "phone", "3", "--through", "1").stdout
-    assert acknowledged == "acknowledged 2; everything through 1 is gone\n"
+    assert acknowledged == "acknowledged 2; no messages remain through sequence number 1\n"
     assert served.run("msg", "ack", "bob", "phone").exit_code == 2
     assert [each["seq"] for each in objects(served, "msg", "pull", "bob", "phone")] == [2]
 
@@ -144,4 +144,4 @@ def test_unknown_send_outcome_prints_the_id_for_a_retry(served: Served) -> None:
     assert again is not None
     served.node.node.lost_answers = 0
     served.node.node.refusal = None
-    assert "(sent before)" in served.run("msg", "send", "alice", "bob", "hello", "--id", again[1]).stdout
+    assert "(duplicate)" in served.run("msg", "send", "alice", "bob", "hello", "--id", again[1]).stdout

@@ -22,7 +22,8 @@ def test_every_audience_is_kept() -> None:
         served.node.node.told.feature_level = features.LATEST
         audiences = ["--audience", "web", "--audience", "ios", "--audience=web"]
         assert (
-            served.run("issuer", "set", "login", str(JWKS), *audiences).stdout == "login signs for web, ios\n"
+            served.run("issuer", "set", "login", str(JWKS), *audiences).stdout
+            == "login is trusted for audience web, ios\n"
         )
         listed = json.loads(served.run("issuer", "list", "-o", "json").stdout)
     assert (listed["audience"], listed["additional_audiences"]) == ("web", ["ios"])

@@ -35,7 +35,7 @@ def lines(served: Served, *arguments: str) -> list[list[str]]:
 
 def test_device_commands_add_list_and_remove_devices(served: Served) -> None:
     assert served.run("device", "add", "alice", "phone", "--label", "Phone").stdout == "registered\n"
-    assert served.run("device", "add", "alice", "phone", "--label", "Phone").stdout == "was there\n"
+    assert served.run("device", "add", "alice", "phone", "--label", "Phone").stdout == "already registered\n"
     served.run("device", "add", "alice", "laptop")
     assert lines(served, "device", "list", "alice") == [["phone", "Phone", NOW], ["laptop", NOW]]
     served.run("session", "revoke", "alice", "laptop")
@@ -73,11 +73,11 @@ def test_session_commands_open_show_and_close_a_session(served: Served) -> None:
     refused = served.run(*opening, "--fail-if-open")
     assert (refused.exit_code, "SESSION_OPEN" in refused.stderr) == (1, True)
 
-    assert served.run("session", "close", "alice", "phone", "1").stdout == "not open any more\n"
+    assert served.run("session", "close", "alice", "phone", "1").stdout == "already closed or replaced\n"
     assert served.run("session", "close", "alice", "phone", epoch).stdout == "closed\n"
     assert served.run("session", "get", "alice", "phone").exit_code == 1
     served.run(*opening)
-    assert served.run("session", "revoke", "alice").stdout == f"closed 1; tokens until {NOW}\n"
+    assert served.run("session", "revoke", "alice").stdout == f"closed 1; revoked tokens issued up to {NOW}\n"
 
 
 def test_session_commands_print_json(served: Served) -> None:

@@ -110,4 +110,4 @@ def test_a_node_that_rejects_the_request_is_not_unreachable(run: Run, server: Fa
 def test_health_succeeds_if_only_the_status_query_is_forbidden(run: Run, node: FakeNode) -> None:
     node.fail("Status", Failure(code=grpc.StatusCode.PERMISSION_DENIED, reason="FORBIDDEN"), times=10)
     result = run("health")
-    assert (result.exit_code, "the cluster serves" in result.stdout) == (0, True)
+    assert (result.exit_code, "the cluster is available" in result.stdout) == (0, True)

@@ -167,7 +167,7 @@ def rm(settings: Settings, *, user_id: str, contact_id: str, etag: str) -> None:
     """
     with connect(settings) as client:
         removed = client.contacts.delete(user_id, contact_id, etag=etag)
-    show(settings, removed, "deleted" if removed.deleted else "there was none")
+    show(settings, removed, "deleted" if removed.deleted else "not found")
 
 
 @contact.command(cls=Command)
@@ -230,7 +230,7 @@ def unblock(settings: Settings, *, user_id: str, blocked_id: str) -> None:
     """
     with connect(settings) as client:
         ended = client.contacts.unblock(user_id, blocked_id)
-    show(settings, ended, "unblocked" if ended.unblocked else "there was no block")
+    show(settings, ended, "unblocked" if ended.unblocked else "not blocked")
 
 
 @contact.command(cls=Command)

@@ -51,7 +51,7 @@ def add(settings: Settings, *, user_id: str, device_id: str, label: str) -> None
     """
     with connect(settings) as client:
         added = client.sessions.register_device(user_id, device_id, label=label)
-    show(settings, added, "registered" if added.created else "was there")
+    show(settings, added, "registered" if added.created else "already registered")
 
 
 @device.command("list", cls=Command)

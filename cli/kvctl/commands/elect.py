@@ -54,7 +54,7 @@ async def _listen(settings: Settings, name: str) -> None:
             if leader is not None:
                 _print(settings, leader.value, leader.fencing_token)
             else:
-                show(settings, None, "nobody leads")
+                show(settings, None, "no leader")
 
 
 def _print(settings: Settings, value: bytes, fencing_token: int) -> None:

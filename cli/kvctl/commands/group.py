@@ -293,4 +293,4 @@ def delete(settings: Settings, *, group_id: str, etag: str, actor_id: str) -> No
     """
     with connect(settings) as client:
         result = client.groups.delete(group_id, etag=etag, actor_id=actor_id)
-    show(settings, result, "deleted" if result.deleted else "there was none")
+    show(settings, result, "deleted" if result.deleted else "not found")

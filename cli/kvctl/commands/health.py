@@ -147,7 +147,7 @@ def _show(settings: Settings, subject: str, report: _Report) -> None:
     bad = sum(not each.is_healthy for each in endpoints)
     lines = [f"{each.endpoint}  {each.text}" for each in endpoints]
     if serves:
-        lines.append(f"{subject} serves")
+        lines.append(f"{subject} is available")
         if bad:
             lines.append(f"{bad} of {len(endpoints)} endpoints {'is' if bad == 1 else 'are'} not healthy")
         lines += [each.message for each in report.alarms]

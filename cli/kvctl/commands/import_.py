@@ -247,7 +247,7 @@ def _how_to_resume(source: Source, counts: Counts) -> str:
 def _print(settings: Settings, counts: Counts, *, dry_run: bool) -> None:
     if not counts.lines:
         warn("the input is empty")
-    done = "could be stored" if dry_run else "stored"
+    done = "would be stored" if dry_run else "stored"
     show(
         settings,
         {**asdict(counts), "dry_run": dry_run},

@@ -184,7 +184,7 @@ def set_(
         )
         if file is None:
             _wait_for_keys(client, name)
-    show(settings, header, f"{name} signs for {', '.join(audiences)}")
+    show(settings, header, f"{name} is trusted for audience {', '.join(audiences)}")
 
 
 def _read_keys(file: Path) -> str:

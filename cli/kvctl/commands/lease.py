@@ -78,7 +78,7 @@ def keep_alive(settings: Settings, *, lease_id: int, once: bool) -> None:
     with connect(settings) as client:
         while True:
             kept = client.lease.keep_alive(lease_id)
-            show(settings, kept, f"lives for {kept.ttl_s:g} s")
+            show(settings, kept, f"renewed for {kept.ttl_s:g} s")
             if once:
                 return
             time.sleep(kept.ttl_s / 3)

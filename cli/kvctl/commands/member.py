@@ -23,7 +23,7 @@ def _votes(member: Member) -> str:
         return "yes"
     if not member.incarnation:
         return "not started"
-    return "standby" if member.standby else "catches up"
+    return "standby" if member.standby else "catching up"
 
 
 _COLUMNS: Columns[Member] = {
@@ -216,4 +216,4 @@ def lead(settings: Settings, *, member_id: int | None) -> None:
         except OutcomeUnknown as error:  # the call usually times out before the node gives up
             error.add_note("Check with 'kvctl status' that the new leader is running and has caught up.")
             raise
-    show(settings, {"header": header}, f"node {header.leader_id} leads")
+    show(settings, {"header": header}, f"node {header.leader_id} is the leader")

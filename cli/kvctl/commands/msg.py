@@ -204,7 +204,7 @@ def ack(
         done = client.messages.acknowledge(
             user_id, device_id, through_seq=through_seq, seqs=seqs, epoch=epoch
         )
-    gone = f"acknowledged {done.acknowledged}; everything through {done.ack_floor} is gone"
+    gone = f"acknowledged {done.acknowledged}; no messages remain through sequence number {done.ack_floor}"
     show(settings, done, gone, without=("dead",))
 
 
@@ -235,7 +235,7 @@ def nack(
             user_id, device_id, nacks=[(seq, reason) for seq in seqs], epoch=epoch
         )
     answer = {"header": done.header, "dead": done.dead, "ack_floor": done.ack_floor}
-    show(settings, answer, f"told of {len(seqs)}; {done.dead} became dead letters")
+    show(settings, answer, f"reported {len(seqs)} as failed; {done.dead} became dead letters")
 
 
 @msg.command(cls=Command)

@@ -72,7 +72,7 @@ def redrive(settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int
     """
     with connect(settings) as client:
         done = client.messages.redrive(user_id, device_id, seqs)
-    left = f"; {done.left} stay, the queue is full" if done.left else ""
+    left = f"; {done.left} remain because the queue is full" if done.left else ""
     show(settings, done, f"redriven {done.redriven}{left}")
 
 

@@ -102,12 +102,12 @@ def import_(
     counts = run_async(_import(settings, plan, file, from_start=from_start))
     if not counts.done:
         warn("the input is empty")
-    before = [f"{counts.resumed:,} lines were done before"] if counts.resumed else []
+    before = [f"{counts.resumed:,} lines were already imported"] if counts.resumed else []
     show(
         settings,
         _object(counts),
         *before,
-        f"{counts.sent:,} sent, {counts.duplicates:,} sent before, {counts.skipped:,} skipped, "
+        f"{counts.sent:,} sent, {counts.duplicates:,} duplicates, {counts.skipped:,} skipped, "
         f"{counts.users:,} users registered; {counts.elapsed_s:.1f} s, {counts.per_s:,.0f}/s",
     )
 

@@ -268,7 +268,7 @@ def _payloads(settings: Settings, text: str | None, device_payloads: DevicePaylo
 
 
 def _show_sent(settings: Settings, sent: SendResult) -> None:
-    again = " (sent before)" if sent.duplicate else ""
+    again = " (duplicate)" if sent.duplicate else ""
     count, results = sent.queued_devices or 0, sent.device_results or ()
     full = [f"{each.user_id}/{each.device_id}" for each in results if each.queue_full]
     devices = f" for {count} device{'' if count == 1 else 's'}" if count or full else ""

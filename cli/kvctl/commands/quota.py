@@ -68,7 +68,7 @@ def _size(_context: click.Context, _option: click.Parameter, size: int | None) -
     "queue_share_percent",
     type=click.IntRange(0, 100),
     metavar="PERCENT",
-    help="Part of a queue that one sender or group can use, of the room that all others leave (0: no limit).",
+    help="Share of a queue for one sender or group, out of the space that others leave (0: no limit).",
 )
 @click.option(
     "--user-history",
@@ -92,7 +92,7 @@ def _size(_context: click.Context, _option: click.Parameter, size: int | None) -
     type=SIZE,
     callback=_size,
     metavar="SIZE",
-    help="What one end user can write per day, without files, such as 256MiB (0: no limit).",
+    help="Daily write limit per end user, excluding files, such as 256MiB (0: no limit).",
 )
 @click.option(
     "--evict-reactions/--no-evict-reactions",

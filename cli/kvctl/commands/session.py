@@ -113,7 +113,7 @@ def close(settings: Settings, *, user_id: str, device_id: str, epoch: int) -> No
     """
     with connect(settings) as client:
         closed = client.sessions.close(user_id, device_id, epoch)
-    show(settings, closed, "closed" if closed.closed else "not open any more")
+    show(settings, closed, "closed" if closed.closed else "already closed or replaced")
 
 
 @session.command(cls=Command)
@@ -133,7 +133,7 @@ def revoke(settings: Settings, *, user_id: str, device_id: str) -> None:
     with connect(settings) as client:
         revoked = client.sessions.revoke(user_id, device_id)
     until = revoked.revoke_time.isoformat()
-    show(settings, revoked, f"closed {revoked.closed_sessions}; tokens until {until}")
+    show(settings, revoked, f"closed {revoked.closed_sessions}; revoked tokens issued up to {until}")
 
 
 @session.command(cls=Command)

@@ -159,4 +159,4 @@ def rm(settings: Settings, *, token_id: str) -> None:
     kvctl token rm 1dc193b631636608
     """
     with connect(settings) as client:
-        show(settings, client.auth.delete_token(token_id), f"token {token_id} ended")
+        show(settings, client.auth.delete_token(token_id), f"token {token_id} revoked")

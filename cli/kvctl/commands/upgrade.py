@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 _COLUMNS: Columns[Member] = {
     "ID": lambda each: each.id,
-    "VERSION": lambda each: each.version or "not heard yet",
+    "VERSION": lambda each: each.version or "unknown",
     "LEVELS": lambda each: _levels(each.feature_level_min, each.feature_level_max),
     "CLIENTS": lambda each: each.client_address,
 }

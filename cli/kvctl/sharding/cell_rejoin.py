@@ -54,7 +54,7 @@ def wait(client: SyncClient, cell_id: int, incarnation: int, approve: Callable[[
 
 def _remind(cell_id: int, restore: CellRestore | None, down: list[int]) -> None:
     if restore is not None:
-        warn(f"cell {cell_id} serves; cells still repairing: {ids_text(restore.repairing_cell_ids)}")
+        warn(f"cell {cell_id} is available; cells still repairing: {ids_text(restore.repairing_cell_ids)}")
     elif down:
         warn(f"cell {cell_id} is waiting; start or rejoin the unavailable cells: {ids_text(down)}")
     else:

@@ -202,7 +202,7 @@ def test_kvctl_sends_and_downloads_a_file(cluster: LocalCluster, service: SyncCl
 
     send = ("msg", "send", "kim", "eve", "look", "--file", picture, "--id", "m1")
     assert run(*send).stdout == "m1  queued for 1 device\n"
-    assert run(*send).stdout == "m1  queued for 1 device (sent before)\n"
+    assert run(*send).stdout == "m1  queued for 1 device (duplicate)\n"
     uri = json.loads(run("media", "list", "kim", "-o", "json").stdout)["ref"]["uri"]
     assert run("msg", "pull", "eve", "phone").stdout.endswith(f"kim: <image {uri}> look\n")
     assert run("media", "download", uri, "--offset", "3", "--length", "5").stdout_bytes == data[3:8]

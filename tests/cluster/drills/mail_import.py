@@ -242,7 +242,7 @@ async def main(file: str) -> None:
         f"after {report.all_read_s:.1f} s; the leader was killed {report.kills} times and "
         f"{report.taken_over} devices were taken over. Every recipient was given exactly its messages, once, "
         f"in the order of the file. Imported again: {report.again['sent']} sent, "
-        f"{report.again['duplicates']:,} sent before, {report.again['elapsed_s']:.1f} s."
+        f"{report.again['duplicates']:,} duplicates, {report.again['elapsed_s']:.1f} s."
     )
 
 
