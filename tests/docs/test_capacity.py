@@ -15,11 +15,12 @@ from kvraft.storage.state.sizes import KINDS
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGE = (DOCS / "operating" / "capacity.md").read_text()
+BENCHMARKS = (DOCS / "reference" / "benchmarks.md").read_text()
 (FORMULA,) = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 
-def table(heading: str) -> list[list[str]]:
-    section = PAGE.split(f"## {heading}\n")[1].split("\n## ")[0]
+def table(heading: str, page: str = PAGE) -> list[list[str]]:
+    section = page.split(f"## {heading}\n")[1].split("\n## ")[0]
     lines = [line for line in section.splitlines() if line.startswith("|")][2:]
     return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
 
@@ -31,12 +32,12 @@ def test_capacity_examples_follow_from_the_formula() -> None:
     for users, messages, days, rate, *results in rows:
         assert int(rate) == round(int(users) * int(messages) / 86_400)
         planned = names["plan"](int(users), int(messages), int(days))
-        assert results == (["Over 1024", "", "", ""] if planned is None else list(map(str, planned)))
+        assert results == (["Over 1024", *[""] * 5] if planned is None else list(map(str, planned)))
     assert max(int(row[0]) for row in rows) == 10**9
 
 
 def test_the_formula_uses_the_unit_costs_and_the_real_limits() -> None:
-    for _, cost, _ in table("Unit costs"):
+    for _, cost, _ in table("Unit costs", BENCHMARKS):
         for number in re.findall(r"\d[\d,]*", cost):
             assert re.search(rf"\b{number.replace(',', '_')}(\b|e)", FORMULA), cost
     assert f"SHARDS = {SHARDS:_}" in FORMULA
@@ -46,13 +47,13 @@ def test_the_formula_uses_the_unit_costs_and_the_real_limits() -> None:
 def test_the_formula_is_within_a_quarter_of_the_published_sizes() -> None:
     names: dict[str, Any] = {}
     exec(FORMULA, names)
-    for days, size_kb in zip((37, 366), table("Size of a user")[0][2:], strict=True):
+    for days, size_kb in zip((37, 366), table("Size of a user", BENCHMARKS)[0][2:], strict=True):
         assert names["user_bytes"](20, days) == pytest.approx(1_000 * int(size_kb.replace(",", "")), rel=0.25)
 
 
 @pytest.mark.release(covered_by="test_the_formula_is_within_a_quarter_of_the_published_sizes")
 def test_the_published_size_of_day_37_is_current() -> None:
-    assert age(37)[1][37] == pytest.approx(int(table("Size of a user")[0][2]), rel=0.1)
+    assert age(37)[1][37] == pytest.approx(int(table("Size of a user", BENCHMARKS)[0][2]), rel=0.1)
 
 
 def test_every_kind_of_data_is_described() -> None:
