@@ -20,7 +20,7 @@ BENCHMARKS = (DOCS / "reference" / "benchmarks.md").read_text()
 
 
 def table(heading: str, page: str = PAGE) -> list[list[str]]:
-    section = page.split(f"## {heading}\n")[1].split("\n## ")[0]
+    section = page.split(f"## {heading}\n")[1].split("\n## ", maxsplit=1)[0]
     lines = [line for line in section.splitlines() if line.startswith("|")][2:]
     return [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
 

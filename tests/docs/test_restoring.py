@@ -161,7 +161,7 @@ def test_two_cells_return_after_the_loss_of_their_machines(shell: Workstation) -
         shutil.rmtree(shell.root / "hosts" / machine)
     (shell.root / "hosts/127.0.0.12/pid").unlink()
     commands = commands_of(
-        re.sub(r"--restore \S+", "--restore latest", documented("recovery.md", "--restore"))
+        re.sub(r"--restore \S+", "--restore latest", documented("recovery.md", "media adopt"))
     )
     assert len(commands) <= 6
     for command, shown in commands:
@@ -194,7 +194,8 @@ def test_a_mistake_is_undone_on_one_machine(shell: Workstation) -> None:
     before = shell.archived(0)
     old.kv.delete(b"key")
     assert "stop the node" in shell.run(f"kvraft init chat --restore {before}", exit_code=2)
-    assert "Lost: the writes after" in shell.run(f"kvraft init chat --restore {before} --dry-run")
+    ((preview, _),) = commands_of(documented("recovery.md", "--dry-run"))
+    assert "Lost: the writes after" in shell.run(re.sub(r"--restore \S+", f"--restore {before}", preview))
     shell.kill()
     for flag in ("--dry-run", "--help"):
         shell.run(f"kvraft init chat --restore {before} -- {flag}", exit_code=2)

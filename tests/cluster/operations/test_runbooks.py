@@ -99,7 +99,8 @@ def test_backup_and_restore_runbook_works(machines: Machines) -> None:
 
 def test_quorum_loss_runbook_works(machines: Machines) -> None:
     machines.destroy(1, 3)
-    command = machines.follow(documented("recovery.md", "--unsafe-new-cluster"), 2).splitlines()[-1]
+    machines.follow(documented("recovery.md", "--unsafe-new-cluster"), 2)
+    command = machines.follow(documented("recovery.md", "member add"), 2).splitlines()[-1]
     machines.run("kvraft certs node certs --id 4 --host 10.0.0.4")
     machines.install(4)
     command = command.replace(f"{machines.root}/2/etc", "/etc/kvraft")
