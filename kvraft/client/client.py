@@ -280,7 +280,7 @@ class Client:
         binding = self._failover.binding
         if binding.is_closed:
             return
-        if binding.is_gone:
+        if binding.is_gone or binding.blocked_by:
             binding.close()
             return
         binding.check()

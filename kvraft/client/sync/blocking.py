@@ -13,6 +13,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 from weakref import WeakSet
 
 from kvraft.client.errors import ClientClosed, KvraftError
+from kvraft.client.wire import greenlets
 from kvraft.client.wire.binding import Binding
 
 P = ParamSpec("P")
@@ -96,7 +97,16 @@ class _Call(Generic[ResultT]):
 class LoopThread:
     """Runs coroutines in an event loop of its own thread."""
 
-    __slots__ = ("_binding", "_loop", "_stopped", "_thread", "_waiting", "is_closing", "iterated")
+    __slots__ = (
+        "_binding",
+        "_blocked_by",
+        "_loop",
+        "_stopped",
+        "_thread",
+        "_waiting",
+        "is_closing",
+        "iterated",
+    )
 
     def __init__(self) -> None:
         self._binding = Binding()
@@ -111,7 +121,13 @@ class LoopThread:
         """The generators that other threads iterate over. Only the loop's thread may access it."""
         # A daemon, so that a client that was not closed does not keep the process alive.
         self._thread = threading.Thread(target=self._loop.run_forever, name="kvraft-client", daemon=True)
-        self._thread.start()
+        # Only calls fail: a gevent worker may import a module that creates a client, and never use it.
+        self._blocked_by = greenlets.thread_patcher() or greenlets.selector_patcher(self._loop)
+        if self._blocked_by:
+            self._stopped.acquire()
+            self._loop.close()
+        else:
+            self._thread.start()
 
     @property
     def is_stopped(self) -> bool:
@@ -131,7 +147,9 @@ class LoopThread:
     def run(self, begin: Callable[[], Coroutine[Any, Any, ResultT]]) -> ResultT:
         """Makes and awaits in the thread what `begin` returns: a caller that is interrupted (Ctrl-C) at any
         moment leaves nothing behind. Raises ClientClosed, also when the client is closed meanwhile;
-        RuntimeError in the thread itself, which would wait for itself."""
+        RuntimeError in the thread itself, which would wait for itself, and under gevent or eventlet."""
+        if self._blocked_by:
+            raise greenlets.unsupported(self._blocked_by)
         if self.is_this:
             raise RuntimeError("cannot call the client from one of its callbacks: use another thread")
         if not self.is_stopped:

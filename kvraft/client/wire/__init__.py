@@ -4,6 +4,7 @@ method, status       RPC descriptors; conversion of gRPC statuses to exceptions
 endpoint, links      the connection to one node; settings shared by all connections
 token                the bearer token sent with each call
 binding              checks that a client stays in its process and event loop
+greenlets            detection of gevent's and eventlet's monkey patching
 failover             the endpoint list and the current endpoint
 attempts, pacing     the retry policy and backoff
 near                 zone-local routing for reads that need no leader

@@ -12,6 +12,7 @@ import os
 import weakref
 
 from kvraft.client.errors import ClientClosed
+from kvraft.client.wire import greenlets
 
 _FORKED = (
     "{what}, and gRPC is not fork-safe. Create the client in the process that uses it, and "
@@ -39,6 +40,11 @@ class _Process:
         """Notes that a channel was made."""
         self.has_connected = True
         self._channels.add(channel)
+
+    @property
+    def has_channels(self) -> bool:
+        """Whether a channel exists, and with it gRPC's thread."""
+        return bool(self._channels)
 
     def has_forked(self) -> None:
         """Runs in the child, which must never destroy the parent's channels."""
@@ -71,6 +77,12 @@ class Binding:
         """Whether it can be used nowhere any more: this is a fork of its process, or its loop is closed."""
         return self._forks != PROCESS.forks or (self._loop is not None and self._loop.is_closed())
 
+    @property
+    def blocked_by(self) -> str | None:
+        """The library whose monkey patching prevents the first call. A gRPC thread from before the patching
+        keeps working."""
+        return None if self._loop is not None or PROCESS.has_channels else greenlets.thread_patcher()
+
     def close(self) -> None:
         """Ends the client's use in every loop and process."""
         self.is_closed = True
@@ -85,7 +97,7 @@ class Binding:
 
     def check(self) -> asyncio.AbstractEventLoop:
         """Returns the running loop, which is the client's from the first call on. Raises RuntimeError if it
-        is another one, or after a fork; ClientClosed."""
+        is another one, after a fork, or under gevent or eventlet; ClientClosed."""
         loop = asyncio.get_running_loop()
         if loop is not self._loop or self._forks != PROCESS.forks:
             self._bind(loop)
@@ -95,6 +107,8 @@ class Binding:
         if self.is_closed:
             raise ClientClosed
         self.check_process()
+        if library := self.blocked_by:
+            raise greenlets.unsupported(library)
         if self._loop is not None:
             ended = " (now closed)" if self._loop.is_closed() else ""
             raise RuntimeError(
