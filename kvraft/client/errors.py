@@ -5,15 +5,23 @@ Only two classes can follow a write that was applied: `OutcomeUnknown` and `Inte
 is safe to send the write again. (Two are refused and say `applied` "unknown": a call that may be repeated,
 such as the removal of a member, after an attempt that was not answered; and an acknowledgement that was in
 flight when its session ended, where there is nothing to send again.)
+
+Task queues such as Celery transfer only an exception's class and `args`. So every class accepts its message
+alone, and recovers `reason` and `applied` from it.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
 from kvraft.api.copyable import Copyable
 from kvraft.api.reasons import Applied
+
+EARLIER_ATTEMPT = "But an earlier attempt may have been applied, or may still be."
+UNCONFIRMED_ACK = "If it was not applied, the message will be redelivered."
+"""A refusal whose outcome is unknown has one of these two sentences in its message."""
 
 
 class KvraftError(Copyable):
@@ -26,10 +34,15 @@ class KvraftError(Copyable):
     """Machine-readable cause: a server reason (such as NO_LEADER), a client reason (CONNECT_FAILED,
     CONNECTION_LOST, MESSAGE_TOO_LARGE), or else the name of the gRPC status code."""
 
-    def __init__(self, message: str, *, reason: str, applied: Applied) -> None:
+    def __init__(self, message: str, *, reason: str = "", applied: Applied = "unknown") -> None:
         super().__init__(message)
-        self.reason = reason
+        self.reason = reason or _reason_in(str(message))
         self.applied = applied
+
+
+def _reason_in(message: str) -> str:
+    reasons: list[str] = re.findall(r" \[([A-Z_]+)\]\.", message)
+    return reasons[-1] if reasons else "UNKNOWN"
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +59,9 @@ class InvalidArgument(KvraftError):
 
     violations: tuple[FieldViolation, ...]
 
-    def __init__(self, message: str, *, reason: str, violations: tuple[FieldViolation, ...]) -> None:
+    def __init__(
+        self, message: str, *, reason: str = "", violations: tuple[FieldViolation, ...] = ()
+    ) -> None:
         super().__init__(message, reason=reason, applied="no")
         self.violations = violations
 
@@ -54,14 +69,14 @@ class InvalidArgument(KvraftError):
 class Unavailable(KvraftError):
     """No endpoint could serve the call before the deadline. Not applied."""
 
-    def __init__(self, message: str, *, reason: str) -> None:
+    def __init__(self, message: str, *, reason: str = "") -> None:
         super().__init__(message, reason=reason, applied="no")
 
 
 class DeadlineExceeded(KvraftError):
     """A read timed out, or a write timed out before it was proposed. Not applied."""
 
-    def __init__(self, message: str, *, reason: str) -> None:
+    def __init__(self, message: str, *, reason: str = "") -> None:
         super().__init__(message, reason=reason, applied="no")
 
 
@@ -72,7 +87,7 @@ class ResourceExhausted(KvraftError):
     retry_after_s: float | None
     """Backoff requested by the server, in seconds; None if waiting will not help."""
 
-    def __init__(self, message: str, *, reason: str, retry_after_s: float | None) -> None:
+    def __init__(self, message: str, *, reason: str = "", retry_after_s: float | None = None) -> None:
         super().__init__(message, reason=reason, applied="no")
         self.retry_after_s = retry_after_s
 
@@ -83,7 +98,7 @@ class Compacted(KvraftError):
     oldest_revision: int
     """Oldest revision from which a watch can start on any node."""
 
-    def __init__(self, message: str, *, oldest_revision: int) -> None:
+    def __init__(self, message: str, *, oldest_revision: int = 0) -> None:
         super().__init__(message, reason="COMPACTED", applied="no")
         self.oldest_revision = oldest_revision
 
@@ -94,7 +109,7 @@ class OutcomeUnknown(KvraftError):
     Read the key before writing again, or use `compare_and_set`, which is safe to retry.
     """
 
-    def __init__(self, message: str, *, reason: str) -> None:
+    def __init__(self, message: str, *, reason: str = "") -> None:
         super().__init__(message, reason=reason, applied="unknown")
 
 
@@ -124,7 +139,9 @@ class RefusedError(KvraftError):
     """The current state does not allow the call; see `reason` (docs/reference/errors.md). Nothing was
     applied, and retries fail until the state changes."""
 
-    def __init__(self, message: str, *, reason: str, applied: Applied = "no") -> None:
+    def __init__(self, message: str, *, reason: str = "", applied: Applied = "no") -> None:
+        if str(message).endswith(EARLIER_ATTEMPT) or (not reason and UNCONFIRMED_ACK in str(message)):
+            applied = "unknown"
         super().__init__(message, reason=reason, applied=applied)
 
 
@@ -185,8 +202,8 @@ class Unauthenticated(RefusedError):
 class ClientClosed(Copyable, RuntimeError):
     """The client was used after it was closed, or a `with` block outlived its client."""
 
-    def __init__(self) -> None:
-        super().__init__("the client is closed")
+    def __init__(self, message: str = "the client is closed") -> None:
+        super().__init__(message)
 
 
 class InternalError(KvraftError):

@@ -22,7 +22,14 @@ from kvraft.api.limits import (
 )
 from kvraft.api.receipts import request_to_synchronize
 from kvraft.client.arguments import check_number, checked
-from kvraft.client.errors import InternalError, KvraftError, OutcomeUnknown, RefusedError, Unavailable
+from kvraft.client.errors import (
+    UNCONFIRMED_ACK,
+    InternalError,
+    KvraftError,
+    OutcomeUnknown,
+    RefusedError,
+    Unavailable,
+)
 from kvraft.client.messaging.device_sessions import DeviceSession
 from kvraft.client.messaging.events import MessageEvent
 from kvraft.client.messaging.limits import (
@@ -170,7 +177,7 @@ class _Acks:
             if not waiter.done():
                 text = (
                     f"The receiver stopped before the acknowledgement of message {seq} was confirmed. "
-                    f"If it was not applied, the message will be redelivered.{why}"
+                    f"{UNCONFIRMED_ACK}{why}"
                 )
                 failure: KvraftError
                 if isinstance(error, RefusedError):

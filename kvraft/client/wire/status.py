@@ -19,6 +19,7 @@ from google.protobuf.message import DecodeError
 from kvraft.api.errors import without_operator_advice
 from kvraft.api.reasons import DOMAIN, LAST_TAG, UNREAD, Applied, Reason
 from kvraft.client.errors import (
+    EARLIER_ATTEMPT,
     Aborted,
     AlreadyExists,
     Compacted,
@@ -156,7 +157,7 @@ def in_doubt(error: KvraftError, *, maybe_applied: bool) -> KvraftError:
     the failure of the last one does not make it certain that it was not."""
     if not maybe_applied or error.applied == "unknown":
         return error
-    text = f"{error} But an earlier attempt may have been applied, or may still be."
+    text = f"{error} {EARLIER_ATTEMPT}"
     if isinstance(error, DeviceListStaleError):
         return DeviceListStaleError(text, applied="unknown", missing=error.missing, extra=error.extra)
     # The earlier attempt may be the cause: a removal that succeeded makes its retry fail.
