@@ -13,6 +13,22 @@ local_cluster        `LocalCluster`, which runs nodes as child processes
 fixtures             the `kvraft_cluster` fixture, which pytest discovers automatically
 """
 
-from kvraft.testing.local_cluster import LocalCluster, LocalClusterError
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from kvraft.testing.local_cluster import LocalCluster, LocalClusterError
 
 __all__ = ["LocalCluster", "LocalClusterError"]
+
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> object:
+        """Imports on first use, because every pytest run in the environment loads this package."""
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from kvraft.testing import local_cluster
+
+        return getattr(local_cluster, name)
+
+    def __dir__() -> list[str]:
+        return __all__

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from kvraft.testing.local_cluster import LocalCluster
+from kvraft import testing
 
 
 @pytest.fixture(scope="session")
-def kvraft_cluster() -> Iterator[LocalCluster]:
+def kvraft_cluster() -> Iterator[testing.LocalCluster]:
     """A session-scoped three-node cluster. Tests share its key space, so each should use distinct keys."""
-    with LocalCluster(nodes=3) as cluster:
+    with testing.LocalCluster(nodes=3) as cluster:
         yield cluster

@@ -66,3 +66,10 @@ def test_the_path_of_a_request_imports_nothing() -> None:
         if isinstance(statement, ast.Import | ast.ImportFrom)
     ]
     assert found == []
+
+
+def test_the_pytest_plugin_does_not_import_the_client() -> None:
+    """Every pytest run in an environment with kvraft loads it."""
+    program = "import sys, kvraft.testing.fixtures; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert not {"grpc", "cryptography", "kvraft.client", "kvraft.local"} & set(modules)
