@@ -47,6 +47,11 @@ HINTS: dict[Words, str] = {
         "add",
     ): "kvctl device add USER DEVICE for an end user, or kvctl principal set for a service or operator",
     ("user", "list"): "kvctl msg queues for end users, or kvctl principal list for services and operators",
+    # Groups that list with another word.
+    ("msg", "list"): "kvctl msg queues for the queues, or kvctl msg pull USER DEVICE for the messages of one",
+    ("shard", "list"): "kvctl shard status",
+    ("quota", "list"): "kvctl quota show",
+    ("policy", "list"): "kvctl policy show",
     # redis-cli
     ("keys",): "kvctl ls --keys-only PREFIX",
     ("scan",): "kvctl ls PREFIX",
@@ -140,7 +145,7 @@ def option_hint(command: str, option: str) -> str | None:
 
 def hint(path: Words, word: str, following: list[str]) -> str | None:
     """Returns kvctl's equivalent of another tool's command, if there is one."""
-    words = (*path, word, *following[:1])
+    words = (*path, SAME_IN_GROUPS.get(word, word), *following[:1])
     for length in range(len(words), len(path), -1):
         if words[:length] in HINTS:
             return HINTS[words[:length]]

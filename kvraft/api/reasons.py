@@ -266,8 +266,8 @@ class Reason(ReasonRow):
     SESSION_NOT_FOUND = _row("NOT_FOUND", "the device has no session: it is not connected, or not registered")
     SESSION_SUPERSEDED = _row(
         "ABORTED",
-        "the session with this epoch has ended or was taken over",
-        "open a new session to reconnect the device",
+        "the epoch is missing, or its session has ended or was taken over",
+        "continue in the device's current session, if it has one; a new session would displace it",
         number=26,
     )
     SESSION_CLOSED = _row("ABORTED", "the session was closed")

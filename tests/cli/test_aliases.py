@@ -93,3 +93,8 @@ def test_an_output_format_is_accepted_before_and_after_the_command(run: Run, opt
     expected = run("get", "k", "-o", "json" if "JSON" in option else "table").stdout
     assert run(*option.split(), "get", "k").stdout == expected
     assert run("get", "k", *option.split()).stdout == expected
+
+
+@pytest.mark.parametrize("word", ["list", "ls"])
+def test_listing_messages_suggests_the_queues(run: Run, word: str) -> None:
+    assert "Use: kvctl msg queues" in run("msg", word).stderr

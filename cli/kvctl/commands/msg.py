@@ -51,7 +51,7 @@ _EPOCH = click.option(
 
 @contextmanager
 def _needing_epoch(epoch: int) -> Iterator[None]:
-    """Explains a missing --epoch. The node reports any wrong epoch as that of an ended session."""
+    """Explains a missing epoch in terms of kvctl's options."""
     from kvraft.client import Aborted
 
     try:

@@ -131,7 +131,7 @@ const SessionOpen Reason = "SESSION_OPEN"
 // SessionNotFound: the device has no session: it is not connected, or not registered.
 const SessionNotFound Reason = "SESSION_NOT_FOUND"
 
-// SessionSuperseded: the session with this epoch has ended or was taken over.
+// SessionSuperseded: the epoch is missing, or its session has ended or was taken over.
 const SessionSuperseded Reason = "SESSION_SUPERSEDED"
 
 // SessionClosed: the session was closed.

@@ -258,7 +258,9 @@ def _check_content(kind: int, payload: bytes) -> None:
         raise invalid(
             "message.content_type", "must not be EVENT, which is reserved for server-generated events"
         )
-    if not kind or kind not in _CONTENT_TYPES:
+    if not kind:
+        raise invalid("message.content_type", "is not set; set it to a type such as CONTENT_TYPE_TEXT")
+    if kind not in _CONTENT_TYPES:
         raise invalid("message.content_type", f"has unknown value {kind}")
     check_bytes("message.payload", payload, PAYLOAD_BYTES_MAX)
 

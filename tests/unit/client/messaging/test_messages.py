@@ -769,3 +769,16 @@ def test_a_refusal_names_the_field_of_the_request() -> None:
         assert violation.field == "message.sender_id"
 
     with_client(scenario)
+
+
+def test_an_acknowledgement_without_an_epoch_asks_for_that_of_the_open_session() -> None:
+    async def scenario(_: OneNode, client: Client) -> None:
+        await send(client, "hello")
+        async with receiving(client) as messages:
+            await take(messages, 1)
+            with pytest.raises(Aborted, match="has an open session, so `epoch` is required") as refused:
+                await client.messages.acknowledge("bob", "phone", through_seq=1)
+            assert refused.value.reason == "SESSION_SUPERSEDED"
+            assert "open a new session" not in str(refused.value).lower()
+
+    with_client(scenario)

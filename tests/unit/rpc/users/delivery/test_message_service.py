@@ -135,6 +135,10 @@ class TestSend:
             failed = refusal(service, method, sent)
             assert (failed.code, failed.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
 
+    def test_a_missing_content_type_is_reported_as_not_set(self, service: Service) -> None:
+        failed = refusal(service, "SendMessage", request(message=message(content_type=0)))
+        assert "content_type is not set; set it to a type such as CONTENT_TYPE_TEXT" in failed.message
+
     def test_the_largest_message_is_accepted(self, service: Service) -> None:
         media = {"uri": "x" * 2048, "mime_type": "x" * 128, "sha256": b"x" * 32}
         largest = message("x" * 36, payload=b"x" * (64 << 10), conversation_id="x" * 64, media=media)
