@@ -87,7 +87,7 @@ IF_NPM := command -v npm > /dev/null || { echo "SKIPPED clients/chat: npm is not
 .PHONY: protos
 protos: install ## Generate Python code from protos/, and Go code if Go is installed
 	@tmp=$$(mktemp -d) && trap 'rm -rf $$tmp' EXIT && \
-	$(PROTOC) --python_out=$$tmp --pyi_out=$$tmp --grpc_python_out=$$tmp $(PROTOS) && \
+	$(BIN)/python -m tools.codegen.stubs $$tmp $(PROTOS) && \
 	rm -f $(GENERATED:%=%/*_pb2*) && cp -r $$tmp/kvraft/. kvraft/
 	@$(BIN)/python -m tools.codegen.field_numbers
 	@$(IF_GO) rm -f clients/go/kvraft/v1/*.pb.go && cd clients/go && ../../$(BIN)/buf generate
@@ -95,7 +95,7 @@ protos: install ## Generate Python code from protos/, and Go code if Go is insta
 .PHONY: protos-check
 protos-check: install ## Check that the generated code matches protos/
 	@tmp=$$(mktemp -d) && trap 'rm -rf $$tmp' EXIT && \
-	$(PROTOC) --python_out=$$tmp --pyi_out=$$tmp --grpc_python_out=$$tmp $(PROTOS) && \
+	$(BIN)/python -m tools.codegen.stubs $$tmp $(PROTOS) && \
 	for part in $(GENERATED); do \
 		diff -r --exclude=__init__.py --exclude=__pycache__ $$tmp/$$part $$part \
 		|| { echo "$$part is not current: run make protos" >&2; exit 1; }; \
@@ -224,6 +224,17 @@ test-oldest: install ## Run the kvctl and storage tests on the oldest supported 
 	@$(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python hypothesis pytest pytest-xdist redis
 	$(VENV)/oldest/bin/python -m pytest -m 'not (nightly or release or acceptance)' --numprocesses=auto --dist=worksteal tests/cli tests/unit/storage
 
+CLIENT := $(VENV)/client
+CLIENT_TESTS := tests/unit/client tests/cli
+
+.PHONY: test-client
+test-client: install ## Run the client's and kvctl's tests on the oldest dependencies of kvraft-client
+	@$(BIN)/uv venv --quiet --clear --python $(BIN)/python $(CLIENT)
+	@$(BIN)/uv pip compile --quiet --python $(CLIENT) --resolution lowest-direct --output-file $(CLIENT)/oldest.txt clients/python/pyproject.toml
+	@$(BIN)/uv pip install --quiet --python $(CLIENT) --requirements $(CLIENT)/oldest.txt --group clients/python/pyproject.toml:test
+	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(CLIENT) --no-deps --editable .
+	$(CLIENT)/bin/python -m pytest -p tests.old_protobuf -m 'not (nightly or release or acceptance or needs)' --numprocesses=auto --dist=worksteal $(CLIENT_TESTS)
+
 SEEDS ?= 1..300
 
 .PHONY: mail-import
@@ -314,6 +325,7 @@ PYTHONS ?= 3.11 3.12 3.13 $(NEWEST)
 .PHONY: release
 release: install ## Reproducibly build the wheels, source archive, protobuf descriptors and client packages in dist/ (PYTHONS="3.11 3.12 3.13 3.14")
 	@rm -rf dist && KVRAFT_COMPILE=0 $(BIN)/python -m hatchling build
+	@cd clients/python && $(abspath $(BIN))/python -m hatchling build --directory ../../dist
 	@set -e; for version in $(PYTHONS); do \
 		$(call FIND_PYTHON,$$version); \
 		test -z "$$python" || $(LOCKED) $(BIN)/python tools/packaging/manylinux.py dist $$python; \

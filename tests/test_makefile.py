@@ -99,8 +99,8 @@ def gate(*command: str, failing: str = "") -> tuple[int, dict[str, str]]:
 
 TARGETS = {
     ".ci/run": "extensions test test-acceptance check sim",
-    ".ci/release": "extensions test-release test-fallback test-newest test-oldest mutants year-drill "
-    "fault-drill bench-replay bench-hub",
+    ".ci/release": "extensions test-release test-fallback test-newest test-oldest test-client mutants "
+    "year-drill fault-drill bench-replay bench-hub",
 }
 
 

@@ -83,7 +83,7 @@ def test_get_imports_only_the_modules_it_uses(server: FakeServer, node: FakeNode
 
 def test_a_deferred_module_works_when_it_is_needed() -> None:
     program = (
-        "from kvctl import deferred; deferred.install();"
+        "from kvctl.process import deferred; deferred.install();"
         "import asyncio, json, ssl, sys; from gzip import compress;"
         "assert '_ssl' not in sys.modules;"
         "assert isinstance(ssl.create_default_context(), ssl.SSLContext);"

@@ -66,12 +66,17 @@ class BuildHook(BuildHookInterface[Any]):
         if (root / COMMIT).exists():  # in a source distribution
             build_data["force_include"][COMMIT] = COMMIT
             return
-        commit = _git(root, "rev-parse", "--short=12", "HEAD")
-        if commit:
-            is_changed = _git(root, "status", "--porcelain", "--untracked-files=no")
+        if commit := commit_of(root):
             written = Path(self._scratch.name, "commit.txt")
-            written.write_text(f"{commit}{'-changed' if is_changed else ''}\n")
+            written.write_text(commit)
             build_data["force_include"][str(written)] = COMMIT
+
+
+def commit_of(root: Path) -> str:
+    """Returns the content of `COMMIT`; empty outside a repository."""
+    commit = _git(root, "rev-parse", "--short=12", "HEAD")
+    is_changed = _git(root, "status", "--porcelain", "--untracked-files=no")
+    return commit and f"{commit}{'-changed' if is_changed else ''}\n"
 
 
 def _git(root: Path, *words: str) -> str:

@@ -7,7 +7,10 @@ import tempfile
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from importlib.util import find_spec
 from pathlib import Path
+
+import click
 
 from kvraft.backup import frames
 from kvraft.backup.archive import catalog, histories
@@ -16,6 +19,7 @@ from kvraft.backup.archive.names import File, time_of
 from kvraft.backup.archive.reader import Downloads
 from kvraft.backup.archive.store import SUFFIX, Store, cluster_names, open_store
 from kvraft.backup.archive.verification import missing_cells, missing_keys, verify_history
+from kvraft.media.settings import S3_SCHEME
 
 _BACKUP = re.compile(r"(.+)-([0-9]{8}T[0-9]{6}Z)\.(kvraft|cells|partial)")
 
@@ -42,6 +46,8 @@ class RestorePoint:
 
 def stores(location: str, s3_endpoint: str | None, s3_region: str | None) -> dict[str, Store]:
     """Returns the archives at a location, or the one that it names, by cluster. Raises OSError."""
+    if location.startswith(S3_SCHEME) and find_spec("obstore") is None:  # kvraft-client omits it
+        raise click.UsageError("reading from S3 requires the obstore package: pip install 'obstore>=0.12.1'")
     parent, _, last = location.rstrip("/").rpartition("/")
     if last.endswith(SUFFIX):
         location, names = parent or ".", [last.removesuffix(SUFFIX)]
