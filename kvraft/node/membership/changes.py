@@ -249,8 +249,8 @@ class Members:
 
     @property
     def waits(self) -> bool:
-        """Whether a deferred change awaits its retry."""
-        return bool(self._deferred)
+        """Whether a deferred change awaits its retry, or requests await the first feature level."""
+        return bool(self._deferred) or self.must_set_first_level
 
     # --- automatic changes by the leader ------------------------------------------------------
 
@@ -267,7 +267,7 @@ class Members:
         deferred, self._deferred = self._deferred, []
         for pending in deferred:
             self._try(pending)
-        if now_ms < self._due_ms and not self._can_set_first_level():
+        if now_ms < self._due_ms and not (self.must_set_first_level and self._replica.knows_all_committed):
             return
         self._due_ms = now_ms + CHECK_INTERVAL_MS
         self._complete_applied()
@@ -278,16 +278,12 @@ class Members:
             self._is_changing = True
             self._replica.change_membership(change, self._on_own_change)
 
-    def _can_set_first_level(self) -> bool:
-        """Returns whether a new cluster's leader can record its own build, which sets the first feature
-        level. That does not wait for the next check, because operations of higher levels are refused until
-        then."""
+    @property
+    def must_set_first_level(self) -> bool:
+        """Whether this node leads a new cluster and has yet to record its own build, which sets the first
+        feature level. Requests wait for that entry, or they would get the results of the first release."""
         replica = self._replica
-        return (
-            not replica.raft.configuration.level
-            and replica.node_id in self._identities
-            and replica.knows_all_committed
-        )
+        return not replica.raft.configuration.level and replica.leads and replica.node_id in self._identities
 
     def _disconnect_removed(self) -> None:
         """Closes the streams of newly removed nodes, which would otherwise keep forwarding requests."""

@@ -414,8 +414,9 @@ class Replica:
             return
         if self.leads:
             stamp_ms = self._stamp_ms(now_ms, wall_ms)
-            # Otherwise requests wait until a majority of the voters has reported its clocks.
-            if stamp_ms is not None:
+            # Otherwise requests wait until a majority of the voters has reported its clocks, and a new
+            # cluster's log has its feature level.
+            if stamp_ms is not None and not self.members.must_set_first_level:
                 self._leading.propose(now_ms, stamp_ms, self._clock.pending)
                 self._leading.request_local_reads(now_ms)
             return
@@ -471,6 +472,8 @@ class Replica:
             self.growth.forget_others()
             self.health.note_role_change()
             self._on_role_change(ready.role_change)
+            if self.members.must_set_first_level:
+                self._expect_requests(now_ms)
             if not self.leads:
                 self.deliveries.lose_leadership(ready.role_change.leader or 0)
         # Before any message is sent, because it may be for a new member.

@@ -10,6 +10,8 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from kvraft.internal.v1.cell_peer_pb2 import ProposeAllRequest, ProposeRequest
+from kvraft.machine import features
+from kvraft.machine.results import Answer
 from kvraft.node import node as node_module
 from kvraft.node.node import BUSY_SHARE, BUSY_WINDOW_S, Node
 from kvraft.node.replica.replica import Replica
@@ -17,6 +19,7 @@ from kvraft.node.settings import NodeSettings
 from kvraft.peers.cell_service import CellPeerServicer
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.settings import Settings
+from kvraft.raft.types import EntryKind
 from kvraft.storage.interfaces import Identity, LogWrite
 from kvraft.storage.state import LayeredState
 from tests.fakes.memory_engine import MemoryEngine
@@ -112,6 +115,27 @@ def test_only_a_busy_leader_with_commands_of_other_cells_has_one_entry_at_a_time
         assert (len(leader.told), leader.entries) == (4, entries)
 
     on_leader(story)
+
+
+def test_a_new_cluster_sets_its_feature_level_before_its_first_write() -> None:
+    async def story() -> None:
+        leader = Leader()
+        leader.replica.members.note_identity(SELF, 1, leader.replica.settings.build)
+        turns = asyncio.create_task(leader.node.run())
+        async with asyncio.timeout(30):
+            while not leader.replica.leads:
+                await leader.commit()
+            await leader.put()
+            while not leader.told:
+                await leader.commit()
+        turns.cancel()
+        assert isinstance(leader.told[0], Answer), leader.told
+        entries = [entry for write in leader.written for entry in write.entries if entry.data]
+        assert entries[0].kind is EntryKind.CONFIGURATION
+        assert Configuration.decode(entries[0].data).level == features.LATEST
+        assert any(PUT in entry.data for entry in entries)
+
+    asyncio.run(story())
 
 
 def test_commands_stop_waiting_for_an_entry_that_is_not_committed(monkeypatch: pytest.MonkeyPatch) -> None:
