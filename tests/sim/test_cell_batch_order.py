@@ -9,7 +9,7 @@ import pytest
 
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.users.queues import queues
-from kvraft.node.cells.parts import ListOptions, Order
+from kvraft.node.cells.parts import ListOptions, Order, Stage
 from kvraft.node.cells.retry import STALL_S
 from tests.sim.cells.site import ThreeCells, batch, on_three_cells, send, succeeded
 
@@ -66,6 +66,23 @@ def test_a_batch_that_waits_for_a_slow_commit_of_its_own_cell_gets_no_interim_re
         batches = [batch(*(send(user_id, each) for each in names)) for names in ("12", "34", "56")]
         await stream(site, 2, *batches, latency_s=2 * STALL_S, on_progress=reports.append)
         assert reports == []
+
+    on_three_cells(story)
+
+
+def test_checking_a_waiting_batch_takes_linear_work(monkeypatch: pytest.MonkeyPatch) -> None:
+    class CountingStage:
+        reads = 0
+
+        def __getattr__(self, name: str) -> Stage:
+            self.reads += 1
+            return Stage[name]
+
+    async def story(site: ThreeCells) -> None:
+        batches = [batch(*(send(site.user(2), f"{size} {n}") for n in range(size))) for size in (2, 100)]
+        monkeypatch.setattr("kvraft.node.cells.parts.Stage", stages := CountingStage())
+        await stream(site, 2, *batches, latency_s=2 * STALL_S, on_progress=lambda _: None)
+        assert 100 < stages.reads < 1_000
 
     on_three_cells(story)
 

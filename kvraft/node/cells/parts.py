@@ -121,10 +121,11 @@ class Part:
             earlier = earlier.earlier
         return earlier
 
-    def follows_proposal(self) -> bool:
-        """Returns whether it only waits for the outcome of an earlier command that has been proposed."""
+    def follows_proposal(self, checked: set[Part]) -> bool:
+        """Returns whether it only waits for the outcome of an earlier command that has been proposed. It
+        assumes so for those in `checked`, which the caller tests too, so that a batch takes linear time."""
         earlier = self.blocker()
-        while earlier is not None and earlier.stage is Stage.READY:
+        while earlier is not None and earlier.stage is Stage.READY and earlier not in checked:
             earlier = earlier.blocker()
         return self.stage is Stage.READY and earlier is not None and earlier.stage is not Stage.PREPARING
 

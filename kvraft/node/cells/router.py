@@ -429,10 +429,11 @@ class RoutedParts:
             return
         if not self._is_stalled or open_count == self._reported_open:  # reports changes, once stalled
             return
+        waiting = set(self._open)
         if open_count == len(self._parts) and (
             own_cell in self._busy_cells
             or (self._at_home and not own_cell)
-            or all(self._host.serves_shard(each.shard) and each.follows_proposal() for each in self._open)
+            or all(self._host.serves_shard(each.shard) and each.follows_proposal(waiting) for each in waiting)
         ):
             return  # this cell is merely busy, and the caller should not send more
         self._reported_open = open_count
