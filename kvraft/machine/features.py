@@ -152,3 +152,5 @@ RECENT_MESSAGES = 6
 rows."""
 JOURNAL_WATCHES = 6
 """A connected device can ask for an event when its conversations change without a delivery."""
+LABELS_AFTER_COMMIT = 6
+"""A committed move does not block a change of region labels."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 
@@ -19,6 +20,7 @@ from kvraft.machine.shards import HOME
 from kvraft.node.cells import host
 from kvraft.v1.cell_pb2 import CELL_STATE_DRAINING
 from tests.sim.cells.site import CELLS, ThreeCells, batch, on_three_cells, send, succeeded
+from tests.unit.rpc.fake_node import FakeNode
 
 
 def rates_of(site: ThreeCells, cell_id: int, since_ms: int) -> list[Rate]:
@@ -63,6 +65,38 @@ def test_labels_restrict_moves_drains_and_each_other() -> None:
         assert copy.cells[1].region == "eu"
 
     on_three_cells(story)
+
+
+@pytest.mark.parametrize("level", [5, 6])
+@pytest.mark.parametrize(
+    "label",
+    [
+        {"label_cell": {"cell_id": 2, "region": "us"}},
+        {"label_shards": {"first_shard": 0, "shard_count": 2, "region": "eu"}},
+    ],
+    ids=["cell", "shards"],
+)
+def test_a_committed_move_does_not_block_labels_from_level_6(level: int, label: dict[str, object]) -> None:
+    async def story() -> None:
+        async def change(**command: object) -> None:
+            await node.write(Command(cell={"change_map": command}).SerializeToString(), grows_state=False)
+
+        node = FakeNode()
+        node.machine_level = level
+        await node.write(Command(cell={"join": {"secret": b"secret"}}).SerializeToString(), grows_state=False)
+        await change(put_cell={"cell_id": 2, "members": [{"node_id": 1, "peer_address": "cell2:7002"}]})
+        await change(put_cell={"cell_id": 1, "members": [{"node_id": 1, "peer_address": "cell1:7002"}]})
+        await change(label_cell={"cell_id": 1, "region": "eu"})
+        await change(label_shards={"first_shard": 0, "shard_count": 1, "region": "eu"})
+        await change(begin={"first_shard": 0, "shard_count": 2, "destination": 2, "ignore_region": True})
+        await change(commit=directory.read(node.state).moves[0].move_id)
+        before = directory.read(node.state)
+        with pytest.raises(RequestError, match="moving to cell 2") if level == 5 else nullcontext():
+            await change(**label)
+        after = directory.read(node.state)
+        assert (after != before, after.moves) == (level == 6, before.moves)
+
+    asyncio.run(story())
 
 
 def test_each_kind_of_write_counts_once_and_a_new_leader_knows_it() -> None:

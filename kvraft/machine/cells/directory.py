@@ -80,7 +80,7 @@ def change(space: UserSpace, command: MapCommand) -> Failed | None:
     if kind is None or (kind in ("label_cell", "label_shards") and space.level < features.REGIONS):
         return Failed(Reason.INVALID_ARGUMENT)
     previous = space.get(shards.MAP)
-    if cause := _CHANGES[kind](shard_map, getattr(command, kind), space.revision):
+    if cause := _CHANGES[kind](shard_map, getattr(command, kind), space):
         return refused(cause)
     if shard_map.SerializeToString(deterministic=True) != previous:
         shard_map.version = space.revision
@@ -88,7 +88,7 @@ def change(space: UserSpace, command: MapCommand) -> Failed | None:
     return None
 
 
-def _put_cell(shard_map: ShardMap, given: Cell, _: int) -> str:
+def _put_cell(shard_map: ShardMap, given: Cell, _: UserSpace) -> str:
     """Adds a cell, or replaces its members."""
     cell = find_cell(shard_map, given.cell_id)
     if cell is None:
@@ -101,7 +101,7 @@ def _put_cell(shard_map: ShardMap, given: Cell, _: int) -> str:
     return ""
 
 
-def _set_state(shard_map: ShardMap, given: Cell, _: int) -> str:
+def _set_state(shard_map: ShardMap, given: Cell, _: UserSpace) -> str:
     """Opens, drains or removes a cell. Every shard must keep an open cell to move to, in its region."""
     cell_id, cell = given.cell_id, find_cell(shard_map, given.cell_id)
     if cell is None:
@@ -131,7 +131,7 @@ def _set_state(shard_map: ShardMap, given: Cell, _: int) -> str:
     return ""
 
 
-def _begin(shard_map: ShardMap, request: MoveShardsRequest, revision: int) -> str:
+def _begin(shard_map: ShardMap, request: MoveShardsRequest, space: UserSpace) -> str:
     """Queues a move, whose ID is the revision. A request for a move that is in progress or complete succeeds,
     so it is safe to retry."""
     wanted, destination = shards_of(request), request.destination
@@ -154,7 +154,7 @@ def _begin(shard_map: ShardMap, request: MoveShardsRequest, revision: int) -> st
     if not request.ignore_region and (cause := _outside_region(shard_map, wanted, cell)):
         return cause
     shard_map.moves.add(
-        move_id=revision,
+        move_id=space.revision,
         first_shard=wanted.start,
         shard_count=len(wanted),
         source=source,
@@ -163,7 +163,7 @@ def _begin(shard_map: ShardMap, request: MoveShardsRequest, revision: int) -> st
     return ""
 
 
-def _abort(shard_map: ShardMap, shard: int, _: int) -> str:
+def _abort(shard_map: ShardMap, shard: int, _: UserSpace) -> str:
     """Removes the move of a shard, unless it is committed: its destination may already serve it."""
     for move in shard_map.moves:
         if shard in shards_of(move):
@@ -174,15 +174,15 @@ def _abort(shard_map: ShardMap, shard: int, _: int) -> str:
     return ""
 
 
-def _retry(shard_map: ShardMap, move_id: int, revision: int) -> str:
+def _retry(shard_map: ShardMap, move_id: int, space: UserSpace) -> str:
     """Gives an uncommitted move a new ID, which fences the steps of the previous attempt."""
     move = find_move(shard_map, move_id)
     if move is not None and not move.committed:
-        move.move_id, move.retries = revision, move.retries + 1
+        move.move_id, move.retries = space.revision, move.retries + 1
     return ""
 
 
-def _commit(shard_map: ShardMap, move_id: int, _: int) -> str:
+def _commit(shard_map: ShardMap, move_id: int, _: UserSpace) -> str:
     """Passes ownership to the destination. This alone decides a move, and fails after an abort or a retry."""
     move = find_move(shard_map, move_id)
     if move is None:
@@ -193,7 +193,7 @@ def _commit(shard_map: ShardMap, move_id: int, _: int) -> str:
     return ""
 
 
-def _finish(shard_map: ShardMap, move_id: int, _: int) -> str:
+def _finish(shard_map: ShardMap, move_id: int, _: UserSpace) -> str:
     """Removes a committed move, once both cells have applied the commit."""
     move = find_move(shard_map, move_id)
     if move is not None and move.committed:
@@ -201,7 +201,13 @@ def _finish(shard_map: ShardMap, move_id: int, _: int) -> str:
     return ""
 
 
-def _label_cell(shard_map: ShardMap, given: Cell, _: int) -> str:
+def _restricted_moves(shard_map: ShardMap, level: int) -> list[ShardMove]:
+    """Returns the moves that a new label must permit. A committed move cannot be aborted, and its destination
+    already owns its shards."""
+    return [move for move in shard_map.moves if not move.committed or level < features.LABELS_AFTER_COMMIT]
+
+
+def _label_cell(shard_map: ShardMap, given: Cell, space: UserSpace) -> str:
     """Sets a cell's region, unless its old region needs it or shards of another one are moving to it.
 
     The shards that it already owns are not checked. A label restricts only moves: the operator labels first,
@@ -216,20 +222,20 @@ def _label_cell(shard_map: ShardMap, given: Cell, _: int) -> str:
     cell.region = given.region
     # `_begin` checked these moves against the old label. A move does not record `ignore_region`, so one that
     # was begun with it counts too.
-    for move in shard_map.moves:
+    for move in _restricted_moves(shard_map, space.level):
         if move.destination == cell.cell_id and _outside_region(shard_map, shards_of(move), cell):
             return f"shards of another region are moving to cell {cell.cell_id}; wait for them or abort them"
     return ""
 
 
-def _label_shards(shard_map: ShardMap, label: MapCommand.ShardLabel, _: int) -> str:
+def _label_shards(shard_map: ShardMap, label: MapCommand.ShardLabel, space: UserSpace) -> str:
     """Sets the region of consecutive shards, and stores all labels again as maximal ranges. As in
     `_label_cell`, it checks the destinations of moves but not the present owners."""
     labeled, region = range(SHARDS)[label.first_shard : label.first_shard + label.shard_count], label.region
     if region and not _open_in(shard_map, region):
         return f"no open cell is in region {region}; label a cell first"
     regions = shard_regions(shard_map)
-    for move in shard_map.moves if region else ():
+    for move in _restricted_moves(shard_map, space.level) if region else ():
         changed = [shard for shard in shards_of(move) if shard in labeled and regions[shard] != region]
         cell = find_cell(shard_map, move.destination)
         if changed and cell is not None and cell.region != region:
@@ -272,7 +278,7 @@ def _outside_region(shard_map: ShardMap, moving: range, destination: Cell) -> st
     return ""
 
 
-_CHANGES: dict[str, Callable[[ShardMap, Any, int], str]] = {
+_CHANGES: dict[str, Callable[[ShardMap, Any, UserSpace], str]] = {
     "put_cell": _put_cell,
     "set_state": _set_state,
     "begin": _begin,
@@ -283,5 +289,5 @@ _CHANGES: dict[str, Callable[[ShardMap, Any, int], str]] = {
     "label_cell": _label_cell,
     "label_shards": _label_shards,
 }
-"""Each takes the map, its field of the command and the revision. It edits the map, or returns why it cannot.
+"""Each takes the map, its field of the command and the space. It edits the map, or returns why it cannot.
 It may refuse after an edit, because `change` then discards its copy."""
