@@ -55,6 +55,11 @@ class Http2Fragments:
         """Streams that await the application, oldest first. Those that h2corn refuses never reach it."""
         self._open: dict[int, _Stream] = {}
 
+    def note_response(self, data: bytes) -> None:
+        """Takes h2corn's next bytes. After `Upgrade: h2c`, the caller's preface follows the status 101."""
+        if self._preface and data.startswith(b"HTTP/1.1 101 "):
+            self._preface, self._is_http2 = PREFACE, True
+
     def rewrite(self, data: bytes) -> bytes:
         """Takes the caller's next bytes, and returns those for h2corn."""
         preface = data[: len(self._preface)]
@@ -109,7 +114,7 @@ class Http2Fragments:
 
     async def serve(self, app: ASGIApp, scope: Scope, receive: Receive, send: Send) -> None:
         """Runs the application for a WebSocket."""
-        if self._preface:  # the connection began as HTTP/1.1, with `Upgrade: h2c`
+        if self._preface:  # after `Upgrade: h2c`, the caller did not wait for the status 101
             await app(scope, receive, send)
             return
         stream_id = int(dict(scope["headers"])[_STREAM_FIELD])  # ours follows any of the caller

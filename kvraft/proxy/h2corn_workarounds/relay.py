@@ -371,6 +371,7 @@ class _Relay(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._caller is not None:
             self.unanswered.clear()
+            self.http2.note_response(data)
             self._caller.write(_without_websockets(data) if self._hides_offer else data)
             self._hides_offer = False
 

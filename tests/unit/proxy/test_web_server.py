@@ -351,6 +351,8 @@ def test_a_connection_that_was_upgraded_to_http2_has_websockets(run: Run) -> Non
                 websocket = connection.open()
                 websocket.write(frame(TEXT, b"hi"))
                 assert await websocket.read() == (TEXT, b"hi")
+                websocket.write(b"".join(fragments(TEXT, *[b"x"] * 20)))
+                assert await websocket.read() == (TEXT, b"x" * 20)
 
     run(story)
 
