@@ -18,7 +18,7 @@ from kvraft.backup.archive.histories import History
 from kvraft.backup.archive.names import File, time_of
 from kvraft.backup.archive.reader import Downloads
 from kvraft.backup.archive.store import SUFFIX, Store, cluster_names, open_store
-from kvraft.backup.archive.verification import missing_cells, missing_keys, verify_history
+from kvraft.backup.archive.verification import missing_cells, missing_keys, unrelated, verify_history
 from kvraft.media.settings import S3_SCHEME
 
 _BACKUP = re.compile(r"(.+)-([0-9]{8}T[0-9]{6}Z)\.(kvraft|cells|partial)")
@@ -69,9 +69,9 @@ def find(location: str, s3_endpoint: str | None, s3_region: str | None) -> list[
 
 def verify(
     cluster: str, store: Store, keys: Sequence[bytes], tell: Callable[[float], None]
-) -> tuple[list[RestorePoint], list[str], int]:
-    """Reads an archive. Returns its intact periods, its problems, and the number of files that need an
-    earlier key. `tell` receives the fraction that has been read. Raises OSError."""
+) -> tuple[list[RestorePoint], list[str], list[str]]:
+    """Reads an archive. Returns its intact periods, its problems and its warnings. `tell` receives the
+    fraction that has been read. Raises OSError."""
     every = histories.read(store, store.listing(), keys)
     total_bytes, done_bytes = sum(file.size_bytes for each in every for file in each.files), 0
 
@@ -83,11 +83,18 @@ def verify(
     with tempfile.TemporaryDirectory() as scratch:
         downloads = Downloads(store, Path(scratch))
         results = {each: verify_history(each, downloads, keys, add) for each in every if each.has_data}
+    strays = unrelated(every, results)
+    warnings = [f"skipped {each.folder} of another cluster, which has another key" for each in strays]
+    results = {history: verified for history, verified in results.items() if history not in strays}
     found = [period for history, each in results.items() for period in periods(cluster, history, each.intact)]
     problems = [problem for each in results.values() for problem in each.problems]
     unreadable = list(missing_keys(results))
-    earlier = sum(len(each.undecrypted) for each in results.values()) - len(unreadable)
-    return found, [*missing_cells(every), *unreadable, *problems], earlier
+    if earlier := sum(len(each.undecrypted) for each in results.values()) - len(unreadable):
+        warnings.append(
+            f"files from before a key change: {earlier:,}. Only their checksums were verified. To verify and "
+            "list their periods, add --old-key"
+        )
+    return found, [*missing_cells(list(results)), *unreadable, *problems], warnings
 
 
 def _backups(directory: Path) -> Iterator[RestorePoint]:
@@ -104,21 +111,13 @@ def _backups(directory: Path) -> Iterator[RestorePoint]:
 
 def periods(cluster: str, history: History, usable: Collection[File]) -> Iterator[RestorePoint]:
     """Yields the periods that some files of a history can restore."""
-    origin = history.origin
+    origin, name = history.origin, f"{cluster}{SUFFIX}/{history.folder}"
     for first_ms, last_ms in catalog.ranges(usable):
         size_bytes = sum(each.size_bytes for each in usable if first_ms <= each.calendar_ms <= last_ms)
         # Tables show whole seconds, which must lie inside the period.
         first, last = time_of(min(-(-first_ms // 1_000) * 1_000, last_ms)), time_of(last_ms)
         yield RestorePoint(
-            *(
-                cluster,
-                history.cell_id,
-                "archive",
-                first,
-                last,
-                size_bytes,
-                f"{cluster}{SUFFIX}/{history.folder}",
-            ),
+            *(cluster, history.cell_id, "archive", first, last, size_bytes, name),
             history_id=origin.history_id,
             deployment_id=origin.deployment_id,
             parent_id=origin.parent_id,

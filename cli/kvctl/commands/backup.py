@@ -245,12 +245,9 @@ def _verify_archives(
     try:
         for name, store in restore_points.stores(location, s3_endpoint, s3_region).items():
             with bar("checking", lambda: 1.0) as tell:
-                periods, faults, earlier = restore_points.verify(name, store, keys, lambda at: tell(at, ""))
-            if earlier:
-                warn(
-                    f"{store}: files from before a key change: {earlier:,}. Only their checksums were "
-                    "verified. To verify and list their periods, add --old-key"
-                )
+                periods, faults, warnings = restore_points.verify(name, store, keys, lambda at: tell(at, ""))
+            for warning in warnings:
+                warn(f"{store}: {warning}")
             found, problems = found + periods, problems + [f"{store}/{each}" for each in faults]
     except OSError as error:
         problems.append(f"cannot read {location}: {error}")

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import product
 
 from kvraft.backup.archive import catalog, files
 from kvraft.backup.archive.histories import History
+from kvraft.backup.archive.lineage import are_related
 from kvraft.backup.archive.names import File, Kind, format_time
 from kvraft.backup.archive.reader import Downloads, concurrently
 from kvraft.backup.errors import BackupError, WrongKeyError
@@ -48,6 +50,15 @@ def verify_history(
         else:
             problems.append(f"{file.name} is unusable: {problem}")
     return Verified(intact, [*problems, *_gaps(history)], undecrypted)
+
+
+def unrelated(every: Sequence[History], results: Mapping[History, Verified]) -> list[History]:
+    """Returns the histories of clusters that share neither a key nor an ancestor with one that the keys open,
+    such as nodes that were started empty. Deployment 0 is unknown, and may be any cluster."""
+    opened = [each for each in results if catalog.of_kind(results[each].intact, Kind.BASE)]
+    related = (a for a, b in product(every, opened) if a.cell_id == b.cell_id and are_related(a, b, every))
+    ids = {0, *(each.origin.deployment_id for each in related)}
+    return [h for h in results if opened and results[h].undecrypted and h.origin.deployment_id not in ids]
 
 
 def missing_keys(results: Mapping[History, Verified]) -> Iterator[str]:

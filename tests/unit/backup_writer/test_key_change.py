@@ -46,3 +46,25 @@ def test_a_sound_archive_passes_and_damage_under_any_key_fails(world: World, is_
         1,
         True,
     )
+
+
+@pytest.mark.parametrize("is_successor", [False, True], ids=["an unrelated cluster", "a successor"])
+def test_a_cluster_with_another_key_fails_verification_only_if_related(
+    world: World, is_successor: bool
+) -> None:
+    def verify(key: str) -> Result:
+        return run_at(
+            "127.0.0.1:1", "backup", "verify", world.location, f"--encryption-key={world.root / key}"
+        )
+
+    world.found().stop()
+    for name in ("other", "wrong"):
+        (world.root / name).write_text(name * 8)
+    world.flags["backup_key_file"] = str(world.root / "other")
+    other = world.restore(port=8001)[0] if is_successor else world.found(8001)
+    other.archive()
+    result = verify("key")
+    assert result.exit_code == int(is_successor), result.output
+    assert f"{other.origin.history_id:016x}" in result.stderr
+    assert "--old-key" not in result.stderr
+    assert verify("wrong").exit_code == 1
