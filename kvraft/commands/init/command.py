@@ -272,42 +272,30 @@ def _restore(shown: Path, hosts: list[Address], what: str, passed: list[str], fl
     nodes = Existing(shown.resolve(), None).nodes
     source = [f"--until={what}"]
     if is_backup:
-        path, key = (
-            Path(what) if nodes[0].uses_systemd else Path(what).resolve(),
-            settings_of(nodes[0]).get("backup_key_file"),
-        )
+        path = Path(what) if nodes[0].uses_systemd else Path(what).resolve()
+        key = settings_of(nodes[0]).get("backup_key_file")
         has_lists = any(each.startswith(("--erasures", "--accept-resurrection")) for each in passed)
         source = [
             str(path),
             *([f"--encryption-key={key}"] if key else []),
             *([] if has_lists else [f"--erasures={path.parent}"]),
         ]
-    restoring.restore(
-        shown.resolve(),
-        nodes,
-        [*source, *passed],
-        flags["cell"],
-        flags["ssh_user"],
-        is_dry_run=flags["dry_run"],
-    )
-    return (
-        _DRY_RUN
-        if flags["dry_run"]
-        else Instructions(shown).for_restore(nodes, flags["cell"], is_backup=is_backup)
-    )
+    arguments, cell = [*source, *passed], flags["cell"]
+    restoring.restore(shown.resolve(), nodes, arguments, cell, flags["ssh_user"], is_dry_run=flags["dry_run"])
+    return _DRY_RUN if flags["dry_run"] else Instructions(shown).for_restore(nodes, cell, is_backup=is_backup)
 
 
 def _restore_from(
     shown: Path, hosts: list[Address], until: str, passed: list[str], flags: dict[str, Any]
 ) -> str:
     """Without hosts, it restores again into a deployment that it has created."""
-    from kvraft.commands.init import restoring
+    from kvraft.commands.init import files, restoring
     from kvraft.commands.init.additions import Existing, settings_of
     from kvraft.commands.init.instructions import Instructions
     from kvraft.commands.init.new_site import Original
 
     path, until_ms = shown.resolve(), parse_until(until, "--restore")
-    _check_unused(flags.keys() - _RESTORE_FLAGS - (_SITE_FLAGS if hosts else set()) | {"dry_run"}, "--from")
+    _check_unused(flags.keys() - _RESTORE_FLAGS - (_SITE_FLAGS if hosts else set()), "--from")
     if hosts and flags["encryption_key"] is None:
         raise ValueError("--from needs --encryption-key")
     if not hosts:
@@ -324,8 +312,11 @@ def _restore_from(
             (_, first), *others = original.divide(hosts).items()
             uses_systemd = not is_one_machine(hosts) if flags["systemd"] is None else flags["systemd"]
             site = flags | {"cluster_name": original.cluster_name, "systemd": uses_systemd}
+            if flags["dry_run"] and uses_systemd:
+                raise ValueError("--dry-run installs nothing: for a plan, name localhost, without systemd")
+            remove = files.clear if path.exists() else shutil.rmtree
             _create(shown, first, site, key, hosts)
-            undo.callback(shutil.rmtree, path)
+            undo.callback(remove, path)
             (path / _UNFINISHED).touch()
             for cell_id, members in others:
                 Existing(path, flags["metrics_port"], hosts).add_cell(members, cell_id)
@@ -340,8 +331,10 @@ def _restore_from(
         original.check_apart(existing.nodes, [str(each) for each in stores if each])
         if existing.nodes[0].uses_systemd:
             undo.pop_all()  # the machines get its certificates, so another attempt needs the same directory
-        arguments = [*original.flags(existing.nodes), *passed]
-        restoring.restore(path, existing.nodes, arguments, None, flags["ssh_user"], is_dry_run=False)
+        arguments, is_dry_run = [*original.flags(existing.nodes), *passed], flags["dry_run"]
+        restoring.restore(path, existing.nodes, arguments, None, flags["ssh_user"], is_dry_run=is_dry_run)
+        if is_dry_run:
+            return _DRY_RUN
         undo.pop_all()
     (path / _UNFINISHED).unlink(missing_ok=True)
     return Instructions(shown).for_new_site(existing.nodes, existing.gateways)

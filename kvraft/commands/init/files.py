@@ -114,9 +114,14 @@ def write(deployment: Deployment, secrets: Secrets) -> None:
             with nullcontext() if is_here else suppress(OSError):  # this machine may not be a node
                 Path(deployment.backup_directory).mkdir(mode=0o700, parents=True, exist_ok=True)
     except BaseException:
-        for each in directory.iterdir():
-            shutil.rmtree(each) if each.is_dir() else each.unlink()
+        clear(directory)
         raise
+
+
+def clear(directory: Path) -> None:
+    """Deletes the contents of a directory. Raises OSError."""
+    for each in directory.iterdir():
+        shutil.rmtree(each) if each.is_dir() else each.unlink()
 
 
 def write_node(

@@ -45,11 +45,7 @@ class Original:
         history_ids: Collection[int],
     ) -> Original:
         """`s3` is the endpoint and the region. Raises ValueError, OSError."""
-        location = (
-            location.rstrip("/")
-            if location.startswith(S3_SCHEME)
-            else str(Path(location).expanduser().resolve())
-        )
+        location = _normalized(location)
         if location.endswith(SUFFIX):
             location, _, folder = location.rpartition("/")
             cluster_name = folder.removesuffix(SUFFIX)
@@ -95,13 +91,11 @@ class Original:
 
     def check_apart(self, nodes: Sequence[Node], stores: Sequence[str]) -> None:
         """Raises ValueError if the new nodes would write to the original's store, or take its addresses."""
-        for store in stores:
-            same = store.rstrip("/") if store.startswith(S3_SCHEME) else str(Path(store).resolve())
-            if same == self.location:
-                raise ValueError(
-                    f"the new nodes would write their backups to the source {self.location}: choose another "
-                    "--backup-directory, or mount the source elsewhere"
-                )
+        if self.location in map(_normalized, stores):
+            raise ValueError(
+                f"the new nodes would write their backups to the source {self.location}: choose another "
+                "--backup-directory, or mount the source elsewhere"
+            )
         used = {(each.names[0], each.port) for each in map(Address.parse, self.cells.peer_addresses)}
         for node in nodes if _is_recent(max(self.cells.ends_ms.values())) else ():
             if (node.address.names[0], node.address.peer.port) in used:
@@ -138,6 +132,10 @@ class Original:
                 )
             flags.append(f"--new-cell={json_format.MessageToJson(cell, indent=None)}")
         return flags
+
+
+def _normalized(store: str) -> str:
+    return store.rstrip("/") if store.startswith(S3_SCHEME) else str(Path(store).expanduser().resolve())
 
 
 def _is_recent(time_ms: int) -> bool:
