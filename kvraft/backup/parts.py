@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import IO
 
 from google.protobuf.message import DecodeError
@@ -146,6 +147,14 @@ def read_parts(file: IO[bytes], key: bytes | None = None) -> Iterator[backup_pb2
         contents.take(part)
         yield part
     contents.finish()
+
+
+def read_rows(file: Path, key: bytes | None) -> Iterator[list[tuple[bytes, bytes]]]:
+    """Like `read_parts`, but yields the rows of each part that has any. Raises BackupError, OSError."""
+    with file.open("rb") as opened:
+        for part in read_parts(opened, key):
+            if part.HasField("rows"):
+                yield list(zip(part.rows.keys, part.rows.values, strict=True))
 
 
 def verify(file: IO[bytes], key: bytes | None = None, tell: Callable[[int], None] = lambda _: None) -> Backup:

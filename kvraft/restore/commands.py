@@ -47,10 +47,8 @@ def parse_until(text: str, flag: str = "--until") -> int | None:
 
     if text.strip().lower() == "latest":
         return None
-    time, spelled = (
-        None,
-        re.sub(r" *(UTC|GMT)$", "Z", re.sub(r" +(?=[Z+-][\d:]*$)", "", text.strip().upper())),
-    )
+    time = None
+    spelled = re.sub(r" *(UTC|GMT)$", "Z", re.sub(r" +(?=[Z+-][\d:]*$)", "", text.strip().upper()))
     with contextlib.suppress(ValueError):
         time = None if _MISREAD.match(spelled) else datetime.fromisoformat(spelled)
     if time is None or time.tzinfo is None or not 1970 < time.year < 9999:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from kvraft.api.shard_ranges import runs_of
 from kvraft.backup.errors import BackupError
-from kvraft.backup.parts import read_parts
+from kvraft.backup.parts import read_rows
 from kvraft.internal.v1.cell_pb2 import CellCommand, ShardCommand, StateRow
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch, CommandGroup
 from kvraft.machine import features, keys, shards
@@ -28,11 +28,9 @@ from kvraft.v1.cell_pb2 import ShardMove
 
 def held(file: Path, key: bytes | None, wanted: Collection[int]) -> set[int]:
     """Returns those of the wanted shards that a cell's file holds completely. Raises BackupError, OSError."""
-    with file.open("rb") as opened:
-        for part in read_parts(opened, key):
-            for row_key, table in zip(part.rows.keys, part.rows.values, strict=True):
-                if row_key == shards.TABLE:
-                    return {shard for shard in wanted if table[shard] in shards.COMPLETE}
+    for row_key, table in chain.from_iterable(read_rows(file, key)):
+        if row_key == shards.TABLE:
+            return {shard for shard in wanted if table[shard] in shards.COMPLETE}
     return set()
 
 

@@ -22,6 +22,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from itertools import chain
 from pathlib import Path
 
 from kvraft.api.limits import NUMBER_MAX
@@ -33,7 +34,7 @@ from kvraft.backup.directory import deployment_of
 from kvraft.backup.erasures import check_continuous, erased_after, lists_in
 from kvraft.backup.errors import AmbiguousError, BackupError
 from kvraft.backup.origin import Origin
-from kvraft.backup.parts import Backup, read_parts, verify
+from kvraft.backup.parts import Backup, read_rows, verify
 from kvraft.config.settings import ServerConfig
 from kvraft.machine import features, shards
 from kvraft.machine.users.auth import audit, rbac
@@ -293,13 +294,11 @@ def _audit_hashes(path: Path, key: bytes | None, cell_id: int) -> set[bytes]:
             return set()
         path = cell_set.file(cell_id)
     hashes = [b""]
-    with path.open("rb") as opened:
-        for part in read_parts(opened, key):
-            for row_key, row in zip(part.rows.keys, part.rows.values, strict=True):
-                if keys.AUDIT[0] <= row_key < keys.AUDIT[1]:
-                    entry = audit.decode(row)
-                    entry.previous_sha256 = entry.previous_sha256 or hashes[-1]  # format 2 has no chain
-                    hashes.append(hashlib.sha256(entry.SerializeToString(deterministic=True)).digest())
+    for row_key, row in chain.from_iterable(read_rows(path, key)):
+        if keys.AUDIT[0] <= row_key < keys.AUDIT[1]:
+            entry = audit.decode(row)
+            entry.previous_sha256 = entry.previous_sha256 or hashes[-1]  # format 2 has no chain
+            hashes.append(hashlib.sha256(entry.SerializeToString(deterministic=True)).digest())
     return set(hashes)
 
 
@@ -333,10 +332,8 @@ def receive(file: Path, key: bytes | None, backup: Backup, directory: Path) -> i
     """Writes the rows into new files, in the current format. Returns the generation."""
     directory.mkdir(mode=0o700)
     receiver = receive_state(directory)
-    with file.open("rb") as opened:
-        for part in read_parts(opened, key):
-            if part.HasField("rows"):
-                receiver.write_rows(list(zip(part.rows.keys, part.rows.values, strict=True)))
+    for rows in read_rows(file, key):
+        receiver.write_rows(rows)
     metadata = _metadata(backup)
     receiver.finish(metadata, backup.state_digest)
     if backup.data_format == FORMAT_VERSION:
