@@ -63,6 +63,10 @@ class Story:
     def files(self) -> list[str]:
         return sorted(path.name for path in self.folder.iterdir())
 
+    def set_origin(self, origin: Origin) -> None:
+        self.node.roster.configuration = replace(self.node.members, origin=origin.encode())
+        self.node.state.applied = replace(self.node.state.applied, configuration=self.node.members)
+
     async def erase(self, user_id: str) -> None:
         device = {"user_id": user_id, "device_id": "phone"}
         await self.write(command_pb2.Command(user_data={"register_device": device}))
@@ -111,6 +115,42 @@ def test_the_backups_of_another_deployment_stay(tmp_path: Path, has_other_key: b
         (original.folder / original.files[0]).rename(rehearsal.folder / original.files[0])
         await rehearsal.backups.run_once()
         assert rehearsal.files == ["chat-20261219T230000Z.kvraft", "chat-20261220T000000Z.kvraft"]
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(
+    ("parent_id", "other_days", "stays"),
+    [(0, [-9], True), (1, [-9, 0.5], True), (1, [-9], False)],
+    ids=["nodes started empty", "a rehearsal beside its original", "a successor"],
+)
+def test_only_a_successor_deletes_overdue_backups_of_another_deployment(
+    tmp_path: Path, parent_id: int, other_days: list[float], stays: bool
+) -> None:
+    async def story() -> None:
+        (tmp_path / "other").mkdir()
+        own, other = Story(tmp_path, keep=replace(LAST, last=3)), Story(tmp_path / "other")
+        own.set_origin(Origin(history_id=7, deployment_id=7, parent_id=parent_id))
+        for site, days in ((other, other_days), (own, [0, 1, 2])):
+            for day in days:
+                site.node.wall_ms = int((NOW + day * DAY).timestamp() * 1_000)
+                await site.backups.run_once()
+                for name in other.files:
+                    (other.folder / name).rename(own.folder / name)
+        assert ("chat-20261211T000000Z.kvraft" in own.files) == stays
+
+    asyncio.run(story())
+
+
+def test_an_overdue_backup_under_an_earlier_key_is_deleted(tmp_path: Path) -> None:
+    async def story() -> None:
+        at = Story(tmp_path, key_file=tmp_path / "key")
+        at.set_origin(Origin(history_id=7, deployment_id=7))
+        for key in "abbb":
+            (tmp_path / "key").write_text(key * 32)
+            await at.backups.run_once()
+            at.node.wall_ms += 86_400_000
+        assert at.files == ["chat-20261223T000000Z.kvraft"]
 
     asyncio.run(story())
 

@@ -366,7 +366,7 @@ class FakeNode:
         self._refuse()
         view = self.state.view()
         digest = sum(row_hash(key, row) for key, row in view.scan(b"", None)) & MASK
-        view.applied = replace(view.applied, digest=digest)
+        view.applied = replace(view.applied, digest=digest, configuration=self.state.applied.configuration)
         return view
 
     async def at_least(self, revision: int) -> None:
