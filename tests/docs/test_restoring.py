@@ -241,6 +241,8 @@ def test_a_rehearsal_beside_the_original_changes_nothing_there(shell: Workstatio
     page = page.replace("backup.key", "chat/backup.key --metrics-port 0").replace(":8001", f":{ports[0]}")
     commands = commands_of(page)
     assert len(commands) <= 5
+    assert "Plan for cell 1" in shell.run(f"{commands[0][0].strip()} --dry-run")
+    assert not (shell.root / "rehearsal").exists()
     for command, shown in commands:
         printed = shell.run(command)
         assert looks_like(shown, printed), printed
