@@ -126,12 +126,9 @@ def on_request_vote_response(state: State, message: RequestVoteResponse) -> None
 def on_vote_persisted(state: State, hard_state: HardState) -> None:
     """Counts the candidate's own vote once it is durable. Otherwise a sole voter could lead, crash, and lead
     the same term again."""
-    match state.role:
-        case Candidate() as role if hard_state == state.hard_state:
-            role.granted.add(state.node_id)
-            _count_votes(state, role)
-        case _:
-            pass
+    if isinstance(state.role, Candidate) and hard_state == state.hard_state:
+        state.role.granted.add(state.node_id)
+        _count_votes(state, state.role)
 
 
 def _count_votes(state: State, role: PreCandidate | Candidate) -> None:

@@ -70,7 +70,7 @@ def on_append_entries(state: State, message: AppendEntries) -> None:
     # 5. "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)"
     #    Later entries have not been checked against the leader's log.
     commit_to(state, min(message.leader_commit, last_new))
-    _accept(state, message.sender, max(last_new, state.commit_index))
+    accept(state, message.sender, max(last_new, state.commit_index))
 
 
 def on_heartbeat(state: State, message: Heartbeat) -> None:
@@ -109,7 +109,7 @@ def commit_to(state: State, index: Index) -> None:
         state.commit_index = index
 
 
-def _accept(state: State, leader: NodeId, match_index: Index) -> None:
+def accept(state: State, leader: NodeId, match_index: Index) -> None:
     state.send_after_persist(
         AppendEntriesAccepted(sender=state.node_id, target=leader, term=state.term, match_index=match_index)
     )

@@ -205,19 +205,15 @@ def has_caught_up(state: State, leader: Leader, learner: NodeId) -> bool:
 
 def _keeps_up(state: State, leader: Leader, member: NodeId) -> bool:
     """Returns whether a member is active and healthy, and has the entries up to `Leader.settled_index`."""
-    if member == state.node_id:
-        return True
     progress = leader.progress[member]
     return (
         not progress.is_distrusted
         and not progress.is_stalled
-        and _is_active(state, leader, member)
+        and state.is_active(progress)
         and progress.match_index >= leader.settled_index
     )
 
 
 def _is_active(state: State, leader: Leader, member: NodeId) -> bool:
     """Returns whether a member has responded within an election timeout."""
-    if member == state.node_id:
-        return True
-    return state.now_ms - leader.progress[member].last_heard_ms <= state.settings.election_timeout_ms
+    return member == state.node_id or state.is_active(leader.progress[member])

@@ -156,10 +156,11 @@ class Progress:
         """Notes that the follower lacks the leader's entry at `rejected_index`. Ignores stale rejections."""
         if rejected_index <= self.match_index:
             return
+        next_index = Index(max(self.match_index + 1, min(rejected_index, next_index)))
         if self.mode is ProgressMode.REPLICATE:
-            self.become_probe(Index(max(self.match_index + 1, min(rejected_index, next_index))))
+            self.become_probe(next_index)
         elif self.mode is ProgressMode.PROBE and rejected_index == self.next_index - 1:
-            self.next_index = max(Index(self.match_index + 1), min(rejected_index, next_index))
+            self.next_index = next_index
             self.probe_sent = False
 
     def free_first_inflight(self) -> None:

@@ -164,11 +164,7 @@ def check_quorum(state: State, leader: Leader) -> None:
     leader.quorum_check_due_ms = state.now_ms + timeout_ms
     leader.settled_index = leader.checked_index
     leader.checked_index = max(leader.checked_index, state.commit_index)
-    active = {
-        peer
-        for peer, progress in leader.progress.items()
-        if state.now_ms - progress.last_heard_ms <= timeout_ms
-    }
+    active = {peer for peer, progress in leader.progress.items() if state.is_active(progress)}
     if not state.configuration.has_quorum(active | {state.node_id}):
         state.become_follower(state.term, None)
     elif leader.stalled_since_ms is not None and state.now_ms - leader.stalled_since_ms > timeout_ms:

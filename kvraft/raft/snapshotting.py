@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvraft.raft import following
-from kvraft.raft.messages import AppendEntriesAccepted, InstallSnapshot
+from kvraft.raft.messages import InstallSnapshot
 from kvraft.raft.progress import Progress, ProgressMode
 from kvraft.raft.ready import SendSnapshot
 from kvraft.raft.roles import Leader
@@ -15,10 +15,7 @@ def offer(state: State, peer: NodeId, progress: Progress) -> None:
     """ "the leader must occasionally send snapshots to followers that lag behind. This happens when the
     leader has already discarded the next log entry that it needs to send". The follower must be active, or
     the transfer would be wasted. A diverged state is never sent."""
-    if (
-        state.standing is not Standing.MEMBER
-        or state.now_ms - progress.last_heard_ms > state.settings.election_timeout_ms
-    ):
+    if state.standing is not Standing.MEMBER or not state.is_active(progress):
         progress.probe_sent = True  # the next heartbeat response causes a retry
         return
     progress.become_snapshot(state.applied_index)
@@ -81,11 +78,7 @@ def on_install_snapshot(state: State, message: InstallSnapshot) -> None:
         state.commit_index = snapshot.index
         state.installing = snapshot
         state.installing_is_new = True
-    state.send_after_persist(
-        AppendEntriesAccepted(
-            sender=state.node_id, target=message.sender, term=state.term, match_index=state.commit_index
-        )
-    )
+    following.accept(state, message.sender, state.commit_index)
 
 
 def on_installed(state: State, index: Index) -> None:

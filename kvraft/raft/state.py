@@ -132,6 +132,10 @@ class State:
         """The other members."""
         return tuple(member for member in self.configuration.members if member != self.node_id)
 
+    def is_active(self, progress: Progress) -> bool:
+        """Returns whether a follower has responded within an election timeout."""
+        return self.now_ms - progress.last_heard_ms <= self.settings.election_timeout_ms
+
     def send(self, message: Message) -> None:
         """Sends a message without waiting for the disk. It must stay true if the pending writes are lost."""
         self.outbox.messages.append(message)

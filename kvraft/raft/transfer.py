@@ -20,7 +20,7 @@ def begin(state: State, leader: Leader, target: NodeId | None) -> None:
         and not leader.progress[peer].is_distrusted
         and not leader.progress[peer].is_stalled
         and leader.progress[peer].standing is Standing.MEMBER
-        and state.now_ms - leader.progress[peer].last_heard_ms <= state.settings.election_timeout_ms
+        and state.is_active(leader.progress[peer])
     ]
     if target is None:
         target = max(eligible, key=lambda peer: leader.progress[peer].match_index, default=None)

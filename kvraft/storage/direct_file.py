@@ -18,7 +18,6 @@ import fcntl
 import mmap
 import os
 from pathlib import Path
-from types import TracebackType
 
 PAGE_BYTES = 4096
 """What every disk and file system takes; most would take 512."""
@@ -65,9 +64,7 @@ class DirectFile:
     def __enter__(self) -> DirectFile:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def allocate(self, size_bytes: int) -> None:
@@ -128,10 +125,10 @@ class DirectFile:
     def _buffer_of(self, size_bytes: int) -> mmap.mmap:
         if size_bytes <= len(self._buffer):
             return self._buffer
-        buffer = _pages(min(BUFFER_BYTES, 2 * size_bytes) if size_bytes <= BUFFER_BYTES else size_bytes)
-        if size_bytes <= BUFFER_BYTES:
-            self._buffer = buffer
-        return buffer
+        if size_bytes > BUFFER_BYTES:
+            return _pages(size_bytes)
+        self._buffer = _pages(min(BUFFER_BYTES, 2 * size_bytes))
+        return self._buffer
 
 
 def _pages(size_bytes: int) -> mmap.mmap:

@@ -125,9 +125,7 @@ class ClientCall(Messages):
             self._connection.flush_soon()
 
     def _end(self, error: StatusError) -> None:
-        self._error = self._error or StatusError(
-            error.code, error.details
-        )  # a traceback would hold this call
+        self._error = self._error or StatusError(error.code, error.details)
         self._stop_sending()
         if self._reader is not None and not self._reader.done():
             self._reader.set_exception(error)

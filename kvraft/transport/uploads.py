@@ -41,9 +41,7 @@ class Uploads:
         """Notes that the reader has its message, or no longer waits for it."""
         self._waiting.pop(reader, None)
         self._free_bytes += self._admitted.pop(reader, 0)
-        if (
-            self._is_admitting
-        ):  # an admitted reader is closed too; recursing for each would overflow the stack
+        if self._is_admitting:
             return
         self._is_admitting = True
         try:

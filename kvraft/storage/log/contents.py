@@ -39,11 +39,8 @@ _ENTRIES = struct.Struct("<QQI")
 _HEAD = struct.Struct("<QBI")
 _HAS_SNAPSHOT = 1
 _HAS_HARD_STATE = 2
+_IS_DIVERGED = 4
 _HAS_PROMISE = 8
-_STANDING_FLAGS = {Standing.MEMBER: 0, Standing.DIVERGED: 4}
-"""Of the hard state, whose bytes have no place for it."""
-_STANDINGS = {flag: standing for standing, flag in _STANDING_FLAGS.items()}
-_STANDING_MASK = sum(_STANDING_FLAGS.values())
 _KINDS = {kind.value: kind for kind in EntryKind}
 
 
@@ -118,7 +115,7 @@ def decode_start(contents: memoryview) -> SegmentStart:
     )
     hard_state = cursor.hard_state()
     (flags,) = cursor.unpack(_FLAGS)
-    _check_flags(flags, _HAS_SNAPSHOT | _STANDING_MASK | _HAS_PROMISE)
+    _check_flags(flags, _HAS_SNAPSHOT | _IS_DIVERGED | _HAS_PROMISE)
     hard_state = replace(hard_state, standing=_standing(flags), promise_ms=cursor.promise(flags))
     start = SegmentStart(
         identity=identity,
@@ -158,7 +155,7 @@ def decode_write(contents: memoryview) -> tuple[LogWrite, Term]:
     cursor = _Cursor(contents)
     (flags,) = cursor.unpack(_FLAGS)
     known = _HAS_SNAPSHOT | _HAS_HARD_STATE
-    _check_flags(flags, known | _STANDING_MASK | _HAS_PROMISE if flags & _HAS_HARD_STATE else known)
+    _check_flags(flags, known | _IS_DIVERGED | _HAS_PROMISE if flags & _HAS_HARD_STATE else known)
     snapshot = cursor.snapshot() if flags & _HAS_SNAPSHOT else None
     hard_state = None
     if flags & _HAS_HARD_STATE:
@@ -200,7 +197,8 @@ def _encode_hard_state(hard_state: HardState) -> bytes:
 
 
 def _flags_of(hard_state: HardState) -> int:
-    return _STANDING_FLAGS[hard_state.standing] | (_HAS_PROMISE if hard_state.promise_ms else 0)
+    diverged = _IS_DIVERGED if hard_state.standing is Standing.DIVERGED else 0
+    return diverged | (_HAS_PROMISE if hard_state.promise_ms else 0)
 
 
 def _encode_promise(hard_state: HardState) -> bytes:
@@ -214,10 +212,7 @@ def _encode_snapshot(snapshot: InstalledSnapshot) -> bytes:
 
 
 def _standing(flags: int) -> Standing:
-    standing = _STANDINGS.get(flags & _STANDING_MASK)
-    if standing is None:
-        raise MalformedContentsError(f"invalid standing flags {flags:#x}")
-    return standing
+    return Standing.DIVERGED if flags & _IS_DIVERGED else Standing.MEMBER
 
 
 def _check_flags(flags: int, known: int) -> None:

@@ -73,11 +73,11 @@ class Recovery:
 def recover(directory: Path, decoders: Decoders = DECODERS) -> Recovery:
     """Reads the log in `directory`, which has at least one segment. Raises CorruptionError where it is
     not what was written, StorageError where it is of a newer format, OSError."""
-    paths = segment_paths(directory)
+    paths = dict(segment_paths(directory))
     assert paths, f"{directory} holds no log"
-    reader = _Reader(paths[0][0], decoders)
-    for sequence, path in paths:
-        reader.read_segment(sequence, path, is_last=path == paths[-1][1])
+    reader, last_sequence = _Reader(min(paths), decoders), max(paths)
+    for sequence, path in paths.items():
+        reader.read_segment(sequence, path, is_last=sequence == last_sequence)
     return reader.result()
 
 
@@ -150,7 +150,7 @@ class _Reader:
             )
         data = memoryview(path.read_bytes())
         self._read_start(path, data)
-        self._end_offset = self._read_records(path, data)
+        self._read_records(path, data)
         self._torn_bytes = self._judge_end(path, data, is_last=is_last)
 
     def _read_start(self, path: Path, data: memoryview) -> None:
@@ -183,10 +183,9 @@ class _Reader:
         self._held.segments.append(Segment(path, len(data)))
         self._advance(header, 0)
 
-    def _read_records(self, path: Path, data: memoryview) -> int:
+    def _read_records(self, path: Path, data: memoryview) -> None:
         """Returns where the intact records end."""
-        offset = self._end_offset
-        while offset + HEADER_BYTES <= len(data):
+        while (offset := self._end_offset) + HEADER_BYTES <= len(data):
             header = parse_header(data, offset, self._seed)
             body = None if header is None else intact_body(header, data, offset)
             if header is None or body is None:
@@ -211,8 +210,7 @@ class _Reader:
                 raise corruption(
                     path, offset, f"record {header.sequence} has unreadable contents: {error}"
                 ) from error
-            offset = self._advance(header, offset)
-        return offset
+            self._advance(header, offset)
 
     def _apply(self, write: LogWrite, previous_term: Term, offset: int) -> None:
         assert self._held is not None
@@ -256,12 +254,11 @@ class _Reader:
             raise corruption(path, offset, f"{broken}: its body was changed")
         return used - offset
 
-    def _advance(self, header: Header, offset: int) -> int:
+    def _advance(self, header: Header, offset: int) -> None:
         self._next_sequence += 1
         self._chain = header.chain
         self._last_offset = offset
         self._end_offset = offset + header.size_bytes
-        return self._end_offset
 
     def _held_text(self) -> str:
         return "" if self._held is None else f" (everything up to entry {self._held.last_index} is intact)"
@@ -293,13 +290,8 @@ def _find_record(data: memoryview, start: int, sequence: int, seed: int) -> int 
     assert isinstance(raw, bytes)
     offset = raw.find(MAGIC, start)
     while offset >= 0:
-        if offset % ALIGNMENT_BYTES == 0:
-            header = parse_header(data, offset, seed)
-            if (
-                header is not None
-                and header.sequence >= sequence
-                and intact_body(header, data, offset) is not None
-            ):
-                return offset
+        header = None if offset % ALIGNMENT_BYTES else parse_header(data, offset, seed)
+        if header and header.sequence >= sequence and intact_body(header, data, offset) is not None:
+            return offset
         offset = raw.find(MAGIC, offset + 1)
     return None

@@ -97,9 +97,7 @@ class BlockFiles:
     def take_back(self, end: Place | None) -> None:
         """Forgets what was appended behind `end`, the last block that counts (None: none does), and gives its
         room back. What comes next begins a new file. Raises OSError."""
-        if self._writer is not None:
-            self._writer.close()
-            self._writer = None
+        self._close_writer()
         self._unwritten, self._is_durable = [], True
         last = 0 if end is None else end.file
         for number in [number for number in self._sizes if number > last]:
@@ -139,9 +137,8 @@ class BlockFiles:
 
     def drop_before(self, file: int) -> None:
         """Deletes older files, which nobody reads any more. Raises OSError."""
-        if self._writer is not None and self._last < file:
-            self._writer.close()
-            self._writer = None
+        if self._last < file:
+            self._close_writer()
         for number in [number for number in self._sizes if number < file]:
             self._delete(number)
 
@@ -149,6 +146,9 @@ class BlockFiles:
         for descriptor in self._descriptors.values():
             os.close(descriptor)
         self._descriptors.clear()
+        self._close_writer()
+
+    def _close_writer(self) -> None:
         if self._writer is not None:
             self._writer.close()
             self._writer = None
@@ -167,10 +167,8 @@ class BlockFiles:
         self._sizes[self._last] = self._end
 
     def _begin_file(self) -> None:
-        if self._writer is not None:
-            self.sync()
-            self._writer.close()
-            self._writer = None
+        self.sync()
+        self._close_writer()
         self._last += 1
         self._end = self._sizes[self._last] = 0
         self._writer = DirectFile(self._path(self._last), create=True)

@@ -66,11 +66,11 @@ class _Recent:
     def copy(self) -> _Recent:
         return _Recent(self.revisions.copy(), self.parts.copy(), self.held_bytes)
 
-    def drop(self, first: _Recent) -> None:
+    def drop(self, flushed: _Recent) -> None:
         """Lets go of what `first` has, a copy of before."""
-        del self.revisions[: len(first.revisions)]
-        del self.parts[: len(first.parts)]
-        self.held_bytes -= first.held_bytes
+        del self.revisions[: len(flushed.revisions)]
+        del self.parts[: len(flushed.parts)]
+        self.held_bytes -= flushed.held_bytes
 
     def changes(self, begin: int = 0) -> Iterator[tuple[int, Change]]:
         """Yields the changes from the `begin`-th on."""
@@ -85,7 +85,7 @@ class _Recent:
 class History:
     """Implements `kvraft.storage.interfaces.History`."""
 
-    __slots__ = ("_bytes_max", "_clock_ms", "_extent", "_flush", "_limits", "_recent")
+    __slots__ = ("_bytes_max", "_clock_ms", "_extent", "_limits", "_recent")
 
     def __init__(self, extent: HistoryExtent | None) -> None:
         """`extent`: what the engine holds, if it ever held some."""
@@ -96,7 +96,6 @@ class History:
         """What there is room for, where that is known."""
         self._recent = _Recent([], [], 0)
         """Not yet in the engine; those of the flush are the first ones."""
-        self._flush: HistoryFlush | None = None
         self._clock_ms = 0
 
     @property
@@ -121,7 +120,6 @@ class History:
     def begin_anew(self, revision: int) -> None:
         """The state, at `revision`, lies in an engine without history: only what was not yet flushed is left.
         Never during a flush."""
-        assert self._flush is None, "the history begins anew under a flush"
         recent = self._recent.revisions
         oldest_revision = recent[0] if recent else revision + 1
         self._extent = HistoryExtent(oldest_revision=oldest_revision, revisions=0, size_bytes=0)
@@ -159,18 +157,16 @@ class History:
         room_bytes = limits.bytes_max if self._bytes_max is None else min(self._bytes_max, limits.bytes_max)
         if not keeps:
             room_bytes = 0
-        self._flush = HistoryFlush(
+        return HistoryFlush(
             self._recent.copy(),
             self._extent,
             replace(limits, bytes_max=room_bytes),
             self._clock_ms,
             all_or_nothing=room_bytes < limits.bytes_max,
         )
-        return self._flush
 
     def flush_done(self, flush: HistoryFlush | None) -> None:
         """Lets go of what was flushed, which `freeze` has given; None: nothing was."""
-        self._flush = None
         if flush is not None:
             self._recent.drop(flush.recent)
             self._extent = flush.extent
@@ -293,14 +289,14 @@ def _numbers(count: int) -> struct.Struct:
 
 def _slice(changes: Iterable[tuple[int, Change]]) -> list[Revision]:
     """Returns the first changes, by revision."""
-    taken: list[tuple[int, list[Change]]] = []
+    by_revision: dict[int, list[Change]] = {}
     size_bytes = 0
     for count, (revision, change) in enumerate(changes):
-        if not taken or revision != taken[-1][0]:
+        if revision not in by_revision:
             if count >= SLICE_CHANGES or size_bytes >= SLICE_BYTES:
                 break
-            taken.append((revision, []))
-        taken[-1][1].append(change)
+            by_revision[revision] = []
+        by_revision[revision].append(change)
         key, row, previous = change
         size_bytes += len(key) + len(row or b"") + len(previous or b"")
-    return list[Revision](taken)
+    return list(by_revision.items())

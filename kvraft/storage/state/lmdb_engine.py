@@ -222,7 +222,7 @@ class LmdbEngine:
                 self._count_next(transaction, tally)
             if history is not None:
                 self._put_history(transaction, history)
-            self._put_applied(transaction, applied)
+            transaction.put(_APPLIED_KEY, encode_applied(applied, self.cleaned), db=self._meta)
         self._applied = applied
         if history is not None:
             self._history = history.extent
@@ -361,9 +361,6 @@ class LmdbEngine:
             if not read_only:
                 files.drop_foreign()
             return files, first
-
-    def _put_applied(self, transaction: lmdb.Transaction, applied: Applied) -> None:
-        transaction.put(_APPLIED_KEY, encode_applied(applied, self.cleaned), db=self._meta)
 
     def _get_record(self, key: bytes) -> bytes | None:
         with errors_of(self._file), self._environment.begin(db=self._meta) as transaction:

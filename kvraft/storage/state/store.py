@@ -63,7 +63,6 @@ class LayeredState(RowAccess):
         self._active = Table()
         self._frozen: tuple[Table, ...] = ()
         self._frozen_bytes = 0
-        """Newest first; those of the flush are the last ones."""
         self._flush: _Flush | None = None
         self.lacks_room = False
         self._reader: EngineReader = engine.reader()
@@ -222,7 +221,6 @@ class LayeredState(RowAccess):
         if flush is None or self._is_closed:
             return
         if flush.found_no_room:
-            self.history.flush_done(None)
             self._flush, self.lacks_room = None, True
             self._renew_reader()
             return

@@ -40,7 +40,7 @@ class SharedEngine:
         self.engine = engine
         self._snapshots: list[_Snapshot] = []
         """Oldest first. Only the owner's thread changes the list."""
-        self._is_released = False
+        self.is_released = False
 
     def __len__(self) -> int:
         return len(self._snapshots)
@@ -69,14 +69,14 @@ class SharedEngine:
         if not self._snapshots:
             return 0
         undo_bytes = sum(snapshot.undo.size_bytes for snapshot in self._snapshots if snapshot.undo)
-        if self._is_released:
+        if self.is_released:
             return undo_bytes + self.engine.usage.file_bytes
         is_pinned = any(snapshot.is_pinned for snapshot in self._snapshots)
         return undo_bytes + (self.engine.usage.reusable_bytes if is_pinned else 0)
 
     def abort(self, error: Exception) -> bool:
-        costly = [each for each in self._snapshots if self._is_released or each.is_pinned or each.undo]
-        views = [view for snapshot in costly for view in snapshot.views if view.may_abort]
+        views = [view for snapshot in self._snapshots if snapshot.takes_space for view in snapshot.views]
+        views = [view for view in views if view.may_abort]
         for view in views:
             view.abort(error)
         return bool(views)
@@ -88,7 +88,7 @@ class SharedEngine:
 
     def release(self) -> None:
         """Ends the store's use of the engine."""
-        self._is_released = True
+        self.is_released = True
         self._close_if_unused()
 
     def remove(self, snapshot: _Snapshot) -> None:
@@ -98,7 +98,7 @@ class SharedEngine:
         self._close_if_unused()
 
     def _close_if_unused(self) -> None:
-        if self._is_released and not self._snapshots:
+        if self.is_released and not self._snapshots:
             self.engine.close()
 
 
@@ -113,6 +113,10 @@ class _Snapshot:
         self.views: list[LayeredView] = []
         self.lock = threading.Lock()
         """Guards `reader`, `undo` and `views`. Ending a transaction during a read would free its memory."""
+
+    @property
+    def takes_space(self) -> bool:
+        return self.shared.is_released or self.is_pinned or self.undo is not None
 
     def get(self, key: bytes) -> bytes | None:
         for table in self.frozen:
