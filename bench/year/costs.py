@@ -23,7 +23,7 @@ from kvraft.raft.configuration import NOBODY
 from kvraft.restore.restoring import check_invariants
 from kvraft.storage.chunks import chunks
 from kvraft.storage.interfaces import Applied, Cleaned
-from kvraft.storage.state import LayeredState, discard_state, receive_state, state_beside
+from kvraft.storage.state import LayeredState, create_rewrite_target, discard_state, receive_state
 from kvraft.storage.state.engine import EngineReader, HistoryWrite, Row
 from kvraft.storage.state.lmdb_engine import LmdbEngine
 from kvraft.storage.state.sizes import KINDS, kind_of
@@ -225,7 +225,7 @@ class Site:
 
     def _rewrite(self, state: LayeredState) -> None:
         Replica(state)  # begins the watch history
-        target = state_beside(self._path.parent)
+        target = create_rewrite_target(self._path.parent)
         state.begin_rewrite(lambda: target, Cleaned(revision=0, time_ms=0))
         while state.rewrite is not None and not state.rewrite.is_complete:
             if state.rewrite.has_failed:

@@ -26,10 +26,10 @@ from kvraft.storage.interfaces import Cleaned, InstalledSnapshot, LogStorage, Lo
 from kvraft.storage.state import (
     FIRST_GENERATION,
     LayeredState,
+    create_rewrite_target,
     discard_state,
     discard_superseded,
     open_received,
-    state_beside,
 )
 
 _log = structlog.get_logger(__name__)
@@ -124,7 +124,7 @@ class ThreadedDisk:
         try:
             self.flush_seconds.time(state.flush)
         except ExhaustedError as error:
-            if not state.lacks_room:  # otherwise it is already logged
+            if not state.lacks_space:  # otherwise it is already logged
                 _log.warning("not enough disk space for a flush; retrying", error=str(error))
 
     def compact_log(self, base_index: Index) -> None:
@@ -138,7 +138,7 @@ class ThreadedDisk:
         return self._log_writer.is_stalled
 
     def rewrite_state(self, cleaned: Cleaned) -> None:
-        self._state.begin_rewrite(lambda: state_beside(self._state_directory), cleaned)
+        self._state.begin_rewrite(lambda: create_rewrite_target(self._state_directory), cleaned)
 
     def abandon_rewrite(self) -> None:
         rewrite = self._state.rewrite

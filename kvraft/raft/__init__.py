@@ -19,13 +19,13 @@ Modules:
     types, configuration, messages  the data types and RPCs of figure 2
     events, ready                   inputs, outputs and the required order of effects
     log, progress, roles, state     node state; role data is discarded on a role change
-    claims                          validates messages before any rule uses them
+    validation                      validates messages before any rule uses them
     election                        5.2, 5.4.1 and pre-vote (dissertation 9.6)
     replication                     sending and committing entries: 5.3, 5.4.2, dissertation 6.2
-    following                       appending entries on a follower: 5.3
-    reading                         linearizable reads that bypass the log (dissertation 6.4)
+    follower                        appending entries on a follower: 5.3
+    read_index                      linearizable reads that bypass the log (dissertation 6.4)
     lease                           opt-in reads without a heartbeat round (dissertation 6.4.1)
-    thrift                          selects the followers that a busy leader replicates to first
+    thrifty                         selects the followers that a busy leader replicates to first
     snapshotting                    section 7; metadata only
     transfer                        leadership transfer (dissertation 3.10)
     membership                      membership changes (dissertation 4, with the 2015 correction)

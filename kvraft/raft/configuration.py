@@ -26,7 +26,7 @@ class Build:
     level_max: int = 0
     """The supported feature levels are `level_min` to `level_max`, inclusive."""
 
-    def can_do(self, level: int) -> bool:
+    def supports(self, level: int) -> bool:
         """Returns whether this version supports a feature level."""
         return self.level_min <= level <= self.level_max
 
@@ -162,7 +162,7 @@ class Configuration:
         try:
             fields = _expect(json.loads(encoded), dict)
         except RecursionError as error:
-            raise ValueError("the configuration has too many brackets") from error
+            raise ValueError("the configuration is nested too deeply") from error
         members = tuple(map(_decode_member, _expect(fields.get("members"), list)))
         last_id, level = NodeId(_expect(fields.get("last_id"), int)), _expect(fields.get("level"), int)
         return cls(members, last_id, level, _expect(fields.get("origin", ""), str))

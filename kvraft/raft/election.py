@@ -43,6 +43,7 @@ def start_election(state: State, *, leadership_transfer: bool) -> None:
 
 
 def _request_votes(state: State, term: Term, *, pre_vote: bool, leadership_transfer: bool) -> None:
+    """Sends RequestVote to the other voters, once the term and the log that it describes are durable."""
     for voter in state.configuration.voters:
         if voter != state.node_id:
             state.send_after_persist(
@@ -58,7 +59,7 @@ def _request_votes(state: State, term: Term, *, pre_vote: bool, leadership_trans
             )
 
 
-def hears_a_leader(state: State) -> bool:
+def has_current_leader(state: State) -> bool:
     """ "if a server receives a RequestVote request within the minimum election timeout of hearing
     from a current leader, it does not update its term or grant its vote" (dissertation 4.2.3). A promise
     (`lease`) also outlasts a broken connection, a new term and a restart."""

@@ -119,7 +119,7 @@ class AddLearner:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Recognise:
+class Register:
     """Records a member's incarnation and build, after its first connection or a change of version."""
 
     node_id: NodeId
@@ -168,7 +168,7 @@ class RaiseLevel:
     level: int
 
 
-MembershipChange = AddLearner | Recognise | Promote | Reseed | Remove | Describe | RaiseLevel
+MembershipChange = AddLearner | Register | Promote | Reseed | Remove | Describe | RaiseLevel
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,7 +3,7 @@
 With each heartbeat response, a follower *promises* neither to vote nor to campaign for half of its election
 timeout. No follower campaigns sooner than that after a broken connection, so failover takes no longer. The
 leader holds the lease while the promises of a majority last. It assumes only that its clock runs at least 90%
-as fast as theirs. Without the lease, a read falls back to `reading`, whose round renews the promises.
+as fast as theirs. Without the lease, a read falls back to `read_index`, whose round renews the promises.
 
     other settings, older versions  The response states the duration. A node that states none is not counted.
     restart                         The duration is part of the hard state. A node waits that long after a

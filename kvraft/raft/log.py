@@ -22,44 +22,44 @@ class LogReader(Protocol):
         ...
 
 
-class ConfigurationsHeld:
+class LogConfigurations:
     """The configurations in a log, after the one that precedes them. Never empty, and ordered by index.
 
     "Each server always uses the latest configuration found in its log", and "must be prepared to fall back
     to the previous configuration in its log" (dissertation 4.1)."""
 
-    __slots__ = ("_held", "latest", "latest_index")
+    __slots__ = ("_by_index", "latest", "latest_index")
 
     def __init__(self, index: Index, configuration: Configuration) -> None:
         """`configuration` is in force after the entry at `index`."""
-        self._held = [(index, configuration)]
+        self._by_index = [(index, configuration)]
         self._update_latest()
 
     def _update_latest(self) -> None:
-        self.latest_index, self.latest = self._held[-1]
+        self.latest_index, self.latest = self._by_index[-1]
 
     def add(self, entry: Entry) -> None:
-        self._held.append((entry.index, Configuration.decode(entry.data)))
+        self._by_index.append((entry.index, Configuration.decode(entry.data)))
         self._update_latest()
 
     def truncate(self, index: Index) -> None:
         """Removes the configurations from `index` on, so that the previous one takes effect again."""
-        while self.latest_index >= index and len(self._held) > 1:
-            self._held.pop()
+        while self.latest_index >= index and len(self._by_index) > 1:
+            self._by_index.pop()
             self._update_latest()
 
-    def forget(self, index: Index) -> None:
+    def compact(self, index: Index) -> None:
         """Discards the configurations that were superseded at or before `index`."""
-        while len(self._held) > 1 and self._held[1][0] <= index:
-            del self._held[0]
+        while len(self._by_index) > 1 and self._by_index[1][0] <= index:
+            del self._by_index[0]
 
     def at(self, index: Index) -> Configuration:
         """Returns the configuration in effect after the entry at `index`."""
-        return next(configuration for start, configuration in reversed(self._held) if start <= index)
+        return next(configuration for start, configuration in reversed(self._by_index) if start <= index)
 
     def since(self, index: Index) -> list[Configuration]:
         """Returns the configuration in effect after the entry at `index`, and all later ones."""
-        return [self.at(index), *(configuration for start, configuration in self._held if start > index)]
+        return [self.at(index), *(configuration for start, configuration in self._by_index if start > index)]
 
 
 class RaftLog:
@@ -111,11 +111,12 @@ class RaftLog:
         self._cache_first = Index(last_index + 1)
         self._cache_bytes = 0
         self._cache_bytes_max = cache_bytes_max
-        self.configurations = ConfigurationsHeld(base_index, NOBODY)
+        self.configurations = LogConfigurations(base_index, NOBODY)
 
     def find_configurations(self, index: Index, configuration: Configuration) -> None:
-        """Looks for configurations in the entries after `index`, where `configuration` is in force."""
-        self.configurations = ConfigurationsHeld(index, configuration)
+        """Rebuilds the configurations at startup. The state supplies the one at its applied `index`, but
+        later ones in the log are already in effect (dissertation 4.1)."""
+        self.configurations = LogConfigurations(index, configuration)
         while index < self.last_index:
             entries = self.slice(Index(index + 1), self.last_index, self._cache_bytes_max)
             for entry in entries:
@@ -188,7 +189,7 @@ class RaftLog:
 
     def reset(self, index: Index, term: Term, configuration: Configuration) -> None:
         """Discards all entries: the log restarts after a snapshot of (index, term)."""
-        self.configurations = ConfigurationsHeld(index, configuration)
+        self.configurations = LogConfigurations(index, configuration)
         self.base_index = self.last_index = self.persisted_index = self._handed_index = index
         self.base_term = term
         self._run_starts, self._run_terms = [index], [term]
@@ -207,7 +208,7 @@ class RaftLog:
         self._run_starts = [index, *self._run_starts[run:]]
         self._run_terms = [term, *self._run_terms[run:]]
         self.base_index, self.base_term = index, term
-        self.configurations.forget(index)
+        self.configurations.compact(index)
         self._evict_before(Index(index + 1))
 
     def slice(self, first: Index, last: Index, bytes_max: int) -> list[Entry]:

@@ -1,7 +1,7 @@
 """Single-server membership changes (dissertation 4).
 
 "The new configuration takes effect on each server as soon as it is added to that server's log" (4.1), and is
-reverted if its entry is truncated. The log therefore tracks the configurations (`log.ConfigurationsHeld`).
+reverted if its entry is truncated. The log therefore tracks the configurations (`log.LogConfigurations`).
 This module decides which changes a leader appends.
 
 The majorities of two configurations are certain to overlap only if they differ by at most one voter. A leader
@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from kvraft.raft import reading
+from kvraft.raft import read_index
 from kvraft.raft.configuration import NODE_ID_MAX, UNKNOWN_BUILD, Configuration, Member, NodeId
 from kvraft.raft.events import (
     AddLearner,
@@ -32,7 +32,7 @@ from kvraft.raft.events import (
     MembershipChange,
     Promote,
     RaiseLevel,
-    Recognise,
+    Register,
     Remove,
     Reseed,
 )
@@ -52,7 +52,7 @@ from kvraft.raft.types import EntryKind, Index, Standing
 _RESPONSES = (AppendEntriesAccepted, HeartbeatResponse, AppendEntriesRefused, RequestVoteResponse)
 
 
-def hears(state: State, message: Message) -> bool:
+def accepts_sender(state: State, message: Message) -> bool:
     """Returns whether to process a message. "Servers process incoming RPC requests without consulting their
     current configurations" (4.1), because the sender may have joined in an entry that has not arrived.
     Responses count only from members."""
@@ -66,7 +66,7 @@ def on_change(state: State, event: ChangeMembership) -> None:
     it appends the new configuration (Cnew) as an entry in its log" (4.1)."""
     match state.role:
         case Leader(transfer=None) as leader:
-            outcome = _begin(state, leader, event.change, event.heard_after_ms)
+            outcome = _append_change(state, leader, event.change, event.heard_after_ms)
         case Leader():
             outcome = Refusal.TRANSFERRING
         case _:
@@ -77,18 +77,20 @@ def on_change(state: State, event: ChangeMembership) -> None:
         state.outbox.proposed.append(Proposed(ticket=event.ticket, index=outcome, term=state.term))
 
 
-def _begin(state: State, leader: Leader, change: MembershipChange, heard_after_ms: int) -> Index | Refusal:
+def _append_change(
+    state: State, leader: Leader, change: MembershipChange, heard_after_ms: int
+) -> Index | Refusal:
     """Appends the change's configuration entry. Returns its index, or why the change is refused."""
-    objection = _objection(state, leader)
-    if objection is not None:
-        return objection
+    refusal = _safety_refusal(state, leader)
+    if refusal is not None:
+        return refusal
     members = changed(state.configuration, change)
     if isinstance(members, Refusal):
         return members
     if isinstance(change, Promote) and not has_caught_up(state, leader, change.node_id):
         return Refusal.NOT_CAUGHT_UP
     if isinstance(change, Reseed) and _is_active(state, leader, change.node_id):
-        return Refusal.STILL_HEARD
+        return Refusal.STILL_ACTIVE
     if not members.voters:
         return Refusal.NO_VOTERS
     active = [
@@ -109,7 +111,7 @@ def _begin(state: State, leader: Leader, change: MembershipChange, heard_after_m
     leader.progress = {
         peer: leader.progress.get(peer) or Progress(Index(state.log.last_index + 1)) for peer in state.peers
     }
-    reading.confirm_rounds(state, leader)  # the quorum may have become smaller
+    read_index.confirm_rounds(state, leader)  # the quorum may have become smaller
     return index
 
 
@@ -119,7 +121,7 @@ def moves(configuration: Configuration, change: Describe) -> bool:
     return member is not None and member.peer_address != change.peer_address
 
 
-def _objection(state: State, leader: Leader) -> Refusal | None:
+def _safety_refusal(state: State, leader: Leader) -> Refusal | None:
     """Returns why no change is safe now, if so. The module's docstring explains both rules."""
     if state.commit_index < leader.term_start:
         return Refusal.NOTHING_COMMITTED
@@ -135,50 +137,55 @@ def changed(configuration: Configuration, change: MembershipChange) -> Configura
             return Refusal.NO_ID_LEFT
         node_id = NodeId(configuration.last_id + 1)
         learner = Member(node_id=node_id, is_voter=False, is_standby=change.is_standby)
-        return _with_member(configuration, _described(learner, change))
+        return _with_member(configuration, _with_addresses(learner, change))
     if isinstance(change, RaiseLevel):
-        return _raised(configuration, change.level)
+        return _with_level(configuration, change.level)
     member = configuration.member(change.node_id)
     if member is None:
         return Refusal.NOT_A_MEMBER
     match change:
         case Promote():
             if member.is_voter:
-                return Refusal.VOTES_ALREADY
+                return Refusal.ALREADY_VOTER
             return _with_member(configuration, replace(member, is_voter=True, is_standby=False))
-        case Recognise():
-            return _recognised(configuration, member, change)
+        case Register():
+            return _registered(configuration, member, change)
         case Reseed():
             return _with_member(
                 configuration, replace(member, is_voter=False, incarnation=0, build=UNKNOWN_BUILD)
             )
         case Describe():
-            return _with_member(configuration, _described(member, change))
+            return _with_member(configuration, _with_addresses(member, change))
         case Remove():
             others = tuple(record for record in configuration.records if record != member)
             return replace(configuration, records=others)
 
 
-def _recognised(configuration: Configuration, member: Member, change: Recognise) -> Configuration | Refusal:
-    recognised = replace(member, incarnation=change.incarnation, build=change.build)
-    if member.incarnation not in (0, change.incarnation) or member == recognised:
-        return Refusal.KNOWN_ALREADY
+def _registered(configuration: Configuration, member: Member, change: Register) -> Configuration | Refusal:
+    """Binds a member to its data directory, or updates its build. Another directory needs a `Reseed` first,
+    because it lacks the member's vote and log. The first registration sets the feature level and the
+    origin."""
+    registered = replace(member, incarnation=change.incarnation, build=change.build)
+    if member.incarnation not in (0, change.incarnation) or member == registered:
+        return Refusal.ALREADY_REGISTERED
     level = configuration.level or change.build.level_max
-    if not change.build.can_do(level):
-        return Refusal.LEVEL_IMPOSSIBLE
+    if not change.build.supports(level):
+        return Refusal.LEVEL_UNSUPPORTED
     origin = configuration.origin if configuration.level else change.origin
-    return _with_member(replace(configuration, level=level, origin=origin), recognised)
+    return _with_member(replace(configuration, level=level, origin=origin), registered)
 
 
-def _raised(configuration: Configuration, level: int) -> Configuration | Refusal:
+def _with_level(configuration: Configuration, level: int) -> Configuration | Refusal:
+    """Raises the feature level if every member supports it. Learners count, because they apply the log
+    too."""
     if level <= configuration.level:
         return Refusal.LEVEL_REACHED
-    if not all(member.build.can_do(level) for member in configuration.records):
-        return Refusal.LEVEL_IMPOSSIBLE
+    if not all(member.build.supports(level) for member in configuration.records):
+        return Refusal.LEVEL_UNSUPPORTED
     return replace(configuration, level=level)
 
 
-def _described(member: Member, change: AddLearner | Describe) -> Member:
+def _with_addresses(member: Member, change: AddLearner | Describe) -> Member:
     return replace(
         member,
         client_address=change.client_address,

@@ -24,7 +24,7 @@ class ProgressMode(Enum):
     """No AppendEntries until the snapshot transfer has ended."""
 
 
-REPEATED_BYTES_MAX = 16 << 10
+RESENT_PROBE_BYTES_MAX = 16 << 10
 """The largest probe that is sent again with its entries."""
 LONG_AGO_MS = -(1 << 62)
 """Earlier than any time. The timestamp of an event that has not occurred."""
@@ -71,13 +71,14 @@ class Progress:
         """ "index of the next log entry to send to that server" """
         self.mode = ProgressMode.PROBE
         self.is_distrusted = False
-        """Whether the follower has sent an invalid message (`claims`). It does not count toward a commit
+        """Whether the follower has sent an invalid message (`validation`). It does not count toward a commit
         until it accepts a probe."""
         self.is_stalled = False
         """Whether it has reported a stalled disk. In an idle cluster, `match_index` cannot show that."""
         self.standing = Standing.MEMBER
         """As last reported by the follower."""
         self.probe_sent = False
+        """Pauses probing until the follower responds to the probe or to a heartbeat."""
         self.probe_index = Index(0)
         """The first index of a large probe. It may still be in transit, so its retries have no entries."""
         self.last_heard_ms = LONG_AGO_MS
@@ -127,7 +128,7 @@ class Progress:
         """Records an AppendEntries that ends with `last_index` as in flight."""
         if self.mode is ProgressMode.PROBE:
             self.probe_sent = True
-            if size_bytes > REPEATED_BYTES_MAX:
+            if size_bytes > RESENT_PROBE_BYTES_MAX:
                 self.probe_index = self.next_index
             return
         if not self._inflight:
@@ -175,15 +176,18 @@ class Progress:
             self.become_probe(Index(self.match_index + 1))
 
     def become_probe(self, next_index: Index) -> None:
+        """Stops pipelining, and searches for the last matching entry from `next_index - 1` back."""
         self._clear(ProgressMode.PROBE)
         self.next_index = next_index
 
     def become_replicate(self) -> None:
+        """Starts pipelining after `match_index`, which the follower has just confirmed."""
         self._clear(ProgressMode.REPLICATE)
         self.is_distrusted = False
         self.next_index = Index(self.match_index + 1)
 
     def become_snapshot(self, snapshot_index: Index) -> None:
+        """Suspends AppendEntries during a snapshot transfer."""
         self._clear(ProgressMode.SNAPSHOT)
         self.snapshot_index = snapshot_index
 

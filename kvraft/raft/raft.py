@@ -10,15 +10,15 @@ from collections.abc import Mapping
 from typing import assert_never
 
 from kvraft.raft import (
-    claims,
     election,
-    following,
+    follower,
     lease,
     membership,
-    reading,
+    read_index,
     replication,
     snapshotting,
     transfer,
+    validation,
 )
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.events import (
@@ -51,7 +51,7 @@ from kvraft.raft.messages import (
     TimeoutNow,
 )
 from kvraft.raft.progress import Progress
-from kvraft.raft.ready import Proposed, Ready, Refusal, Refused, Role, RoleChange, WrongClaim
+from kvraft.raft.ready import InvalidMessage, Proposed, Ready, Refusal, Refused, Role, RoleChange
 from kvraft.raft.roles import Follower, Leader, PreCandidate, RoleState
 from kvraft.raft.settings import Settings
 from kvraft.raft.state import State
@@ -196,7 +196,7 @@ class Raft:
             case Propose():
                 self._on_propose(event.ticket, event.data)
             case RequestRead():
-                reading.on_request_read(state, event.ticket)
+                read_index.on_request_read(state, event.ticket)
             case TimePassed():
                 self._on_time_passed()
             case ChangeMembership():
@@ -212,7 +212,7 @@ class Raft:
                 if isinstance(state.role, Leader):
                     replication.on_unreachable(state.role, peer)
                 elif state.leader_id == peer:
-                    following.on_leader_unreachable(state)
+                    follower.on_leader_unreachable(state)
             case CommitWanted(peer=peer):
                 if isinstance(state.role, Leader) and peer in state.role.progress:
                     state.role.progress[peer].commit_wanted = state.log.last_index
@@ -234,7 +234,7 @@ class Raft:
         committed = self._take_committed() if may_apply and self.has_unapplied else ()
         if isinstance(state.role, Leader):
             replication.replicate(state, state.role)
-            reading.start_pending_round(state, state.role)
+            read_index.start_pending_round(state, state.role)
         ready, state.outbox = state.outbox, Ready()
         ready.committed = committed
         ready.entries = state.log.take_new()
@@ -278,6 +278,7 @@ class Raft:
         )
 
     def _take_role_change(self) -> RoleChange | None:
+        """Returns the role, term and leader if any of them has changed since the last `Ready`."""
         if self._state.role is self._seen_role:  # a new term or leader always replaces the role object
             return None
         self._seen_role = self._state.role
@@ -289,6 +290,7 @@ class Raft:
         return self._reported_role
 
     def _on_time_passed(self) -> None:
+        """Runs the timers that are due. An expired transfer or a failed quorum check can end leadership."""
         state = self._state
         match state.role:
             case Leader() as leader:
@@ -306,6 +308,8 @@ class Raft:
                     election.on_election_timeout(state)
 
     def _on_propose(self, ticket: int, data: bytes) -> None:
+        """Appends a command on the leader, or refuses it. The byte limit bounds memory while commits
+        stall."""
         state = self._state
         match state.role:
             case Leader(transfer=None) as leader:
@@ -322,6 +326,7 @@ class Raft:
         state.outbox.refused.append(Refused(ticket=ticket, reason=refusal))
 
     def _on_persisted(self, event: Persisted) -> None:
+        """Counts a durable write: as a candidate's own vote, or as the leader's own copy of the entries."""
         state = self._state
         if event.last_index is not None:
             assert event.last_term is not None
@@ -335,17 +340,18 @@ class Raft:
             replication.advance_commit(state, state.role)
 
     def _on_message(self, message: Message) -> None:
+        """Validates a message, applies the term rules of 5.1, and dispatches it."""
         state = self._state
-        if message.target != state.node_id or not membership.hears(state, message):
+        if message.target != state.node_id or not membership.accepts_sender(state, message):
             return
         # Before the term is adopted, because that is irreversible.
-        claim = self.wrong_claim(message)
-        if claim is not None:
-            self._refuse(message.sender, claim)
+        error = self.validation_error(message)
+        if error is not None:
+            self._drop_invalid(message.sender, error)
             return
         if isinstance(message, RequestVote):
             # Also before the term is adopted, or a removed server could depose the leader.
-            if election.hears_a_leader(state) and not message.leadership_transfer:
+            if election.has_current_leader(state) and not message.leadership_transfer:
                 return
             if message.term > state.term and not message.pre_vote:
                 state.become_follower(message.term, None)
@@ -361,15 +367,15 @@ class Raft:
             return
         self._on_current_message(message)
 
-    def wrong_claim(self, message: Message) -> str | None:
+    def validation_error(self, message: Message) -> str | None:
         """Returns why a peer's message is invalid in the current state, or None if it is valid."""
-        return claims.wrong_claim(self._state, message)
+        return validation.validation_error(self._state, message)
 
-    def _refuse(self, peer: NodeId, claim: str) -> None:
+    def _drop_invalid(self, peer: NodeId, error: str) -> None:
         """Drops an invalid message. A follower that sent one does not count until it confirms its log
         again."""
         state = self._state
-        state.outbox.wrong_claims.append(WrongClaim(peer=peer, claim=claim))
+        state.outbox.invalid_messages.append(InvalidMessage(peer=peer, error=error))
         if isinstance(state.role, Leader) and peer in state.role.progress:
             state.role.progress[peer].distrust()
 
@@ -379,24 +385,25 @@ class Raft:
         state = self._state
         match message:
             case AppendEntries():
-                following.refuse(state, message, Index(0), Term(0))
+                follower.refuse(state, message, Index(0), Term(0))
             case Heartbeat():
-                following.answer_heartbeat(state, message)
+                follower.respond_to_heartbeat(state, message)
             case _:
                 pass
 
     def _on_current_message(self, message: Message) -> None:
+        """Dispatches a message that has passed the term rules. Responses to a former role are dropped."""
         state, role = self._state, self._state.role
         match message:  # the most frequent first
             case AppendEntriesAccepted() if isinstance(role, Leader):
                 replication.on_accepted(state, role, message)
             case HeartbeatResponse() if isinstance(role, Leader):
                 replication.on_heartbeat_response(state, role, message)
-                reading.confirm_rounds(state, role)
+                read_index.confirm_rounds(state, role)
             case AppendEntries():
-                following.on_append_entries(state, message)
+                follower.on_append_entries(state, message)
             case Heartbeat():
-                following.on_heartbeat(state, message)
+                follower.on_heartbeat(state, message)
             case AppendEntriesRefused() if isinstance(role, Leader):
                 replication.on_refused(state, role, message)
             case RequestVoteResponse():

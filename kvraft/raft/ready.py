@@ -35,22 +35,22 @@ class Refusal(Enum):
     """Why a proposal was rejected. It was not appended, so a retry is safe."""
 
     NOT_LEADER = "not leader"
-    TRANSFERRING = "leadership is being handed over"
+    TRANSFERRING = "a leadership transfer is in progress"
     OVERLOADED = "too many uncommitted bytes"
     # Only for membership changes (`membership`):
-    NOTHING_COMMITTED = "the leader has not yet committed anything in its term"
+    NOTHING_COMMITTED = "the leader has not committed an entry of its term"
     CHANGE_PENDING = "another membership change is not yet committed"
-    NO_ID_LEFT = "the highest id was given already"
-    NOT_A_MEMBER = "there is no such member"
+    NO_ID_LEFT = "node IDs are exhausted"
+    NOT_A_MEMBER = "the node is not a member"
     ADDRESS_TAKEN = "another member has this address"
-    VOTES_ALREADY = "it votes already"
-    KNOWN_ALREADY = "its id belongs to a data directory already"
-    LEVEL_REACHED = "the cluster is at this feature level already"
-    LEVEL_IMPOSSIBLE = "a member runs a version that cannot do the feature level"
-    NOT_CAUGHT_UP = "the learner is not heard, lacks what was committed long ago, or has another state"
-    STILL_HEARD = "it is heard, so its data is in use"
-    NO_VOTERS = "nobody would be left who votes"
-    NO_MAJORITY = "of those who would vote, no majority is heard and keeps up"
+    ALREADY_VOTER = "the member is already a voter"
+    ALREADY_REGISTERED = "the member already has a registered data directory"
+    LEVEL_REACHED = "the cluster has already reached this feature level"
+    LEVEL_UNSUPPORTED = "a member's version does not support the feature level"
+    NOT_CAUGHT_UP = "the learner is inactive, unhealthy or lagging"
+    STILL_ACTIVE = "the member is active, so it has not lost its data"
+    NO_VOTERS = "the new configuration would have no voters"
+    NO_MAJORITY = "the new configuration would lack a majority of active, up-to-date voters"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,11 +88,11 @@ class ConfirmedRead:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WrongClaim:
-    """A peer's message was invalid (`claims`), and was dropped."""
+class InvalidMessage:
+    """A peer's message was invalid (`validation`), and was dropped."""
 
     peer: NodeId
-    claim: str
+    error: str
     """Follows the peer's name in a sentence."""
 
 
@@ -124,5 +124,5 @@ class Ready:
     failed_reads: list[int] = field(default_factory=list)
     """Tickets of reads that will not be confirmed, because this node does not lead or has too many."""
     send_snapshots: list[SendSnapshot] = field(default_factory=list)
-    wrong_claims: list[WrongClaim] = field(default_factory=list)
+    invalid_messages: list[InvalidMessage] = field(default_factory=list)
     """Dropped messages, for logs and alarms."""

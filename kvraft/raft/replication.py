@@ -23,10 +23,11 @@ def replicate(state: State, leader: Leader) -> None:
     for peer, progress in leader.progress.items():
         while (
             progress.mode is ProgressMode.PROBE
-            or (progress.next_index <= last_index and (progress.is_awaited or not thrift.spares(peer)))
+            or (progress.next_index <= last_index and (progress.is_awaited or not thrift.defers(peer)))
         ) and progress.may_send(state.settings):
             if not _send_append(state, peer, progress):
                 break
+        # A follower whose clients wait for a commit must not have to wait for the next periodic heartbeat.
         waits = progress.commit_wanted > progress.commit_sent or (
             progress.follows_commits and not progress.has_inflight
         )
@@ -35,6 +36,7 @@ def replicate(state: State, leader: Leader) -> None:
 
 
 def _send_append(state: State, peer: NodeId, progress: Progress) -> bool:
+    """Sends the next AppendEntries. If its entries are compacted, offers a snapshot and returns False."""
     prev_index = Index(progress.next_index - 1)
     prev_term = state.log.term(prev_index)
     if prev_term is None:
@@ -57,6 +59,7 @@ def _send_append(state: State, peer: NodeId, progress: Progress) -> bool:
 def _append(
     state: State, peer: NodeId, prev_index: Index, prev_term: Term, entries: tuple[Entry, ...]
 ) -> None:
+    """Sends AppendEntries without waiting for the leader's own write (dissertation 10.2.1)."""
     state.send(
         AppendEntries(
             sender=state.node_id,

@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from kvraft.raft.progress import LONG_AGO_MS, Progress
 from kvraft.raft.ready import Role
-from kvraft.raft.thrift import Thrift
+from kvraft.raft.thrifty import Thrift
 from kvraft.raft.types import Index, NodeId
 
 
@@ -83,7 +83,9 @@ class Leader:
     settled_index: Index
     """The previous `checked_index`. A follower that lacks this entry counts as lagging."""
     entries_thrift: Thrift
+    """Selects the followers whose AppendEntries are deferred (`thrifty`)."""
     rounds_thrift: Thrift
+    """Selects the followers that the heartbeat round of a read skips."""
     uncommitted_bytes: int = 0
     """The size of this term's entries that have not appeared in `Ready.committed`."""
     round: int = 0

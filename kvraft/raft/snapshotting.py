@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvraft.raft import following
+from kvraft.raft import follower
 from kvraft.raft.messages import InstallSnapshot
 from kvraft.raft.progress import Progress, ProgressMode
 from kvraft.raft.ready import SendSnapshot
@@ -64,21 +64,21 @@ def compactable_index(state: State) -> Index:
 
 def on_install_snapshot(state: State, message: InstallSnapshot) -> None:
     """ "Receiver implementation" of InstallSnapshot, from rule 6 on: the chunks have arrived."""
-    following.recognise_leader(state, message.sender)
+    follower.recognize_leader(state, message.sender)
     snapshot = message.snapshot
     if snapshot.index <= state.commit_index:
         pass  # stale: installing it would move the state back
     elif state.log.term(snapshot.index) == snapshot.term:
         # 6. "If existing log entry has same index and term as snapshot's last included entry,
         #    retain log entries following it and reply": applying the log yields the same state.
-        following.commit_to(state, snapshot.index)
+        follower.commit_to(state, snapshot.index)
     else:
         # 7., 8. "Discard the entire log. Reset state machine using snapshot contents"
         state.log.reset(snapshot.index, snapshot.term, snapshot.configuration)
         state.commit_index = snapshot.index
         state.installing = snapshot
         state.installing_is_new = True
-    following.accept(state, message.sender, state.commit_index)
+    follower.accept(state, message.sender, state.commit_index)
 
 
 def on_installed(state: State, index: Index) -> None:

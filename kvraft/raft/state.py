@@ -1,7 +1,7 @@
 """The state of one node (figure 2, "State") and the ways in which it may change role (figure 4).
 
 The rules that use it are in the modules named after the paper's sections: `election`,
-`replication`, `reading`, `snapshotting`, `transfer`.
+`replication`, `read_index`, `snapshotting`, `transfer`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from kvraft.raft.progress import LONG_AGO_MS, Progress
 from kvraft.raft.ready import Ready, Role
 from kvraft.raft.roles import Candidate, Follower, Leader, PreCandidate, RoleState
 from kvraft.raft.settings import Settings
-from kvraft.raft.thrift import Thrift
+from kvraft.raft.thrifty import Thrift
 from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, SnapshotMetadata, Standing, Term
 
 # Figure 4, with the pre-candidate of dissertation 9.6 before the candidate. A follower becomes
@@ -97,6 +97,7 @@ class State:
         self.installing: SnapshotMetadata | None = None
         """An accepted snapshot that has not replaced the state yet."""
         self.installing_is_new = False
+        """Whether `installing` has yet to appear in a `Ready`."""
         self.role: RoleState = Follower(leader=None)
         self.leader_id: NodeId | None = None
         """The leader of the current term, if it is known."""
@@ -163,6 +164,7 @@ class State:
         self._become(Follower(leader=leader, last_contact_ms=last_contact_ms), leader)
 
     def become_pre_candidate(self) -> None:
+        """Starts a pre-vote. The node's own counts at once, because a pre-vote changes no durable state."""
         self._become(PreCandidate(granted={self.node_id}), None)
 
     def become_candidate(self) -> None:
@@ -234,6 +236,7 @@ class State:
         self.reset_election_timer()
 
     def _fail_reads(self, leader: Leader) -> None:
+        """Fails the unconfirmed reads of a leader that steps down, because no round can confirm them now."""
         for pending in leader.pending_rounds:
             self.outbox.failed_reads.extend(pending.tickets)
         self.outbox.failed_reads.extend(leader.new_reads)

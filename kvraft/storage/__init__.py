@@ -2,7 +2,7 @@
 
 The log provides durability. It holds the term, the vote, the retained entries and the identity of the
 installed snapshot. No message that depends on a write is sent before that write is durable. The state is the
-result of applying the entries: a memory table over LMDB, flushed every 2 s by default together with its
+result of applying the entries: a memory table over LMDB, flushed periodically together with its
 applied index. Log replay restores unflushed changes. All code is synchronous; the node supplies threads.
 
 Modules:
@@ -52,5 +52,5 @@ Recovery:
 
 An I/O error while writing or syncing a record is fatal, because the disk contents are unknown and a second
 fsync may falsely succeed. A write that fails for lack of space is retried, and the node rejects state growth
-well before that (`DataDirectory.free_bytes`).
+well before that (`DataDirectory.space`).
 """

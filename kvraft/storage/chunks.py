@@ -1,4 +1,4 @@
-"""Rows, some at a time: what is read in a thread and sent as one message."""
+"""Splits a scan into chunks, each small enough to send as one message."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Rows = list[tuple[bytes, bytes]]
 
 
 def chunks(rows: Iterator[tuple[bytes, bytes]]) -> Iterator[Rows]:
-    """Yields the rows in lists. One of more than `CHUNK_BYTES` is alone in its list."""
+    """Yields the rows in lists within both limits. A row larger than `CHUNK_BYTES` gets a list of its own."""
     chunk: Rows = []
     size_bytes = 0
     for row in rows:

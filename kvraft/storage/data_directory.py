@@ -1,21 +1,20 @@
-"""The directory that is a node: one process at a time, a known format, private to its owner.
+"""A node's data directory: its lock, format version and atomic replacement.
 
-    LOCK      flock'ed for as long as a process uses the directory; holds its pid
-    FORMAT    the version of everything in here, so that an older program refuses a newer directory
-    CELL      the cell that the node was created in, unless that is 0
-    MIGRATION the log position that the nodes agreed to migrate from (`kvraft.migrations`), if they did
-    REMOVED   there if the node was removed from its cluster, and is never to start again
-    log/      the Raft log (`kvraft.storage.log`); the node is initialised when it has a segment
-    state/    the states, one directory per generation (`kvraft.storage.state`)
-    rehearsal/, archive-rehearsal/  the files of a running restore test; deleted by a start
-    new.tmp/  another node in the making, which is to take the place of this one; deleted by a start
-    new/      the same when it is whole: the next start finishes the exchange
-    replaced/ the node that was exchanged: a data directory of its own, for its owner to delete
+    LOCK        locked with flock while a process uses the directory; contains its PID
+    FORMAT      the data format version, so that an older release rejects a newer directory
+    CELL        the cell that the node was created in, unless that is 0
+    MIGRATION   the log position that the nodes agreed to migrate from (`kvraft.migrations`)
+    REMOVED     exists if the node was removed from its cluster, and must not start again
+    log/        the Raft log (`kvraft.storage.log`)
+    state/      one directory per generation of the state (`kvraft.storage.state`)
+    rehearsal/, archive-rehearsal/  the files of a running restore test; deleted at startup
+    new.tmp/    a replacement log and state that a restore is writing; deleted at startup
+    new/        a complete replacement; startup finishes moving it into place
+    replaced/   the previous log and state, as a data directory for the operator to delete
 
-FORMAT comes into being whole, by rename, before anything else is put here; the first segment of the
-log in the same way, before the first state. So a crash at any moment of the first start leaves a directory
-that is either not initialised, and can be, or a node. One that has a state and no log has lost its
-votes, and is refused.
+The first start creates FORMAT, the first log segment and the first state, in that order and each by an atomic
+rename. So no crash can leave a state without a log. A directory in that condition has lost its log, and is
+rejected: the node could otherwise vote twice in one term.
 """
 
 from __future__ import annotations
@@ -47,13 +46,13 @@ REPLACED = "replaced"
 BACKUP_SCRATCH, ARCHIVE_SCRATCH = "rehearsal", "archive-rehearsal"
 _PARTS = ("log", "state")
 _OWNER_BYTES = 32
-"""Of LOCK: always as many, so that it is written over and needs no room."""
+"""The size of LOCK. It is fixed, so that a new PID overwrites the old one without allocating space."""
 _FOREIGN_ALLOWED = {_LOCK, _FORMAT_TEMPORARY, "lost+found"}
-"""What an empty file system, or a first start that was cut short, may have left."""
+"""The names that an empty file system or an interrupted first start may contain."""
 
 
 class DataDirectory:
-    """Held by this process until `close`."""
+    """A data directory that is locked until `close`: exclusively, or shared after `examine`."""
 
     __slots__ = ("_lock_descriptor", "path")
 
@@ -64,19 +63,21 @@ class DataDirectory:
 
     @classmethod
     def open(cls, path: Path) -> DataDirectory:
-        """Takes the directory for this process; makes it if it is missing.
+        """Creates the directory if necessary, locks it, and finishes an interrupted `exchange`.
 
-        Raises DataDirectoryError if another process has it, if its format is newer, if it holds
-        something that is not kvraft's or lacks its log, or if the file system refuses any of it.
+        Raises DataDirectoryError if it is locked, has another format, is not a kvraft data directory, has
+        lost its log, or is inaccessible.
         """
         try:
             create_directory(path)
             descriptor = _lock(path)
             try:
+                # Before any data is changed, because another format may use these names differently.
                 _check_format(path)
                 _finish_exchange(path)
                 create_directory(path / "log")
                 create_directory(path / "state")
+                # An earlier process may have been killed between a change here and its fsync.
                 fsync_directory(path)
                 _check_access(path, os.R_OK | os.W_OK)
                 directory = cls(path, descriptor)
@@ -108,8 +109,8 @@ class DataDirectory:
 
     @classmethod
     def examine(cls, path: Path) -> DataDirectory:
-        """Takes the directory to look at it, together with others who do; changes nothing, also where it is a
-        copy or cannot be written. Raises DataDirectoryError."""
+        """Opens the directory read-only, under a shared lock that keeps a node from starting. It also works
+        on a read-only copy. Raises DataDirectoryError."""
         try:
             descriptor = _lock_to_read(path)
             try:
@@ -145,8 +146,8 @@ class DataDirectory:
 
     @property
     def is_initialised(self) -> bool:
-        """Whether a node lives here: its log has been created. Raises OSError."""
-        # (`Path.glob` finds nothing in a directory that it may not read.)
+        """Whether the log has been created, which commits a node's first start. Raises OSError."""
+        # Not `Path.glob`, which treats an unreadable directory as empty.
         return any(_SEGMENT.fullmatch(name) for name in os.listdir(self.log_directory))
 
     @property
@@ -161,7 +162,8 @@ class DataDirectory:
             raise DataDirectoryError(f"{file} does not hold a readable cell ID: {error}") from error
 
     def record_cell(self, cell_id: int) -> None:
-        """Records the cell of a new node, before its log is created. Raises DataDirectoryError."""
+        """Records the cell of a new node. It must precede the log's creation, or a crash could leave an
+        initialized node that appears to belong to cell 0. Raises DataDirectoryError."""
         file = self.path / _CELL
         try:
             if cell_id:
@@ -178,13 +180,14 @@ class DataDirectory:
         return (self.path / _REMOVED).exists()
 
     def mark_removed(self) -> None:
-        """Notes that the node was removed: who could say so again may be gone one day. Raises OSError."""
+        """Records the node's removal durably. At a later start, no former peer may be left to report it.
+        Raises OSError."""
         (self.path / _REMOVED).touch(mode=0o600)
         fsync_directory(self.path)
 
     def begin_exchange(self) -> Path:
-        """Returns an empty directory in which another node, a `log` and a `state`, can be made that is to
-        take the place of this one. Raises DataDirectoryError, OSError."""
+        """Returns an empty staging directory, in which a restore builds the `log` and `state` that `exchange`
+        installs. Raises DataDirectoryError, OSError."""
         if (self.path / REPLACED).exists():
             raise DataDirectoryError(
                 f"{self.path / REPLACED} holds the data replaced by an earlier recovery; move or delete it"
@@ -194,13 +197,19 @@ class DataDirectory:
         return self.path / _NEW_UNFINISHED
 
     def abandon_exchange(self) -> None:
-        """Deletes what was made since `begin_exchange`."""
+        """Deletes the staging directory of `begin_exchange`."""
         shutil.rmtree(self.path / _NEW_UNFINISHED, ignore_errors=True)
 
     def exchange(self) -> Path:
-        """Puts the new node, which is durable and whole, and whose files are closed, in the place of this
-        one. A crash leaves either this or that. Returns where this one is kept. Raises OSError."""
+        """Replaces the log and state with the staged ones, which must be durable and closed. Returns the
+        directory that keeps the old data. Raises OSError.
+
+        Two directories cannot be swapped atomically, so one rename commits the exchange. After a crash,
+        `open` discards an uncommitted exchange and finishes a committed one.
+        """
         os.rename(self.path / _NEW_UNFINISHED, self.path / _NEW)
+        # Before anything moves. Otherwise a power loss could undo the commit after the old log has left, and
+        # the next start would delete its replacement.
         fsync_directory(self.path)
         _finish_exchange(self.path)
         return self.path / REPLACED
@@ -219,7 +228,7 @@ class DataDirectory:
                 raise DataDirectoryError(f"cannot delete {self.path / name}: {error}") from error
 
     def space(self) -> DiskSpace:
-        """Returns how much room its file system has. Raises OSError."""
+        """Returns the size and free space of the file system. Raises OSError."""
         statistics = os.statvfs(self.path)
         return DiskSpace(
             total_bytes=statistics.f_blocks * statistics.f_frsize,
@@ -227,7 +236,7 @@ class DataDirectory:
         )
 
     def close(self) -> None:
-        """Lets another process have the directory."""
+        """Releases the lock."""
         os.close(self._lock_descriptor)
 
 
@@ -243,19 +252,21 @@ def is_in_use(path: Path) -> bool:
 
 
 def _lock(path: Path) -> int:
-    """Returns the descriptor that holds the lock; the kernel lets go of it even if the process is killed."""
+    """Takes the exclusive lock, and returns its descriptor. The kernel releases it when the process exits, so
+    a crash leaves no stale lock."""
     descriptor = os.open(path / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     _take_lock(
         path, descriptor, fcntl.LOCK_EX, "stop that process, or use a separate directory for this node"
     )
-    with contextlib.suppress(OSError):  # on a full disk as well: whose it is the lock alone decides
+    # The PID serves only error messages, so a full disk must not prevent the start.
+    with contextlib.suppress(OSError):
         os.pwrite(descriptor, f"{os.getpid()}\n".ljust(_OWNER_BYTES).encode(), 0)
     return descriptor
 
 
 def _lock_to_read(path: Path) -> int:
-    """Returns the descriptor that keeps nodes away, not other readers. A copy may lack the file of the lock;
-    nobody else has it then."""
+    """Takes the shared lock, and returns a descriptor to close. A directory without a lock file is not in
+    use, and is left unlocked."""
     try:
         descriptor = os.open(path / _LOCK, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -265,6 +276,8 @@ def _lock_to_read(path: Path) -> int:
 
 
 def _take_lock(path: Path, descriptor: int, kind: int, advice: str) -> None:
+    """Locks without waiting. Otherwise closes the descriptor, and raises DataDirectoryError with the owner's
+    PID."""
     try:
         fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -276,10 +289,12 @@ def _take_lock(path: Path, descriptor: int, kind: int, advice: str) -> None:
 
 
 def _finish_exchange(path: Path) -> None:
-    """Does what is left to be done of an exchange, as often as a crash requires."""
+    """Completes a committed exchange, and discards an uncommitted one. It can be repeated after a crash at
+    any step, because a part is pending exactly as long as it is in `new`."""
     new, replaced = path / _NEW, path / REPLACED
     if new.is_dir():
         create_directory(replaced)
+        # Writes FORMAT, which makes the old data a data directory that can be inspected.
         _check_format(replaced)
         for part in _PARTS:
             if (new / part).exists():
@@ -293,6 +308,7 @@ def _finish_exchange(path: Path) -> None:
 
 
 def _move(source: Path, target: Path) -> None:
+    """Renames durably. The target is synced first, so that a power loss cannot leave neither name."""
     os.rename(source, target)
     fsync_directory(target.parent)
     fsync_directory(source.parent)
@@ -314,14 +330,16 @@ def _check_access(path: Path, mode: int) -> None:
 
 
 def _raise(error: OSError) -> None:
+    """Makes `os.walk` fail at an unreadable directory, which it would skip by default."""
     raise error
 
 
 def _check_format(path: Path) -> None:
+    """Checks the format of an existing data directory, or formats an empty one."""
     if (path / _FORMAT).exists():
         _check_known_format(path)
     else:
-        _claim_empty(path)
+        _format_empty(path)
 
 
 def has_format(path: Path) -> bool:
@@ -345,12 +363,13 @@ def write_format(path: Path, data_format: int, phase: str = "") -> None:
 
 
 def write_atomically(file: Path, data: bytes) -> None:
-    """Replaces a private file durably. Raises OSError."""
+    """Replaces a private file durably. A crash leaves the old or the new contents. Raises OSError."""
     temporary = file.with_name(f"{file.name}.tmp")
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
         while data:
             data = data[os.write(descriptor, data) :]
+        # Before the rename, or a power loss could leave an empty file under the final name.
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
@@ -363,6 +382,7 @@ def _needs_migration(data_format: int, phase: str) -> bool:
 
 
 def _check_known_format(path: Path) -> None:
+    """Raises DataDirectoryError, with the remedy, unless this version can use the format as it is."""
     data_format, phase = read_format(path)
     if _needs_migration(data_format, phase):
         advice = f"Run `kvraft serve` on it to {'finish' if phase else 'start'} the migration"
@@ -380,7 +400,8 @@ def _check_known_format(path: Path) -> None:
     )
 
 
-def _claim_empty(path: Path) -> None:
+def _format_empty(path: Path) -> None:
+    """Writes FORMAT. It rejects a directory with other files, which is probably a mistyped path."""
     foreign = sorted({entry.name for entry in path.iterdir()} - _FOREIGN_ALLOWED)
     if foreign:
         raise DataDirectoryError(

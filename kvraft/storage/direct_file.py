@@ -1,14 +1,11 @@
-"""A file that is written past the page cache (open(2), O_DIRECT).
+"""File writes that bypass the page cache (O_DIRECT).
 
-What goes into the log and the history is seldom read again and soon deleted. On its way through the page
-cache every 4 KiB of it would want a page to be found, cleared and filled, and later written and dropped: as
-much processor time as a third of what the node does with the bytes. Three nodes on two cores, batches of 100
-puts: a fifth more puts a second.
+The log and the watch history are seldom read and soon deleted, so caching them wastes CPU time. Direct I/O
+raises the throughput of batched puts by about 20% (3 nodes on 2 cores, 100 puts per batch).
 
-The kernel wants whole pages, in memory that begins with a page. So a write goes through a buffer of pages:
-what is in its first page already is written once more, and the rest of its last page becomes zeros. Reads go
-through the page cache, which the kernel keeps true. A file system that has no O_DIRECT (EINVAL when a file is
-opened) is written through the cache like any other.
+O_DIRECT requires aligned offsets, lengths and memory. A write therefore goes through an aligned buffer: it
+rewrites the existing bytes of its first page, and pads its last page with zeros. Readers use the page cache,
+which the kernel invalidates. A file system that rejects O_DIRECT gets buffered writes.
 """
 
 from __future__ import annotations
@@ -20,9 +17,9 @@ import os
 from pathlib import Path
 
 PAGE_BYTES = 4096
-"""What every disk and file system takes; most would take 512."""
+"""An alignment that suits both 512-byte and 4 KiB sectors."""
 BUFFER_BYTES = 1 << 20
-"""A write that is larger has a buffer of its own."""
+"""The largest buffer that is kept for reuse."""
 _DIRECT = getattr(os, "O_DIRECT", 0)
 _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
 """On macOS only this flushes the drive's cache; fsync and O_DSYNC do not."""
@@ -38,13 +35,16 @@ def reserve(descriptor: int, offset: int, length: int) -> None:
 
 
 class DirectFile:
-    """Open for writing, by one thread; close it, or use it as a context."""
+    """A file that one thread writes.
+
+    Invariant: `_last_page` equals the file's bytes from the last page boundary up to `_end`, so a sequential
+    write needs no read.
+    """
 
     __slots__ = ("_buffer", "_descriptor", "_end", "_last_page", "_path", "_syncs_writes")
 
     def __init__(self, path: Path, *, create: bool = False, synchronous: bool = False) -> None:
-        """`synchronous`: a write is durable when it returns (O_DSYNC), with the size that it needs. Raises
-        OSError."""
+        """With `synchronous`, each write is durable when it returns (O_DSYNC). Raises OSError."""
         flags = os.O_RDWR | os.O_CLOEXEC
         flags |= (os.O_CREAT if create else 0) | (os.O_DSYNC if synchronous else 0)
         try:
@@ -55,11 +55,11 @@ class DirectFile:
             self._descriptor = os.open(path, flags, 0o600)
         self._path = path
         self._syncs_writes = synchronous and _FULL_SYNC is not None
-        self._buffer = _pages(PAGE_BYTES)
+        self._buffer = _aligned_buffer(PAGE_BYTES)
         self._end = 0
-        """Where the last write ended."""
+        """The offset at which the last successful write ended."""
         self._last_page = b""
-        """What the page has before it."""
+        """The partial page before `_end`."""
 
     def __enter__(self) -> DirectFile:
         return self
@@ -68,24 +68,25 @@ class DirectFile:
         self.close()
 
     def allocate(self, size_bytes: int) -> None:
-        """Gives the file this size, and room for it on the disk. Raises OSError."""
+        """Sets the file's size, and reserves its disk space. Raises OSError."""
         os.ftruncate(self._descriptor, size_bytes)
         reserve(self._descriptor, 0, size_bytes)
 
     def write(self, offset: int, *pieces: bytes) -> None:
-        """One system call, unless it is cut short. Up to the next multiple of 4096 zeros follow. Raises
-        OSError; what reached the disk is unknown then, and nothing may be written any more but the same at
-        the same place."""
+        """Writes the pieces at an offset, and zeros the rest of the last page.
+
+        Raises OSError. The contents of the range are then unknown, so only the same write may follow.
+        """
         before = offset % PAGE_BYTES
         begin, end = offset - before, before + sum(map(len, pieces))
         size_bytes = end + -end % PAGE_BYTES
-        buffer = self._buffer_of(size_bytes)
+        buffer = self._buffer_for(size_bytes)
         if before:
-            buffer[:before] = self._last_page if offset == self._end else self._page(begin)[:before]
-        place = before
+            buffer[:before] = self._last_page if offset == self._end else self._read_page(begin)[:before]
+        position = before
         for piece in pieces:
-            buffer[place : place + len(piece)] = piece
-            place += len(piece)
+            buffer[position : position + len(piece)] = piece
+            position += len(piece)
         buffer[end:size_bytes] = bytes(size_bytes - end)
         with memoryview(buffer) as pages:
             self._write_pages(pages[:size_bytes], begin)
@@ -95,7 +96,7 @@ class DirectFile:
         self._last_page = buffer[end - end % PAGE_BYTES : end]
 
     def sync(self) -> None:
-        """Makes what was written durable, with the file's size; its name is not. Raises OSError."""
+        """Makes the data and the size durable, but not the directory entry. Raises OSError."""
         if _FULL_SYNC is not None:
             fcntl.fcntl(self._descriptor, _FULL_SYNC)
         else:
@@ -105,8 +106,9 @@ class DirectFile:
         os.close(self._descriptor)
 
     def _write_pages(self, pages: memoryview, begin: int) -> None:
-        """A write that was cut short goes on at the page it came to: where it was for want of room, the next
-        call says so. Under a limit that ends within a page none ever does."""
+        """Writes all pages. A short write resumes at a page boundary, where the next call reports its cause.
+        A write of less than a page counts as ENOSPC, because a size limit inside a page would repeat it
+        forever."""
         while pages:
             written = os.pwrite(self._descriptor, pages, begin)
             whole = written - written % PAGE_BYTES
@@ -116,21 +118,23 @@ class DirectFile:
                 )
             pages, begin = pages[whole:], begin + whole
 
-    def _page(self, begin: int) -> bytes:
-        """Returns a page of the file, past the cache as well."""
-        page = _pages(PAGE_BYTES)
+    def _read_page(self, begin: int) -> bytes:
+        """Reads the page at an aligned offset, padded with zeros beyond the end of the file."""
+        page = _aligned_buffer(PAGE_BYTES)
         length = os.preadv(self._descriptor, [page], begin)
         return page[:length].ljust(PAGE_BYTES, b"\0")
 
-    def _buffer_of(self, size_bytes: int) -> mmap.mmap:
+    def _buffer_for(self, size_bytes: int) -> mmap.mmap:
+        """Returns an aligned buffer of at least this size. An oversized one is not kept, so that one large
+        write does not hold memory permanently."""
         if size_bytes <= len(self._buffer):
             return self._buffer
         if size_bytes > BUFFER_BYTES:
-            return _pages(size_bytes)
-        self._buffer = _pages(min(BUFFER_BYTES, 2 * size_bytes))
+            return _aligned_buffer(size_bytes)
+        self._buffer = _aligned_buffer(min(BUFFER_BYTES, 2 * size_bytes))
         return self._buffer
 
 
-def _pages(size_bytes: int) -> mmap.mmap:
-    """Returns memory that begins with a page."""
+def _aligned_buffer(size_bytes: int) -> mmap.mmap:
+    """Returns page-aligned memory for O_DIRECT, which `bytearray` does not guarantee."""
     return mmap.mmap(-1, size_bytes, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)

@@ -1,12 +1,11 @@
-"""Disk errors, classified in one place.
+"""The classification of disk errors.
 
-*Fatal*: what is on the disk is unknown, or is not what was written (EIO, a failed fsync, a wrong checksum).
-The node that meets it logs the message, stops serving and exits; the other nodes go on.
+*Fatal*: the disk's contents are unknown or corrupt, as after EIO, a failed fsync or a checksum mismatch. The
+node logs the error and exits, and the other nodes continue.
 
-*Retriable* (`ExhaustedError`): space, quota or file descriptors have run out, and nothing acknowledged
-depends on the failed call. The node keeps running and retries it. It is raised only where the whole failed
-write is repeated, never for an fsync alone: after a failed fsync the kernel marks unwritten pages clean, so
-the next one succeeds and means nothing.
+*Retriable* (`ExhaustedError`): a resource has run out, and nothing acknowledged depends on the failed call.
+It is raised only where a retry repeats the whole write, never for an fsync alone. After a failed fsync, Linux
+marks the unwritten pages clean, so a second fsync succeeds without writing them.
 """
 
 from __future__ import annotations
@@ -14,38 +13,35 @@ from __future__ import annotations
 import errno
 
 RESEED = "stop this node, move its data directory aside, run `kvctl member reseed`, and start it again"
-"""What to do about a node whose state is damaged."""
+"""The remedy for a corrupt state, for error messages."""
 _EXHAUSTION = frozenset(
     {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS}
 )
 
 
 class StorageError(Exception):
-    """A read, write or fsync failed. What reached the disk is unknown; never retried."""
+    """A read, write or fsync failed. It is fatal unless it is an `ExhaustedError`."""
 
 
 class ExhaustedError(StorageError):
-    """Room, quota, file descriptors or memory have run out. Nothing has changed that counts; the same call
-    may work later."""
+    """Disk space, quota, file descriptors or memory have run out. Committed data is unchanged, and the call
+    may be retried."""
 
 
 class CorruptionError(StorageError):
-    """Stored bytes are not the bytes that were written.
-
-    The message says in which file, at which offset or key, and how to reseed the node.
-    """
+    """Stored bytes differ from those that were written. The message gives the location and the remedy."""
 
 
 class DataDirectoryError(Exception):
-    """The data directory cannot be used: taken by another process, of another cluster or
-    node, or of a newer format. Nothing was changed."""
+    """The data directory cannot be used, for example because it is locked, belongs to another node, or has a
+    newer format."""
 
 
 def is_exhaustion(error: OSError) -> bool:
-    """Returns whether something has run out, of which there may be more later."""
+    """Returns whether a resource has run out, so that a retry may succeed."""
     return error.errno in _EXHAUSTION
 
 
 def storage_error(error: OSError, message: str) -> StorageError:
-    """Returns what a failed call amounts to whose whole work is done again if it is tried again."""
+    """Classifies the error of an operation that a retry would repeat from its beginning."""
     return ExhaustedError(message) if is_exhaustion(error) else StorageError(message)

@@ -1,5 +1,8 @@
-"""What the loop and the machine may ask of a disk: `kvraft.storage.log` and `kvraft.storage.state` do it on
-real files, in plain synchronous code."""
+"""The storage API that the node and the state machine use.
+
+`kvraft.storage.log` and `kvraft.storage.state` implement it synchronously on files. The simulator substitutes
+an in-memory log and engine.
+"""
 
 from __future__ import annotations
 
@@ -14,59 +17,60 @@ from kvraft.raft.types import Entry, HardState, Index, SnapshotMetadata, Term
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Identity:
-    """Whose data this is: written once, with the first bytes of a data directory."""
+    """The owner of a log. It is fixed when the log is created, and repeated in every segment."""
 
     cluster_id: int
     cluster_name: str
     node_id: int
     incarnation: int
-    """Made up at random with the directory, not 0: a new directory of the same node has another."""
+    """A random, nonzero ID of the data directory. It reveals a node that has lost its data, and so its
+    vote."""
     founders: Configuration
-    """The members the cluster was created with: its one source until the log changes it. Empty in a node that
-    joined later."""
+    """The initial configuration, which applies until a log entry changes it. Empty on a node that joined
+    later."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InstalledSnapshot:
-    """The record that makes a received state the state: the commit point of an installation."""
+    """The log record that makes a received or rewritten state the current one. That state must already be
+    durable, because the record discards the entries that it covers."""
 
     metadata: SnapshotMetadata
     generation: int
-    """Names the directory of that state (see `StateStore`); generations only rise."""
+    """The number of the state's directory (`kvraft.storage.state.generations`)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogWrite:
-    """What one write makes durable, in this order, all of it or (after a crash) none of it."""
+    """One atomic write to the log. Its fields take effect in this order, and at least one must be set."""
 
     installed_snapshot: InstalledSnapshot | None = None
-    """Drop every entry: the log restarts after the snapshot's index."""
+    """Discards all entries, so that the log restarts after the snapshot's index."""
     hard_state: HardState | None = None
     entries: tuple[Entry, ...] = ()
-    """Contiguous. Where the log holds an entry at the first index, it and all after it are
-    overwritten."""
+    """Consecutive entries. They replace any stored entries from their first index on."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveredLog:
-    """What a log holds when it is opened."""
+    """The contents of a log when it was opened: the entries `base_index + 1` to `last_index`."""
 
     hard_state: HardState
     base_index: Index
-    """The entry before the first one held; 0 if the log holds everything."""
+    """The last entry that a compaction or snapshot has discarded, or 0."""
     base_term: Term
     last_index: Index
     term_starts: tuple[tuple[Index, Term], ...]
-    """(first index, term) of each run of equal terms among the entries held, ascending."""
+    """The first retained index and the term of each run of equal terms, ascending."""
     installed_snapshot: InstalledSnapshot | None
-    """The last snapshot that was installed: its generation is the current state's directory."""
+    """The latest one, which names the current generation of the state."""
     torn_bytes: int
-    """Bytes of an unfinished last write that were cut off; 0 after an orderly stop."""
+    """The size of an incomplete final write, which was discarded; 0 after a clean shutdown."""
 
 
 class LogStorage(Protocol):
-    """The Raft log on disk. `append` and `compact` come from one thread, `entries` from another;
-    an `append` never runs beside another."""
+    """Raft's stable storage. One thread calls `append`, `compact` and `rebase`, and another may read
+    concurrently."""
 
     @property
     def identity(self) -> Identity: ...
@@ -75,43 +79,46 @@ class LogStorage(Protocol):
     def recovered(self) -> RecoveredLog: ...
 
     def append(self, write: LogWrite) -> None:
-        """Makes `write` durable: one synchronous write. Raises ExhaustedError, after which the same write
-        must be tried again before any other, and StorageError: the log is then dead and takes no more
-        writes."""
+        """Writes atomically, and returns when the write is durable.
+
+        After ExhaustedError, the same write must be retried before any other, because a shorter one would
+        leave parts of it on disk. After any other StorageError, the log rejects all writes.
+        """
         ...
 
     def entries(self, first: Index, last: Index, bytes_max: int) -> list[Entry]:
-        """Returns the durable entries first..last, at least one and then as many as fit `bytes_max`.
+        """Returns the longest prefix of `first..last` that fits `bytes_max`, and at least one entry.
 
-        Raises LookupError where an entry is not held, CorruptionError where it cannot be read
-        as it was written."""
+        Raises LookupError if the range is not in the log, and CorruptionError.
+        """
         ...
 
     def plan_compaction(self, index: Index, retained_bytes: int) -> Index:
-        """Returns the base index the log would have after dropping its oldest segments, as long as all their
-        entries are at or before `index` and the log is larger than `retained_bytes`. Changes
-        nothing; the present base index if nothing can go. From the thread of `entries`."""
+        """Returns the base index after a compaction, without performing it. The oldest segments are dropped
+        while they end at or before `index` and the log exceeds `retained_bytes`.
+
+        It is separate from `compact` so that Raft can stop reading those entries before they disappear.
+        """
         ...
 
     def compact(self, base_index: Index) -> None:
-        """Drops the segments before a planned base index. Entries up to it must not be asked for any
-        more."""
+        """Drops the segments up to a planned base index. Their entries must no longer be read."""
         ...
 
     def rebase(self, snapshot: InstalledSnapshot) -> None:
-        """Restarts the log after a snapshot of this node's own, which is at an index that the log holds: the
-        entries after it are kept, the bytes of all others go. One synchronous write, from the thread of
-        `append`. Entries up to it must not be asked for any more. Raises StorageError as `append` does."""
+        """Installs a rewritten copy of this node's own state, whose index is in the log. It keeps the later
+        entries, and drops all segments that may contain erased data. Raises the errors of `append`."""
         ...
 
     @property
     def size_bytes(self) -> int:
-        """What the log takes on disk."""
+        """The disk space of all files, including the spare and those that await deletion."""
         ...
 
     @property
     def is_tidy(self) -> bool:
-        """Whether no file holds bytes of segments that were dropped."""
+        """Whether all dropped segments have been deleted or zeroed. An erasure is not complete before
+        that."""
         ...
 
     def close(self) -> None: ...
@@ -119,35 +126,37 @@ class LogStorage(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Applied:
-    """How far a state has come; written in the same transaction as its rows."""
+    """The last entry that a state includes (lastApplied). It is committed in one transaction with the rows,
+    so that replay neither skips nor repeats an entry."""
 
     index: Index
     term: Term
     configuration: Configuration
-    """The one in force there."""
+    """The configuration in effect at `index`."""
     digest: int
-    """Sum modulo 2**64 of the hash of every row: independent of order, equal on equal states."""
+    """The sum of all row hashes modulo 2**64. Equal states have equal digests, whatever the order of
+    writes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cleaned:
-    """What the files of a state have never held: nothing that was erased up to this revision is in them, not
-    even in pages that are free."""
+    """The erasure watermark of a state's files. They contain no data that was erased up to `revision`, even
+    in free pages."""
 
     revision: int
     time_ms: int
-    """When that was so, since the Unix epoch."""
+    """When the files became clean, in Unix milliseconds. During a rewrite, when it began."""
     duration_ms: int = 0
-    """How long the rewrite took; 0: the files were not made by one."""
+    """The duration of the rewrite that created the files, or 0 if none did."""
 
 
 Change = tuple[bytes, bytes | None, bytes | None]
-"""The key of a row, with the byte that says whose space it is in; the row that is there since (None: it was
-deleted), and the row that was there before (None: there was none)."""
+"""A row's key, including its key space prefix; its new value, or None if it was deleted; and its previous
+value, or None if it was created."""
 
 
 class HistoryCompactedError(Copyable):
-    """Changes were asked for that are older than the history that is kept."""
+    """The requested revision is older than the retained watch history."""
 
     def __init__(self, oldest_revision: int) -> None:
         super().__init__(f"the history begins with revision {oldest_revision}")
@@ -156,59 +165,59 @@ class HistoryCompactedError(Copyable):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HistoryLimits:
-    """What a history keeps: whichever of the three is reached first. Kept to when it is flushed, so that
-    what came since the last flush is always kept."""
+    """The retention of the watch history. Each flush enforces all three limits; unflushed changes are always
+    kept."""
 
     revisions_max: int
-    """How many revisions that changed something it keeps, however far apart their numbers are."""
+    """Counts only the revisions that have changes in the history."""
     bytes_max: int
-    """On disk."""
+    """The size on disk."""
     age_ms_max: int
-    """By replicated time."""
+    """Measured in replicated time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HistoryExtent:
-    """What a history on disk holds; written in the same transaction as the rows."""
+    """The range and size of the flushed watch history. It is committed in one transaction with the rows."""
 
     oldest_revision: int
     """Every change from this revision on is kept."""
     revisions: int
-    """How many revisions have changes there."""
+    """The number of revisions that begin in the retained blocks."""
     size_bytes: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DiskSpace:
-    """What a file system says."""
+    """The capacity of a file system."""
 
     total_bytes: int
     free_bytes: int
-    """For an unprivileged process."""
+    """The space available to an unprivileged process."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StateUsage:
-    """What a state takes on the disk, in bytes."""
+    """The disk usage of a state."""
 
     rows_bytes: int
-    """What a copy of it would take."""
+    """LMDB's pages in use, which is an estimate of the size of a copy."""
     reusable_bytes: int
-    """Of pages that are free, in files that never become smaller: new rows go there first."""
+    """LMDB's free pages. It reuses them, but never returns them to the file system."""
     history_bytes: int
     unflushed_bytes: int = 0
-    """Of rows in memory, which the next flush takes there."""
+    """The size of the memory tables, which the next flush writes."""
     map_bytes: int = 0
     """The size of the memory map, which the rows' file cannot exceed; 0 if there is none."""
 
     @property
     def file_bytes(self) -> int:
-        """Of the rows' file."""
+        """The size of LMDB's data file."""
         return self.rows_bytes + self.reusable_bytes
 
     @property
     def disk_bytes(self) -> int:
-        """All of it."""
+        """The size of the data file and the watch history."""
         return self.file_bytes + self.history_bytes
 
 
@@ -218,56 +227,56 @@ class StateSizes:
 
     by_kind: Mapping[str, int]
     by_shard: Sequence[int]
-    """Of the rows that move with each shard."""
+    """Counts only the rows that move with a shard."""
     is_complete: bool
     """False while the rows that an earlier release wrote are being counted."""
 
 
 class History(Protocol):
-    """What changed that can be watched, by revision, as far back as it is kept by this node alone."""
+    """The watch history: recent changes by revision. It is local to a node, and is not replicated."""
 
     def begin(self, revision: int, limits: HistoryLimits) -> None:
-        """Before anything else: the state is at `revision`. Where nothing is kept from before, this is what
-        the history begins after."""
+        """Sets the limits, and must be called first. Without a stored history, it starts after `revision`,
+        the state's current one."""
         ...
 
     def record(self, revisions: Sequence[tuple[int, Sequence[Change]]], clock_ms: int) -> None:
-        """Records what an entry changed, by revision, ascending, at this replicated time. The bytes are
-        shared."""
+        """Records an entry's changes, in ascending order of revision, at a replicated time. It does not copy
+        their bytes."""
         ...
 
     def limit_bytes(self, bytes_max: int) -> None:
-        """Lets the history take no more than this on disk from the next flush on, nor than its limits say.
-        With 0 nothing of what is flushed is written or kept."""
+        """Caps the size on disk from the next flush on, in addition to `HistoryLimits`, so that writes get
+        the space. With 0, a flush discards all history."""
         ...
 
     @property
     def oldest_revision(self) -> int:
-        """The first revision that `read` answers."""
+        """The first revision that `StateStore.read_history` accepts."""
         ...
 
 
 class StateRewrite(Protocol):
-    """A copy of a state in the making, in files that never held what is not in the state any more."""
+    """The progress of copying a state into new files, which purges the bytes of deleted rows."""
 
     @property
     def generation(self) -> int:
-        """Names the directory of the copy; 0: no flush has begun it."""
+        """The number of the copy's directory; 0 until a flush has created it."""
         ...
 
     @property
     def copied_bytes(self) -> int:
-        """Of keys and values that were copied. May be asked for while a flush goes on with it."""
+        """The size of the keys and values copied so far. It may be read during a flush."""
         ...
 
     @property
     def is_complete(self) -> bool:
-        """Whether it holds what is flushed."""
+        """Whether the copy is durable and equals the flushed state."""
         ...
 
     @property
     def has_failed(self) -> bool:
-        """Whether there was no room to go on: it is to be abandoned."""
+        """Whether it ran out of space, and must be abandoned."""
         ...
 
 
@@ -279,26 +288,27 @@ class StateReader(Protocol):
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Returns the rows with start <= key < end (`None`: to the end), ascending or descending.
-        The iterator must not be used across a change of what it reads."""
+        """Returns the rows with `start <= key < end` in key order; an `end` of None is unbounded. A write to
+        the range invalidates the iterator."""
         ...
 
 
 class StateTransaction(StateReader, Protocol):
-    """Where commands are applied: sees its own writes."""
+    """The rows to which commands are applied. Reads see earlier writes."""
 
     def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
-        """Sets a row. `previous` is what `get(key)` answers just before: every caller has read it
-        anyway, and the digest needs it."""
+        """Sets a row. `previous` must equal `get(key)`: the digest needs it, and the caller has usually read
+        it already."""
         ...
 
     def delete(self, key: bytes, previous: bytes) -> None:
-        """Deletes a row, which holds `previous`."""
+        """Deletes a row, whose current value must be `previous`."""
         ...
 
 
 class StateView(StateReader, Protocol):
-    """One moment of the state for as long as it is open: snapshots, streamed ranges."""
+    """A read snapshot: the rows at one time, unaffected by later writes. It serves backups, Raft snapshots
+    and long range reads."""
 
     @property
     def applied(self) -> Applied: ...
@@ -332,14 +342,18 @@ class ReadSnapshots(Protocol):
 
 
 class StateStore(StateTransaction, Protocol):
-    """The state on disk, under a table in memory. Owned by one thread, except `flush`."""
+    """The state machine's rows, in memory tables over a durable engine.
+
+    One thread owns it. A flush takes three steps so that this thread never waits for a commit: `freeze`, then
+    `flush` in another thread, then `flush_done`.
+    """
 
     @property
     def applied(self) -> Applied: ...
 
     def mark_applied(self, index: Index, term: Term, configuration: Configuration | None = None) -> None:
-        """Makes everything put, deleted and recorded so far the state at this entry, and its history.
-        `configuration`: what the entry says of the members, if it does."""
+        """Ends an entry: the writes so far are the state at this index. Only a configuration entry passes
+        `configuration`."""
         ...
 
     def take_scan_work(self) -> int:
@@ -351,18 +365,18 @@ class StateStore(StateTransaction, Protocol):
     def history(self) -> History: ...
 
     def read_history(self, first: int) -> list[tuple[int, Sequence[Change]]]:
-        """Returns the changes from revision `first` on, ascending, in a slice that takes about a millisecond;
-        none: there are none yet. Raises HistoryCompactedError, StorageError."""
+        """Returns about 1 ms worth of whole revisions from `first` on, or an empty list if there are none
+        yet. Raises HistoryCompactedError, StorageError."""
         ...
 
     @property
     def flushed(self) -> Applied:
-        """What a restart would begin from."""
+        """The last entry of the durable state. A restart replays the log after it."""
         ...
 
     @property
     def flushed_index(self) -> Index:
-        """The same, its index."""
+        """The index of `flushed`. The log must not be compacted beyond it."""
         ...
 
     @property
@@ -372,17 +386,17 @@ class StateStore(StateTransaction, Protocol):
 
     @property
     def usage(self) -> StateUsage:
-        """What it takes on the disk. Raises StorageError."""
+        """The disk usage. Raises StorageError."""
         ...
 
     @property
     def sizes(self) -> StateSizes:
-        """As of the last flush."""
+        """The bytes by kind and shard, as of the last flush."""
         ...
 
     @property
     def read_snapshots(self) -> ReadSnapshots:
-        """Those of the current generation."""
+        """The open read snapshots of the current generation."""
         ...
 
     @property
@@ -391,49 +405,56 @@ class StateStore(StateTransaction, Protocol):
         ...
 
     def view(self, *, may_abort: bool = True) -> StateView:
-        """Returns the state of this moment. In the middle of an entry `applied` still names the one before,
-        whose state it is not. Raises StorageError."""
+        """Opens a read snapshot. Within an entry, it includes that entry's writes so far, although its
+        `applied` names the previous one. Without `may_abort`, it survives `ReadSnapshots.abort`. Raises
+        StorageError."""
         ...
 
     def freeze(self, *, trims_history: bool = False) -> bool:
-        """Closes the active table so that `flush` can write it; never in the middle of an entry. False:
-        nothing to flush. With `trims_history` there always is: what the history may not keep."""
+        """Selects the unflushed changes for `flush`, and returns whether a flush is needed. `trims_history`
+        forces one, to enforce the history's limits.
+
+        It must be called between entries, or recovery would apply part of an entry twice.
+        """
         ...
 
     def flush(self) -> None:
-        """Writes the frozen tables in one transaction with their applied index. The one method
-        for another thread. Raises StorageError; after ExhaustedError nothing is written, and the next flush
-        has all of it, with what was deleted meanwhile, and does without the history."""
+        """Commits the frozen tables and their applied index in one transaction. It may run in another thread.
+
+        Raises StorageError. After ExhaustedError nothing is committed; the next flush includes these tables,
+        and drops the watch history to gain space.
+        """
         ...
 
     def flush_done(self) -> None:
-        """Lets go of what `flush` wrote, if there was room for it, back in the owner's thread."""
+        """Ends a flush, in the owner's thread. Frees the tables if they were committed."""
         ...
 
     @property
-    def lacks_room(self) -> bool:
-        """Whether there was none for the last flush."""
+    def lacks_space(self) -> bool:
+        """Whether the last flush failed with ExhaustedError."""
         ...
 
     @property
     def cleaned(self) -> Cleaned:
-        """Since when its files have held no more than the state."""
+        """The erasure watermark of the current files."""
         ...
 
-    def begin_cleaned(self, cleaned: Cleaned) -> None:
-        """Before anything else: where nothing is known of what the files held, they are new."""
+    def init_cleaned(self, cleaned: Cleaned) -> None:
+        """Sets the watermark of new files, and keeps a stored one. It must precede any use of `cleaned`."""
         ...
 
     @property
     def rewrite(self) -> StateRewrite | None:
-        """The copy that every flush makes a part of."""
+        """The rewrite in progress, which each flush advances."""
         ...
 
     def close(self) -> None: ...
 
 
 class SnapshotReceiver(Protocol):
-    """Builds a received state beside the current one. May be used from another thread."""
+    """Writes a received snapshot into a new generation. Any thread may use it. The current state is
+    unaffected until the log records an `InstalledSnapshot`."""
 
     @property
     def generation(self) -> int: ...
@@ -443,13 +464,14 @@ class SnapshotReceiver(Protocol):
         ...
 
     def finish(self, metadata: SnapshotMetadata, digest: int) -> None:
-        """Checks the digest against the rows (ValueError) and makes everything durable."""
+        """Verifies the sender's digest, and makes the generation durable. Raises ValueError on a mismatch,
+        and StorageError."""
         ...
 
     def abandon(self) -> None:
-        """Deletes what was received. Harmless after `finish` only before installation."""
+        """Deletes the generation. It must not be called once the snapshot is installed."""
         ...
 
 
 ReadableState = StateStore | StateView
-"""What may be read, and viewed for longer."""
+"""A state that can be read, and from which a read snapshot can be opened."""

@@ -13,7 +13,6 @@ from collections.abc import Callable
 
 from kvraft.internal.v1 import command_pb2
 from kvraft.node.protocols.forwarding import ForwardedGroup
-from kvraft.raft.claims import TERM_JUMP_MAX
 from kvraft.raft.messages import (
     AppendEntries,
     AppendEntriesAccepted,
@@ -28,6 +27,7 @@ from kvraft.raft.messages import (
 )
 from kvraft.raft.raft import Raft
 from kvraft.raft.types import Entry, EntryKind, Index, NodeId, SnapshotMetadata, Term
+from kvraft.raft.validation import TERM_JUMP_MAX
 from tests.sim.host import Host, World
 from tests.sim.timeline import MS_US
 

@@ -15,7 +15,7 @@ from tests.sim.host import Host
 
 _PROMISED = "state.now_ms < state.promised_until_ms"
 RAFT = {
-    "vote during a promise": _edit(election, "hears_a_leader", _PROMISED, "False"),
+    "vote during a promise": _edit(election, "has_current_leader", _PROMISED, "False"),
     "campaign during a promise": _edit(election, "on_election_timeout", _PROMISED, "False"),
     "promise forgotten at a restart": _edit(State, "__init__", "now_ms + hard_state.promise_ms", "now_ms"),
     "promise before its duration is durable": _edit(lease, "promise", "persisted_hard_state.", ""),

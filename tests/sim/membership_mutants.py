@@ -15,7 +15,7 @@ import pytest
 from kvraft.node.protocols import levels
 from kvraft.raft import membership
 from kvraft.raft.configuration import Configuration
-from kvraft.raft.log import ConfigurationsHeld
+from kvraft.raft.log import LogConfigurations
 from kvraft.raft.messages import Message
 from kvraft.raft.ready import Refusal
 from kvraft.raft.roles import Leader
@@ -25,10 +25,10 @@ Patch = pytest.MonkeyPatch
 
 
 def _second_change_while_one_is_pending(patch: Patch) -> None:
-    def objection(state: State, leader: Leader) -> Refusal | None:
+    def refusal(state: State, leader: Leader) -> Refusal | None:
         return Refusal.NOTHING_COMMITTED if state.commit_index < leader.term_start else None
 
-    patch.setattr(membership, "_objection", objection)
+    patch.setattr(membership, "_safety_refusal", refusal)
 
 
 def _members_as_committed(patch: Patch) -> None:
@@ -39,14 +39,14 @@ def _members_as_committed(patch: Patch) -> None:
 
 
 def _strangers_are_not_heard(patch: Patch) -> None:
-    def hears(state: State, message: Message) -> bool:
+    def accepts_sender(state: State, message: Message) -> bool:
         return message.sender in state.configuration.members and message.sender != state.node_id
 
-    patch.setattr(membership, "hears", hears)
+    patch.setattr(membership, "accepts_sender", accepts_sender)
 
 
 def _snapshots_name_the_latest_members(patch: Patch) -> None:
-    patch.setattr(ConfigurationsHeld, "at", lambda held, _index: held.latest)
+    patch.setattr(LogConfigurations, "at", lambda held, _index: held.latest)
 
 
 def _new_commands_before_the_level(patch: Patch) -> None:
@@ -54,7 +54,7 @@ def _new_commands_before_the_level(patch: Patch) -> None:
 
 
 def _level_raised_beyond_a_member(patch: Patch) -> None:
-    patch.setattr(membership, "_raised", lambda configuration, level: replace(configuration, level=level))
+    patch.setattr(membership, "_with_level", lambda configuration, level: replace(configuration, level=level))
 
 
 MEMBERSHIP_MUTANTS: tuple[tuple[str, Callable[[Patch], None]], ...] = (

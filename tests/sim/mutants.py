@@ -38,7 +38,7 @@ from kvraft.node.replica.applying import Applying
 from kvraft.node.replica.leader_clock import LeaderClock
 from kvraft.node.watches.watching import WatchHub, WatchStream, _Place
 from kvraft.node.writes import proposals
-from kvraft.raft import claims, following, reading, replication, snapshotting
+from kvraft.raft import follower, read_index, replication, snapshotting, validation
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.log import RaftLog
 from kvraft.raft.messages import (
@@ -129,7 +129,7 @@ def _leader_counts_itself_before_fsync(patch: Patch) -> None:
 
 
 def _truncates_on_every_append(patch: Patch) -> None:
-    on_append_entries = following.on_append_entries
+    on_append_entries = follower.on_append_entries
 
     def truncate_first(state: State, message: AppendEntries) -> None:
         first = Index(message.prev_log_index + 1)
@@ -140,7 +140,7 @@ def _truncates_on_every_append(patch: Patch) -> None:
             state.commit_index = min(state.commit_index, log.last_index)
         on_append_entries(state, message)
 
-    patch.setattr(following, "on_append_entries", truncate_first)
+    patch.setattr(follower, "on_append_entries", truncate_first)
 
 
 def _commits_old_terms_by_counting(patch: Patch) -> None:
@@ -168,12 +168,12 @@ def _raw_commit_in_heartbeats(patch: Patch) -> None:
         )
 
     def on_heartbeat(state: State, message: Heartbeat) -> None:
-        following.recognise_leader(state, message.sender)
-        following.commit_to(state, min(message.commit_index, state.log.last_index))
-        following.answer_heartbeat(state, message)
+        follower.recognize_leader(state, message.sender)
+        follower.commit_to(state, min(message.commit_index, state.log.last_index))
+        follower.respond_to_heartbeat(state, message)
 
     patch.setattr(State, "send_heartbeat", send_heartbeat)
-    patch.setattr(following, "on_heartbeat", on_heartbeat)
+    patch.setattr(follower, "on_heartbeat", on_heartbeat)
 
 
 def _start_round(
@@ -195,34 +195,38 @@ def _start_round(
                 ConfirmedRead(ticket=ticket, index=state.commit_index) for ticket in leader.new_reads
             )
         leader.new_reads = []
-        reading.confirm_rounds(state, leader)
+        read_index.confirm_rounds(state, leader)
 
     return start_pending_round
 
 
 def _reads_before_own_commit(patch: Patch) -> None:
-    patch.setattr(reading, "start_pending_round", _start_round(waits_for_own_commit=False, sends_round=True))
+    patch.setattr(
+        read_index, "start_pending_round", _start_round(waits_for_own_commit=False, sends_round=True)
+    )
 
 
 def _reads_confirmed_by_an_earlier_round(patch: Patch) -> None:
-    patch.setattr(reading, "start_pending_round", _start_round(waits_for_own_commit=True, sends_round=False))
+    patch.setattr(
+        read_index, "start_pending_round", _start_round(waits_for_own_commit=True, sends_round=False)
+    )
 
 
 def _reads_without_a_round(patch: Patch) -> None:
     start = _start_round(waits_for_own_commit=True, sends_round=False, waits_for_answers=False)
-    patch.setattr(reading, "start_pending_round", start)
+    patch.setattr(read_index, "start_pending_round", start)
 
 
 def _spared_count_as_asked(patch: Patch) -> None:
-    start_round = reading._start_round
+    start_round = read_index._start_round
 
     def take_for_granted(state: State, leader: Leader) -> None:
         start_round(state, leader)
         for peer, progress in leader.progress.items():
-            if leader.rounds_thrift.spares(peer):
+            if leader.rounds_thrift.defers(peer):
                 progress.acknowledged_round = leader.round
 
-    patch.setattr(reading, "_start_round", take_for_granted)
+    patch.setattr(read_index, "_start_round", take_for_granted)
 
 
 def _read_index_reused(patch: Patch) -> None:
@@ -505,11 +509,11 @@ def _watches_not_told_of_a_snapshot(patch: Patch) -> None:
 
 
 def _terms_are_stored_unchecked(patch: Patch) -> None:
-    patch.setattr(claims, "_impossible_number", lambda *_: None)
+    patch.setattr(validation, "_impossible_number", lambda *_: None)
 
 
 def _claims_are_believed(patch: Patch) -> None:
-    patch.setattr(claims, "_contradiction", lambda *_: None)
+    patch.setattr(validation, "_contradiction", lambda *_: None)
 
 
 def _forwarded_garbage_is_proposed(patch: Patch) -> None:

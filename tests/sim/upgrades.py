@@ -66,7 +66,7 @@ class Upgrade:
                 unable = [
                     each
                     for each in members.records
-                    if each.build.version and not each.build.can_do(members.level)
+                    if each.build.version and not each.build.supports(members.level)
                 ]
                 if unable or members.level < level:
                     raise Violation(f"at {index} the level is {members.level} after {level}, and of {unable}")

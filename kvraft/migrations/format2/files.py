@@ -18,7 +18,7 @@ from kvraft.storage.interfaces import Identity, InstalledSnapshot, LogWrite
 from kvraft.storage.log import contents
 from kvraft.storage.log.contents import Decoders, MalformedContentsError, SegmentStart
 from kvraft.storage.state.block_files import BLOCKS_DIRECTORY, BlockFiles
-from kvraft.storage.state.lmdb_engine import LmdbReader, fill_end, open_read_only
+from kvraft.storage.state.lmdb_engine import LmdbReader, open_read_only, pad_truncated_file
 from kvraft.storage.state.lmdb_errors import errors_of
 from kvraft.storage.state.meta_records import decode_record
 
@@ -94,7 +94,9 @@ class StateFiles:
         with errors_of(file):
             environment = open_read_only(file)
             stack.callback(environment.close)
-            fill_end(file, environment)  # the only write, which the release also made at every start
+            pad_truncated_file(
+                file, environment
+            )  # the only write, which the release also made at every start
             rows, blocks, meta = (
                 environment.open_db(name, create=False) for name in (b"rows", b"history", b"meta")
             )

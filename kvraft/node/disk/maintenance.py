@@ -123,7 +123,7 @@ class Upkeep:
         if self._phase is not Phase.IDLE:
             return
         settings, state = self._replica.settings, self._replica.store
-        if state.lacks_room:
+        if state.lacks_space:
             # The table stays large while the disk is full, so its size would cause a retry in every turn.
             due = now_ms - self._flushed_ms >= RETRY_MS
         else:
@@ -386,7 +386,7 @@ class Upkeep:
         was erased before."""
         state, machine = self._replica.store, self._replica.machine
         revision = cleanable_revision(state, machine.revision)
-        state.begin_cleaned(Cleaned(revision=revision, time_ms=machine.clock_ms))
+        state.init_cleaned(Cleaned(revision=revision, time_ms=machine.clock_ms))
         self.jobs.note_generation(state.cleaned.revision, state.read_snapshots)
         self.jobs.resolve(REWRITE)
         self._rewrite_retry_ms = RETRY_MS

@@ -56,7 +56,7 @@ class Growth:
         the node keeps working only until its memory limit is reached."""
         if self._disk.log_is_stalled:
             return _STALLED
-        if self._replica.store.lacks_room:
+        if self._replica.store.lacks_space:
             return Fullness.SPENT if self._replica.has_memory else _STALLED
         return self.measured
 

@@ -25,7 +25,7 @@ from kvraft.node.watches.watching import WatchHub
 from kvraft.node.writes.proposals import Proposals
 from kvraft.raft.messages import HeartbeatResponse
 from kvraft.raft.progress import LONG_AGO_MS
-from kvraft.raft.thrift import NEVER_MS
+from kvraft.raft.thrifty import NEVER_MS
 from kvraft.raft.types import Fault, Fullness, NodeId
 
 CHECK_INTERVAL_MS = 250

@@ -30,7 +30,7 @@ from kvraft.raft.events import (
     MembershipChange,
     Promote,
     RaiseLevel,
-    Recognise,
+    Register,
     Remove,
     Reseed,
     TransferLeadership,
@@ -45,7 +45,7 @@ STEADY_CHECKS = 10
 """A learner is promoted after keeping up in this many consecutive checks."""
 IDS_AHEAD = 8
 """How far a peer's ID may exceed the last known one. It may have joined in an entry that has not arrived."""
-_TRANSIENT = frozenset({Refusal.NO_MAJORITY, Refusal.STILL_HEARD})
+_TRANSIENT = frozenset({Refusal.NO_MAJORITY, Refusal.STILL_ACTIVE})
 """Refusals that may end within an election timeout, in which a started node responds and a stopped one falls
 silent."""
 
@@ -57,8 +57,8 @@ _REASONS = {
     Refusal.NOT_A_MEMBER: Reason.NODE_NOT_FOUND,
     Refusal.ADDRESS_TAKEN: Reason.NODE_ADDRESS_TAKEN,
     Refusal.NOT_CAUGHT_UP: Reason.NODE_BEHIND,
-    Refusal.STILL_HEARD: Reason.NODE_RUNS,
-    Refusal.LEVEL_IMPOSSIBLE: Reason.MEMBER_TOO_OLD,
+    Refusal.STILL_ACTIVE: Reason.NODE_RUNS,
+    Refusal.LEVEL_UNSUPPORTED: Reason.MEMBER_TOO_OLD,
     Refusal.NO_VOTERS: Reason.MAJORITY_AT_RISK,
     Refusal.NO_MAJORITY: Reason.MAJORITY_AT_RISK,
 }
@@ -213,7 +213,7 @@ class Members:
                 member
                 and member.is_voter
                 and not member.incarnation
-                and self._recognise(member, applied.level)
+                and self._register(member, applied.level)
             ):
                 on_changed(RequestError.of(Reason.MEMBERS_CHANGING))
                 return
@@ -302,7 +302,7 @@ class Members:
         raft, own_id = self._replica.raft, self._replica.node_id
         # The leader goes first, because a new cluster takes its feature level from the first recorded build.
         for member in sorted(raft.configuration.records, key=lambda each: each.node_id != own_id):
-            recognise = self._recognise(member, raft.configuration.level)
+            recognise = self._register(member, raft.configuration.level)
             if recognise is not None:
                 return recognise
             if member.is_voter or member.is_standby:
@@ -313,18 +313,18 @@ class Members:
                 return Promote(node_id=member.node_id)
         return None
 
-    def _recognise(self, member: Member, level: int) -> Recognise | None:
+    def _register(self, member: Member, level: int) -> Register | None:
         """Returns the change that records a member's incarnation and build, if they are news. A recorded
         incarnation is never replaced here: only a reseed may admit a node that has lost its data."""
         incarnation, build = self._identities.get(member.node_id, (0, member.build))
         known = replace(member, incarnation=incarnation, build=build)
-        is_possible = member.incarnation in (0, incarnation) and (not level or build.can_do(level))
+        is_possible = member.incarnation in (0, incarnation) and (not level or build.supports(level))
         if not incarnation or known == member or not is_possible:
             return None
         # Founding a cluster again gives the same cluster ID, but never the same incarnation.
         is_founding = not level and build.level_max >= features.HISTORY_IDS
         origin = Origin(history_id=incarnation, deployment_id=incarnation).encode() if is_founding else ""
-        return Recognise(node_id=member.node_id, incarnation=incarnation, build=build, origin=origin)
+        return Register(node_id=member.node_id, incarnation=incarnation, build=build, origin=origin)
 
 
 def _error_of(refusal: Refusal) -> RequestError:

@@ -35,9 +35,9 @@ class FeatureLevelError(UnknownCommandError):
 
 def check(members: Configuration, build: Build) -> None:
     """Raises FeatureLevelError if this build does not support the cluster's level. Level 0 is not yet set."""
-    if not members.level or build.can_do(members.level):
+    if not members.level or build.supports(members.level):
         return
-    able = {each.build.version for each in members.records if each.build.can_do(members.level)}
+    able = {each.build.version for each in members.records if each.build.supports(members.level)}
     raise FeatureLevelError(
         f"the cluster is at feature level {members.level}, but kvraft {build.version} supports "
         f"{span(build)}: start this node with the version that the other members "
@@ -60,7 +60,7 @@ def next_level(members: Configuration) -> int:
 
 def objection(members: Configuration, level: int) -> RequestError | None:
     """Returns the error that names the members without support for a level, or None if all support it."""
-    unable = [each for each in members.records if not each.build.can_do(level)]
+    unable = [each for each in members.records if not each.build.supports(level)]
     names = [f"node {each.node_id} ({version_name(each.build.version)})" for each in unable]
     return too_old(level, names) if unable else None
 

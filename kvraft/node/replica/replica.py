@@ -478,8 +478,8 @@ class Replica:
                 self.deliveries.lose_leadership(ready.role_change.leader or 0)
         # Before any message is sent, because it may be for a new member.
         self.members.update_peers()
-        for wrong in ready.wrong_claims:
-            self.refuse_peer(wrong.peer, wrong.claim, now_ms)
+        for invalid in ready.invalid_messages:
+            self.refuse_peer(invalid.peer, invalid.error, now_ms)
         has_outcomes = ready.proposed or ready.refused
         if has_outcomes:
             self._leading.trace_proposals(ready)

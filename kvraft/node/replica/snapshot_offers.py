@@ -29,7 +29,7 @@ def check_offer(replica: Replica, message: InstallSnapshot) -> SnapshotCheck:
             f"leader is {raft.leader_id or 'none'} and its term is {raft.term}",
             is_wrong=False,
         )
-    claim = raft.wrong_claim(message)
+    claim = raft.validation_error(message)
     if claim is not None:
         raise SnapshotRefusedError(claim, is_wrong=True)
     if message.snapshot.index <= raft.applied_index:

@@ -6,9 +6,9 @@ Modules:
     segment        one file and the offsets of its entries
     record         record framing: checksums, hash chain and torn write detection
     contents       record payloads
-    held           the log state that results from replaying the records
+    catalog        the location and term of each entry, rebuilt by replaying the records
     recovery       reads the log back and distinguishes a torn tail from corruption
-    spares         preallocated and retired segment files
+    preallocation  prepares the next segment file, and recycles or deletes old ones
 """
 
 from kvraft.storage.log.recovery import read_identity

@@ -1,16 +1,16 @@
-"""What is inside the records, as bytes: a disk format, versioned by the record around it.
+"""The payloads of log records. This is a disk format.
 
-Integers are little-endian and unsigned.
+Integers are unsigned and little-endian. Each field is followed by its size in bytes.
 
     start of a segment  cluster id 8, node id 8, incarnation 8, seed 8, size of the segment file 8,
-                        last index 8, last term 8, chain of the record before 16, then: name,
+                        last index 8, last term 8, chain of the previous record 16, then: name,
                         configuration, hard state, flags 1 (1: installed snapshot, 4: diverged, 8: promise),
                         promise and installed snapshot if flagged
     write               flags 1 (1: installed snapshot, 2: hard state, 4: diverged, 8: promise), each if
                         flagged, then first index 8, term of the entry before it 8, count 4, the heads of all
                         entries, the data of all entries
     head of an entry    term 8, kind 1, length of the data 4
-    hard state          term 8, voted for 8 (0: nobody)
+    hard state          term 8, voted for 8 (0: none)
     promise             milliseconds 4; only with lease reads, from feature level 6
     installed snapshot  index 8, term 8, generation 8, configuration
     configuration       length 4, `kvraft.raft.configuration.Configuration.encode`
@@ -45,7 +45,7 @@ _KINDS = {kind.value: kind for kind in EntryKind}
 
 
 class MalformedContentsError(Exception):
-    """Checksums hold, and yet these bytes are not what this format writes."""
+    """A payload is invalid although its checksums match."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,9 +56,9 @@ class SegmentStart:
     seed: int
     """The seed of header checksums: chosen at random with the log, and never disclosed."""
     segment_bytes: int
-    """Size of the file: a copy that was cut short is noticed."""
+    """The size of the file, by which recovery detects a truncated copy."""
     last_index: Index
-    """Of the log when the segment was started: its entries follow this one or overwrite it."""
+    """The log's last index when the segment was created. Its records may overwrite earlier entries."""
     last_term: Term
     previous_chain: bytes
     hard_state: HardState
@@ -66,7 +66,8 @@ class SegmentStart:
 
 
 def encode_start(start: SegmentStart) -> bytes:
-    """Raises ValueError for an identity that does not fit the format."""
+    """Returns the payload of a segment's first record. Raises ValueError if the identity does not fit the
+    format."""
     identity, snapshot = start.identity, start.installed_snapshot
     name = identity.cluster_name.encode()
     try:
@@ -96,7 +97,7 @@ def encode_start(start: SegmentStart) -> bytes:
 
 
 def decode_start(contents: memoryview) -> SegmentStart:
-    """Raises MalformedContentsError."""
+    """The inverse of `encode_start`. Raises MalformedContentsError."""
     cursor = _Cursor(contents)
     cluster_id, node_id, incarnation, seed, segment_bytes, last_index, last_term, previous_chain = (
         cursor.unpack(_START)
@@ -132,8 +133,8 @@ def decode_start(contents: memoryview) -> SegmentStart:
 
 
 def encode_write(write: LogWrite, previous_term: Term) -> bytes:
-    """`previous_term` is the term of the entry before the first one written: with it a log whose
-    older segments are gone still knows what its oldest entry follows. 0 if there are no entries."""
+    """Returns the payload of a write. `previous_term` is its prevLogTerm, or 0 without entries. Recovery
+    needs it for the base term if the segment of that entry has been dropped."""
     snapshot, hard_state, entries = write.installed_snapshot, write.hard_state, write.entries
     flags = 0 if snapshot is None else _HAS_SNAPSHOT
     if hard_state is not None:
@@ -197,11 +198,13 @@ def _encode_hard_state(hard_state: HardState) -> bytes:
 
 
 def _flags_of(hard_state: HardState) -> int:
+    """Returns the flags for the fields that the hard state's fixed 16 bytes do not include."""
     diverged = _IS_DIVERGED if hard_state.standing is Standing.DIVERGED else 0
     return diverged | (_HAS_PROMISE if hard_state.promise_ms else 0)
 
 
 def _encode_promise(hard_state: HardState) -> bytes:
+    """Omits a promise of 0, so that releases without lease reads can read the log."""
     return _PROMISE.pack(hard_state.promise_ms) if hard_state.promise_ms else b""
 
 
@@ -216,12 +219,13 @@ def _standing(flags: int) -> Standing:
 
 
 def _check_flags(flags: int, known: int) -> None:
+    """Rejects unknown flags, which may announce fields that this version would misread."""
     if flags & ~known:
         raise MalformedContentsError(f"unknown flags {flags:#x}")
 
 
 class _Cursor:
-    """Reads along, and notices an end that comes too early or too late."""
+    """Reads a payload's fields in order. Raises MalformedContentsError at an invalid or missing one."""
 
     __slots__ = ("_contents", "_offset")
 
@@ -259,5 +263,6 @@ class _Cursor:
         return InstalledSnapshot(metadata=metadata, generation=generation)
 
     def finish(self) -> None:
+        """Rejects trailing bytes."""
         if self._offset != len(self._contents):
             raise MalformedContentsError(f"{len(self._contents) - self._offset} bytes too many")

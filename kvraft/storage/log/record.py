@@ -1,35 +1,32 @@
-"""The frame of a record on disk: how bytes prove that they are whole, ours, and in their place.
+"""Record framing: checksums, the hash chain and the detection of torn writes.
 
-A record is a header of 64 bytes and a body. It starts at a multiple of 64 and its size is a
-multiple of 64, so that a header never straddles a sector of 512 bytes. Integers are little-endian.
+A record is a 64-byte header and a body. Its offset and size are multiples of 64, so a header never straddles
+a 512-byte sector. Integers are little-endian.
 
     header   0   4  magic, "KVRL"
              4   1  version of the format, 2
              5   1  kind of the contents (`Kind`)
              6   2  zero
              8   4  length of the contents in bytes
-            12   4  how many sectors inside the record are all zero, as it was written
-            16   8  sequence number: 1 for the first record of a log, then rising by one for ever
+            12   4  number of all-zero sectors in the body when it was written
+            16   8  sequence number: 1 for the first record of a log, then increasing by one
             24   8  XXH3-64 of the body
-            32  16  chain: BLAKE2b-128 of the chain of the record before, header bytes 0..31, and
+            32  16  chain: BLAKE2b-128 of the previous record's chain, header bytes 0..31, and
                     XXH3-128 of the body
             48   7  zero
-            55   8  XXH3-64 of header bytes 0..54, but for the first record of a segment with the log's seed
+            55   8  XXH3-64 of header bytes 0..54, with the log's seed (0 in a segment's first record)
             63   1  0xA5
     body         contents, zeros up to the last byte, 0x5A
 
-The checksums are quick and find what rots; each record can be checked on its own. The chain ties
-a record to everything before it: a lost, repeated, reordered or misplaced write breaks it, and so
-does whoever rewrites history without rewriting all that follows. (The body is chained by a quick hash of
-its own: hashing every byte as if against an attacker, who could rewrite all that follows as well, was 2 %
-of a busy node's time.)
+The checksums detect corruption within a record. The chain detects a lost, repeated, reordered or misdirected
+write, whose checksums are valid. It has no key, so it does not protect against an attacker who can rewrite
+the file, and a fast hash of the body suffices.
 
-The seed is a number that nobody else knows. Values that clients store lie in records as they are, and after a
-power cut an intact record behind a broken one means that something was lost: so no value must look like one.
+The seed is secret, so that a client cannot store a value that parses as a record. If a power loss tore the
+header before such a value, recovery would find an intact record after a damaged one, and report corruption.
 
-A write that a power cut interrupted leaves zeros where it did not get to, because segments are
-zero-filled beforehand. The constants make that visible: if the end of the header, the end of the
-record or a whole sector that was not zero before is missing, the write never finished.
+Segments are zero-filled in advance, so a torn write leaves zeros. The two nonzero end markers and the count
+of zero sectors distinguish that from a flipped bit (`recovery`).
 """
 
 from __future__ import annotations
@@ -59,22 +56,22 @@ _ZERO_SECTOR = bytes(SECTOR_BYTES)
 
 
 class Kind(IntEnum):
-    """What a record contains. The values are a disk format."""
+    """The type of a record's payload. The values are a disk format."""
 
     SEGMENT_START = 1
-    """The first record of a segment, and only that."""
+    """A `SegmentStart`, which is always and only the first record of a segment."""
     WRITE = 2
     """A `LogWrite`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """A header that is as it was written; nothing is said of the body."""
+    """A header whose checksum matches. Its body may still be damaged."""
 
     version: int
     kind: int
     length_bytes: int
-    """Of the contents."""
+    """The size of the payload."""
     zero_sectors: int
     sequence: int
     body_checksum: int
@@ -82,20 +79,20 @@ class Header:
 
     @property
     def size_bytes(self) -> int:
-        """Of the whole record."""
+        """The size of the whole record, including padding."""
         return record_bytes(self.length_bytes)
 
 
 def record_bytes(length_bytes: int) -> int:
-    """Returns how long a record is whose contents have this length."""
+    """Returns the aligned size of a record with a payload of this length."""
     return -(-(HEADER_BYTES + length_bytes + len(_TRAILER)) // ALIGNMENT_BYTES) * ALIGNMENT_BYTES
 
 
 def encode_record(
     kind: Kind, contents: bytes, *, sequence: int, previous_chain: bytes, offset: int, seed: int = 0
 ) -> tuple[bytes, bytes]:
-    """Returns the record to be written at `offset` of its file, and its chain. `seed`: the log's; 0 for the
-    first record of a segment."""
+    """Returns a record and its chain hash. `offset` is its position in the file, which determines the sector
+    boundaries. A segment's first record uses seed 0, because it contains the log's seed."""
     padding = record_bytes(len(contents)) - HEADER_BYTES - len(contents) - len(_TRAILER)
     body = b"".join((contents, bytes(padding), _TRAILER))
     fields = (MAGIC, FORMAT_VERSION, kind, 0, len(contents))
@@ -108,7 +105,7 @@ def encode_record(
 
 
 def parse_header(data: memoryview, offset: int, seed: int = 0) -> Header | None:
-    """Returns the header at `offset`; None if there is none that is intact, and made with this seed."""
+    """Returns the header at `offset`, or None unless its checksum matches under this seed."""
     raw = data[offset : offset + HEADER_BYTES]
     if len(raw) < HEADER_BYTES or raw[:4] != MAGIC or raw[-1] != _HEADER_END:
         return None
@@ -120,7 +117,8 @@ def parse_header(data: memoryview, offset: int, seed: int = 0) -> Header | None:
 
 
 def intact_body(header: Header, data: memoryview, offset: int) -> memoryview | None:
-    """Returns the body of the record at `offset`; None if it is not what was written."""
+    """Returns the body of the record at `offset`, or None if it is truncated or its checksum does not
+    match."""
     end = offset + header.size_bytes
     body = data[offset + HEADER_BYTES : end]
     if end > len(data) or xxh3_64_intdigest(body) != header.body_checksum:
@@ -135,12 +133,13 @@ def is_chained(header: Header, data: memoryview, offset: int, previous_chain: by
 
 
 def is_header_unfinished(data: memoryview, offset: int) -> bool:
-    """Returns whether the broken header at `offset` is one whose end never reached the disk."""
+    """Returns whether a damaged header lacks its end marker, as after a torn write."""
     return data[offset + HEADER_BYTES - 1] == 0
 
 
 def is_body_unfinished(header: Header, data: memoryview, offset: int) -> bool:
-    """Returns whether the broken body of the record at `offset` is one that never reached the disk whole."""
+    """Returns whether a damaged body lacks its end marker or a sector, as after a torn write. The marker
+    alone is not enough, because a disk may persist sectors in any order."""
     end = offset + header.size_bytes
     return (
         data[end - 1] == 0
@@ -149,14 +148,15 @@ def is_body_unfinished(header: Header, data: memoryview, offset: int) -> bool:
 
 
 def count_zero_sectors(body: bytes | memoryview, offset: int) -> int:
-    """Returns how many sectors that lie wholly inside `body`, which starts at `offset` of its file, are
-    zero."""
+    """Counts the all-zero sectors entirely within `body`, which starts at `offset` of its file. A higher
+    count at recovery than in the header reveals an unwritten sector."""
     first = -offset % SECTOR_BYTES
     starts = range(first, len(body) - SECTOR_BYTES + 1, SECTOR_BYTES)
     return sum(body[start : start + SECTOR_BYTES] == _ZERO_SECTOR for start in starts)
 
 
 def _chain(previous_chain: bytes, header: bytes | memoryview, body: bytes | memoryview) -> bytes:
+    """Returns the hash that links a record to all earlier ones."""
     chain = blake2b(previous_chain, digest_size=CHAIN_BYTES)
     chain.update(header[:_CHAINED_BYTES])
     chain.update(xxh3_128_digest(body))

@@ -1,26 +1,24 @@
-"""Reading a log back after a stop, orderly or not, and deciding what its end means.
+"""Replays a log at startup, and distinguishes a torn tail from corruption.
 
-Every record of every segment is checked: its checksums, its sequence number, its chain to the record before.
-One append is one record in one synchronous write, and the next one starts after that. So a power cut can
-leave at most one record unfinished, the last, and only as zeros where bytes should be. That is a *torn tail*:
-this write was never reported as durable, so it is cut off, and reported. Whatever else is not as it was
-written is *corruption*: acknowledged data may be lost, and the log refuses to open. In the order of the
-tests:
+Every record's checksums, sequence number and chain are verified. An append starts only when the previous one
+is durable, so a power loss can tear only the last record, leaving zeros in it. Such a *torn tail* was never
+acknowledged, and is discarded. Any other damage is *corruption*, and the log does not open.
 
-1. A segment that is not the last one: its records must lead to the next segment's first one, and
-   zeros must follow them. A segment gets its name only after its first record is durable, so a
-   segment without one is corrupt as well, even the last.
-2. In the last segment, only zeros follow the records: a clean end.
-3. The next header is broken: corruption if an intact record with this or a later sequence number
-   follows anywhere in the segment, or if the header's last byte is there; else torn.
-4. The next header is intact, its body is not: corruption if anything but zeros follows the record;
-   torn if its last byte or a sector is zero that was not zero when it was written; else corruption.
+Truncating at the first bad record would be unsafe. Suppose that nodes A and B of three have committed entry
+7, and a bit flips in B's copy. If B dropped the entry, B and C could elect a leader that overwrites it.
 
-What cannot be distinguished from a torn tail: bytes of the very last record that were written and later
-became zeros, namely its header's last byte, its own last byte, or a sector. Nor can the loss of the last
-record as a whole, or of the newest segments, be distinguished from never having been written. A flipped bit
-is not among these; it is always noticed. (A byte that appears in the unused zeros after the last record looks
-like the start of a write and is cut as torn, which loses nothing.)
+After the last intact record of a segment:
+
+1. Only zeros follow: a clean end.
+2. Later segments exist: corruption.
+3. The next header is damaged: torn if its end marker is zero and no intact later record follows.
+4. Only the body is damaged: torn if its end marker or an additional sector is zero, and only zeros follow.
+
+A segment is named only after its first record is durable, so damage to that record is always corruption.
+
+Limits: if the disk later zeros an end marker or a sector of the last record, that looks like a torn write.
+The loss of whole records or segments at the end of the log is also undetectable. A flipped bit in a record is
+always detected; one in the unused zeros is discarded as torn, which loses nothing.
 """
 
 from __future__ import annotations
@@ -32,8 +30,8 @@ from pathlib import Path
 from kvraft.raft.types import Index, Term
 from kvraft.storage.errors import CorruptionError, StorageError
 from kvraft.storage.interfaces import Identity, LogWrite
+from kvraft.storage.log.catalog import LogCatalog
 from kvraft.storage.log.contents import DECODERS, Decoders, MalformedContentsError, decode_start
-from kvraft.storage.log.held import HeldLog
 from kvraft.storage.log.record import (
     ALIGNMENT_BYTES,
     FORMAT_VERSION,
@@ -51,28 +49,28 @@ from kvraft.storage.log.segment import Segment, segment_paths
 
 _ZEROS = bytes(1 << 20)
 _START_BYTES_MAX = 64 << 10
-"""More than the first record of a segment has."""
+"""The bytes that `read_identity` reads to find a segment's first record."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recovery:
-    """A log as it was found. Nothing was changed yet."""
+    """The result of replaying a log, before any repair."""
 
-    held: HeldLog
+    catalog: LogCatalog
     next_sequence: int
     chain: bytes
-    """Of the last record."""
+    """The chain hash of the last intact record."""
     last_offset: int
-    """Where the last record begins, in the last segment."""
+    """The offset of the last intact record, in the last segment."""
     end_offset: int
-    """Where the next record belongs, in the last segment."""
+    """The offset of the next append."""
     torn_bytes: int
-    """From `end_offset` up to the last byte that an unfinished write left behind."""
+    """The distance from `end_offset` to the end of the nonzero bytes."""
 
 
 def recover(directory: Path, decoders: Decoders = DECODERS) -> Recovery:
-    """Reads the log in `directory`, which has at least one segment. Raises CorruptionError where it is
-    not what was written, StorageError where it is of a newer format, OSError."""
+    """Replays a log that has at least one segment, without changing it. Raises CorruptionError, OSError, and
+    StorageError for a newer format."""
     paths = dict(segment_paths(directory))
     assert paths, f"{directory} holds no log"
     reader, last_sequence = _Reader(min(paths), decoders), max(paths)
@@ -94,10 +92,10 @@ def read_identity(directory: Path) -> Identity | None:
     return None
 
 
-def corruption(path: Path, offset: int, what: str) -> CorruptionError:
-    """`what` is wrong with the record at `offset`; and what to do about it."""
+def corruption(path: Path, offset: int, problem: str) -> CorruptionError:
+    """Returns the error for a damaged record, with its location and the remedy."""
     return CorruptionError(
-        f"the log is corrupt: {path}, offset {offset}: {what}. Nothing was changed. The node cannot run "
+        f"the log is corrupt: {path}, offset {offset}: {problem}. Nothing was changed. The node cannot run "
         "because acknowledged entries may be lost. To recover them from the other nodes, while a majority "
         "is up, move this node's data directory aside (do not delete it yet), run `kvctl member reseed` "
         "for it, and start it again"
@@ -105,13 +103,16 @@ def corruption(path: Path, offset: int, what: str) -> CorruptionError:
 
 
 class _Reader:
-    """Reads the segments in order."""
+    """Verifies and replays the segments in order.
+
+    Invariant: the catalog, chain, sequence number and offsets reflect exactly the records verified so far.
+    """
 
     __slots__ = (
+        "_catalog",
         "_chain",
         "_decoders",
         "_end_offset",
-        "_held",
         "_last_offset",
         "_next_sequence",
         "_torn_bytes",
@@ -120,14 +121,14 @@ class _Reader:
     def __init__(self, first_sequence: int, decoders: Decoders) -> None:
         self._decoders = decoders
         self._next_sequence = first_sequence
-        self._held: HeldLog | None = None
+        self._catalog: LogCatalog | None = None
         self._chain = b""
         self._last_offset = self._end_offset = self._torn_bytes = 0
 
     def result(self) -> Recovery:
-        assert self._held is not None
+        assert self._catalog is not None
         return Recovery(
-            held=self._held,
+            catalog=self._catalog,
             next_sequence=self._next_sequence,
             chain=self._chain,
             last_offset=self._last_offset,
@@ -137,27 +138,30 @@ class _Reader:
 
     @property
     def _seed(self) -> int:
-        assert self._held is not None
-        return self._held.seed
+        assert self._catalog is not None
+        return self._catalog.seed
 
     def read_segment(self, sequence: int, path: Path, *, is_last: bool) -> None:
+        """Replays one file. `sequence` comes from its name, and a gap means that records were lost."""
         if sequence != self._next_sequence:
             raise corruption(
                 path,
                 0,
-                f"the previous segment ends with record {self._next_sequence - 1}{self._held_text()}, so "
+                f"the previous segment ends with record {self._next_sequence - 1}{self._intact_note()}, so "
                 f"records {self._next_sequence}..{sequence - 1} are missing",
             )
         data = memoryview(path.read_bytes())
         self._read_start(path, data)
         self._read_records(path, data)
-        self._torn_bytes = self._judge_end(path, data, is_last=is_last)
+        self._torn_bytes = self._check_tail(path, data, is_last=is_last)
 
     def _read_start(self, path: Path, data: memoryview) -> None:
+        """Verifies a segment's first record. That of the oldest segment initializes the catalog, and each
+        later one must agree with the replay so far."""
         header = parse_header(data, 0)
         body = None if header is None else intact_body(header, data, 0)
         if header is None or body is None:
-            raise corruption(path, 0, f"the segment's first record is damaged{self._held_text()}")
+            raise corruption(path, 0, f"the segment's first record is damaged{self._intact_note()}")
         if header.version > FORMAT_VERSION:
             raise self._newer_format(path, header)
         if header.kind != Kind.SEGMENT_START or header.sequence != self._next_sequence:
@@ -174,17 +178,18 @@ class _Reader:
             raise corruption(
                 path, 0, f"the file has {len(data)} bytes but was created with {start.segment_bytes}"
             )
-        if self._held is None:
-            self._held = HeldLog(start)
-        elif start != self._held.start_of_next_segment(start.segment_bytes, self._chain):
-            raise corruption(path, 0, f"the segment does not follow the previous one{self._held_text()}")
+        if self._catalog is None:
+            self._catalog = LogCatalog(start)
+        elif start != self._catalog.start_of_next_segment(start.segment_bytes, self._chain):
+            raise corruption(path, 0, f"the segment does not follow the previous one{self._intact_note()}")
         if not is_chained(header, data, 0, start.previous_chain):
             raise corruption(path, 0, "the chain hash of the first record does not match")
-        self._held.segments.append(Segment(path, len(data)))
+        self._catalog.segments.append(Segment(path, len(data)))
         self._advance(header, 0)
 
     def _read_records(self, path: Path, data: memoryview) -> None:
-        """Returns where the intact records end."""
+        """Replays the records up to the first checksum mismatch, which is left to `_check_tail`. No torn
+        write explains an intact record that is out of sequence, so that is corruption."""
         while (offset := self._end_offset) + HEADER_BYTES <= len(data):
             header = parse_header(data, offset, self._seed)
             body = None if header is None else intact_body(header, data, offset)
@@ -201,7 +206,7 @@ class _Reader:
                     path,
                     offset,
                     f"record {header.sequence} of kind {header.kind} is intact, but is not record "
-                    f"{self._next_sequence} of this log{self._held_text()}",
+                    f"{self._next_sequence} of this log{self._intact_note()}",
                 )
             try:
                 write, previous_term = self._decoders.write(body[: header.length_bytes])
@@ -213,30 +218,33 @@ class _Reader:
             self._advance(header, offset)
 
     def _apply(self, write: LogWrite, previous_term: Term, offset: int) -> None:
-        assert self._held is not None
+        """Adds a write to the catalog, after the consistency check of AppendEntries: its entries must leave
+        no gap, and the preceding entry must have `previous_term`. Raises MalformedContentsError."""
+        assert self._catalog is not None
         if write.entries:
             before = Index(write.entries[0].index - 1)
             snapshot = write.installed_snapshot
-            last_index = self._held.last_index if snapshot is None else snapshot.metadata.index
+            last_index = self._catalog.last_index if snapshot is None else snapshot.metadata.index
             if not (0 if snapshot is None else last_index) <= before <= last_index:
                 raise MalformedContentsError(f"entry {before + 1} cannot follow entry {last_index}")
             if (
                 snapshot is None
-                and before >= self._held.base_index
-                and self._held.term(before) != previous_term
+                and before >= self._catalog.base_index
+                and self._catalog.term(before) != previous_term
             ):
                 raise MalformedContentsError(
-                    f"entry {before} has term {self._held.term(before)}, not {previous_term}"
+                    f"entry {before} has term {self._catalog.term(before)}, not {previous_term}"
                 )
-        self._held.apply(write, previous_term, offset)
+        self._catalog.apply(write, previous_term, offset)
 
-    def _judge_end(self, path: Path, data: memoryview, *, is_last: bool) -> int:
-        """Returns the bytes of a torn tail; 0 if there is none."""
+    def _check_tail(self, path: Path, data: memoryview, *, is_last: bool) -> int:
+        """Classifies the bytes after the last intact record by the module's rules. Returns the size of a torn
+        tail, or 0. Raises CorruptionError."""
         offset = self._end_offset
         used = _used_bytes(data, offset)
         if used == offset:
             return 0
-        broken = f"record {self._next_sequence} is damaged{self._held_text()}"
+        broken = f"record {self._next_sequence} is damaged{self._intact_note()}"
         if not is_last:
             raise corruption(path, offset, f"{broken}, and later segments follow")
         header = parse_header(data, offset, self._seed)
@@ -255,13 +263,17 @@ class _Reader:
         return used - offset
 
     def _advance(self, header: Header, offset: int) -> None:
+        """Moves past a verified record."""
         self._next_sequence += 1
         self._chain = header.chain
         self._last_offset = offset
         self._end_offset = offset + header.size_bytes
 
-    def _held_text(self) -> str:
-        return "" if self._held is None else f" (everything up to entry {self._held.last_index} is intact)"
+    def _intact_note(self) -> str:
+        """Returns the part of an error message that says how much of the log is intact."""
+        return (
+            "" if self._catalog is None else f" (everything up to entry {self._catalog.last_index} is intact)"
+        )
 
     def _newer_format(self, path: Path, header: Header) -> StorageError:
         return StorageError(
@@ -271,13 +283,13 @@ class _Reader:
 
 
 def _used_bytes(data: memoryview, start: int) -> int:
-    """Returns where the zeros begin that reach to the end of `data`; `start` if there is nothing else."""
+    """Returns the offset after the last nonzero byte, and at least `start`."""
     raw = data.obj
     assert isinstance(raw, bytes)
     end = len(raw)
     while end > start:
         piece = min(len(_ZEROS), end - start)
-        # Of bytes, because the bytes of a memoryview are compared one by one: half a second for a segment.
+        # Compares `bytes`, because a memoryview is compared byte by byte, at 0.5 s per segment.
         if not raw.startswith(_ZEROS[:piece], end - piece):
             return end - piece + len(raw[end - piece : end].rstrip(b"\0"))
         end -= piece
@@ -285,7 +297,8 @@ def _used_bytes(data: memoryview, start: int) -> int:
 
 
 def _find_record(data: memoryview, start: int, sequence: int, seed: int) -> int | None:
-    """Returns where at or after `start` an intact write begins whose number is `sequence` or later."""
+    """Returns the offset of an intact record from `start` on whose number is at least `sequence`, or None.
+    Such a record proves that the damaged one before it had been durable."""
     raw = data.obj
     assert isinstance(raw, bytes)
     offset = raw.find(MAGIC, start)

@@ -1,7 +1,7 @@
-"""One segment: a file of fixed size, and where in it the records with entries begin.
+"""A segment: one preallocated log file, and the offsets of its records.
 
-The positions are two arrays of 8 bytes per record, not a dict per entry: a segment of small records
-costs 2 MiB of memory, and overwriting a tail of the log is cutting them.
+The offsets are kept in arrays, at 16 bytes per record, because a dictionary of entries would take many times
+that memory.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ _FILL_BYTES = 1 << 18
 
 
 class Segment:
-    """The file is opened when it is first needed: apart for reading and for writing, which may go on at the
-    same time, each in one thread.
+    """One file, opened on demand. Reads and writes use separate descriptors, and may run in two threads.
 
-    It is written synchronously (O_DSYNC): write and fdatasync in one system call, on the same terms. In a
-    busy process that matters: each call hands the interpreter lock over and has to win it back, which took
-    longer than the disk.
+    Writes use O_DSYNC instead of a separate fdatasync. Each system call releases the GIL, and in a busy
+    process reacquiring it can take longer than the disk.
+
+    Invariant: `first_indexes` and `offsets` have equal lengths, and both ascend.
     """
 
     __slots__ = ("_descriptor", "_writer", "first_indexes", "offsets", "path", "size_bytes")
@@ -31,9 +31,9 @@ class Segment:
         self.path = path
         self.size_bytes = size_bytes
         self.first_indexes = array("Q")
-        """Of the entries of each record that is not overwritten, ascending."""
+        """The first index of each record that has live entries."""
         self.offsets = array("Q")
-        """Where these records are."""
+        """The file offsets of those records."""
         self._descriptor: int | None = None
         """For reading."""
         self._writer: DirectFile | None = None
@@ -45,14 +45,14 @@ class Segment:
         return os.pread(self._descriptor, length, offset)
 
     def write(self, data: bytes, offset: int) -> None:
-        """Writes bytes, which are durable when it returns, with zeros up to the end of their last page.
-        Raises OSError; nothing may be written after that."""
+        """Writes durably, and zeros the rest of the last page. Raises OSError, after which only the same
+        write may follow."""
         if self._writer is None:
             self._writer = DirectFile(self.path, synchronous=True)
         self._writer.write(offset, data)
 
     def close(self) -> None:
-        """Not for good: `read` and `write` open it again."""
+        """Closes the descriptors. A later `read` or `write` reopens the file."""
         if self._descriptor is not None:
             os.close(self._descriptor)
             self._descriptor = None
@@ -81,14 +81,15 @@ def segment_paths(directory: Path) -> list[tuple[int, Path]]:
 
 
 def fill_with_zeros(path: Path, size_bytes: int) -> None:
-    """Makes `path` a file of `size_bytes` zeros, durable; the name is not (fsync the directory).
+    """Creates or overwrites a file with durable zeros. The caller must sync the directory. Raises OSError.
 
-    The zeros are written, not only allocated: making a record durable then writes no metadata.
-    Piece by piece, so that the disk stays free for the log's own writes. Raises OSError.
+    Allocation alone would leave unwritten extents, and each append would then also have to commit file system
+    metadata.
     """
     zeros = bytes(min(_FILL_BYTES, size_bytes))
     with DirectFile(path, create=True) as file:
         file.allocate(size_bytes)
         for offset in range(0, size_bytes, len(zeros)):
             file.write(offset, zeros[: size_bytes - offset])
+            # After each piece, so that a concurrent append never waits for a large cache flush.
             file.sync()

@@ -1,14 +1,11 @@
-"""The log as the node knows it: append, read back, compact.
+"""The write-ahead log: append, read and compact.
 
-One append is one record and one synchronous write. The next append starts after that, so a valid record
-proves that all before it were durable; recovery rests on this. Where the disk is full the same append is
-tried again, which writes the same bytes at the same place: whatever the failed one has left is written
-over.
+Each append is one record in one synchronous write, and appends never overlap. A valid record therefore proves
+that all earlier ones were durable, which `recovery` relies on. On a full disk, the retry writes the same
+bytes at the same offset, and so covers the remains of the failed attempt.
 
-A segment is begun aside: zero-filled, its first record written, fsynced, and only then renamed to its
-name. So whatever bears the name of a segment begins with an intact record, and one that does not has
-lost acknowledged bytes; there is no half-made segment to be lenient with. The first record repeats the
-hard state, the installed snapshot and the last entry, so that all older segments can go.
+A segment's first record repeats the hard state, the installed snapshot and the last index and term, so
+compaction only has to drop older files.
 """
 
 from __future__ import annotations
@@ -34,6 +31,7 @@ from kvraft.storage.errors import (
     storage_error,
 )
 from kvraft.storage.interfaces import Identity, InstalledSnapshot, LogWrite, RecoveredLog
+from kvraft.storage.log.catalog import LogCatalog
 from kvraft.storage.log.contents import (
     DECODERS,
     Decoders,
@@ -42,7 +40,7 @@ from kvraft.storage.log.contents import (
     encode_start,
     encode_write,
 )
-from kvraft.storage.log.held import HeldLog
+from kvraft.storage.log.preallocation import NEXT_NAME, SPARE_NAME, Spares
 from kvraft.storage.log.record import (
     FIRST_CHAIN,
     Kind,
@@ -53,7 +51,6 @@ from kvraft.storage.log.record import (
 )
 from kvraft.storage.log.recovery import Recovery, corruption, recover
 from kvraft.storage.log.segment import Segment, fill_with_zeros, segment_path, segment_paths
-from kvraft.storage.log.spares import NEXT_NAME, SPARE_NAME, Spares
 
 SEGMENT_BYTES = 64 << 20
 _READ_BYTES = 8192
@@ -61,15 +58,22 @@ _READ_BYTES = 8192
 
 
 class SegmentedLog:
-    """Implements `kvraft.storage.interfaces.LogStorage` on the files of one directory."""
+    """Implements `kvraft.storage.interfaces.LogStorage` on the files of one directory.
+
+    Invariants:
+
+    - The catalog, `_chain`, `_next_sequence` and `_end_offset` reflect only durable records.
+    - The active segment is zero from `_end_offset` on, except for an unfinished or failed append.
+    - Once `_failure` is set, no append succeeds.
+    """
 
     __slots__ = (
+        "_catalog",
         "_chain",
         "_decoders",
         "_directory",
         "_end_offset",
         "_failure",
-        "_held",
         "_is_fresh",
         "_lock",
         "_next_sequence",
@@ -85,14 +89,14 @@ class SegmentedLog:
         """See `create` and `open`."""
         assert segment_bytes > 0, segment_bytes
         assert segment_bytes % PAGE_BYTES == 0, segment_bytes
-        held = recovery.held
+        catalog = recovery.catalog
         self._decoders = decoders
         self._directory = directory
         self._segment_bytes = segment_bytes
-        self._held: HeldLog = held
+        self._catalog: LogCatalog = catalog
         self._lock = threading.Lock()
-        """Held while `_held` changes and while a record is read, so that no segment is dropped, closed
-        and filled with zeros under a reader. Never across a write."""
+        """Guards changes of the catalog and reads of records, so that no segment is recycled under a reader.
+        It is never held during a write, which would block readers for the disk's latency."""
         self._next_sequence = recovery.next_sequence
         self._chain = recovery.chain
         self._end_offset = recovery.end_offset
@@ -100,14 +104,16 @@ class SegmentedLog:
         """Whether the active segment has no record but its first one."""
         self._failure: str | None = None
         self._spares = Spares(directory, segment_bytes)
-        self._spare_due_offset = held.segments[-1].size_bytes // 2
+        self._spare_due_offset = catalog.segments[-1].size_bytes // 2
+        """When to request the next spare: at half of the active segment, so that a small log needs no second
+        file."""
         self._recovered = RecoveredLog(
-            hard_state=held.hard_state,
-            base_index=held.base_index,
-            base_term=held.base_term,
-            last_index=held.last_index,
-            term_starts=held.term_starts(),
-            installed_snapshot=held.installed_snapshot,
+            hard_state=catalog.hard_state,
+            base_index=catalog.base_index,
+            base_term=catalog.base_term,
+            last_index=catalog.last_index,
+            term_starts=catalog.term_starts(),
+            installed_snapshot=catalog.installed_snapshot,
             torn_bytes=recovery.torn_bytes,
         )
 
@@ -136,7 +142,7 @@ class SegmentedLog:
             hard_state=HardState(Term(0), None),
             installed_snapshot=None,
         )
-        contents, size_bytes = _encode_with_room(start, 0)
+        contents, size_bytes = _encode_start_to_fit(start, 0)
         record, _ = encode_record(
             Kind.SEGMENT_START, contents, sequence=1, previous_chain=FIRST_CHAIN, offset=0
         )
@@ -145,32 +151,34 @@ class SegmentedLog:
             if segment_paths(directory):
                 raise DataDirectoryError(f"{directory} already holds a log; a new one was not created")
             fill_with_zeros(directory / NEXT_NAME, size_bytes)
-            _begin_segment(directory, 1, record, size_bytes)
+            _publish_segment(directory, 1, record, size_bytes)
 
     @classmethod
     def open(cls, directory: Path, *, segment_bytes: int = SEGMENT_BYTES) -> SegmentedLog:
-        """Returns the log as it was when the process that wrote it ended. A torn tail is cut off and reported
-        in `recovered`. `segment_bytes` may differ from before: it holds for new segments.
+        """Recovers a log for writing. A torn tail is discarded, and reported in `recovered`. `segment_bytes`
+        applies only to new segments.
 
-        Raises CorruptionError, DataDirectoryError if there is no log, StorageError.
+        Raises CorruptionError, StorageError, and DataDirectoryError if there is no log.
         """
         with _storage_errors("open the log", directory):
             if not segment_paths(directory):
-                raise DataDirectoryError(f"{directory} holds no log; was the node ever initialised?")
+                raise DataDirectoryError(f"{directory} holds no log; was the node ever initialized?")
+            # Before any change, so that a corrupt log stays as it is for diagnosis.
             recovery = recover(directory)
             (directory / SPARE_NAME).unlink(missing_ok=True)
             (directory / NEXT_NAME).unlink(missing_ok=True)
-            _settle(recovery)
+            _repair_tail(recovery)
+            # The previous process may have been killed between renaming a segment and this fsync.
             fsync_directory(directory)
         log = cls(directory, recovery, segment_bytes)
-        # What a snapshot left behind, and a crash before it was deleted.
-        log.compact(recovery.held.base_index)
+        # Drops the segments that a snapshot superseded just before a crash.
+        log.compact(recovery.catalog.base_index)
         return log
 
     @classmethod
     def examine(cls, directory: Path, decoders: Decoders = DECODERS) -> SegmentedLog:
-        """Returns the log to be read only: no byte is changed, and no other process may have it. Raises
-        CorruptionError, DataDirectoryError if there is no log, StorageError."""
+        """Opens a log for reading, without repairing it. No other process may be writing it. Raises the
+        errors of `open`."""
         with _storage_errors("read the log", directory):
             if not segment_paths(directory):
                 raise DataDirectoryError(f"{directory} holds no log")
@@ -178,7 +186,7 @@ class SegmentedLog:
 
     @property
     def identity(self) -> Identity:
-        return self._held.identity
+        return self._catalog.identity
 
     @property
     def recovered(self) -> RecoveredLog:
@@ -187,7 +195,7 @@ class SegmentedLog:
     @property
     def size_bytes(self) -> int:
         with self._lock:
-            return self._held.size_bytes + self._spares.size_bytes
+            return self._catalog.size_bytes + self._spares.size_bytes
 
     @property
     def is_tidy(self) -> bool:
@@ -195,21 +203,20 @@ class SegmentedLog:
 
     @property
     def spare_failure(self) -> OSError | None:
-        """Why making a segment ready ahead, or deleting one, failed last time. Not fatal: it is tried
-        again, and by the writer itself when it needs the segment."""
+        """The error of the last background preallocation or deletion, if it failed. It is retried."""
         return self._spares.failure
 
     def append(self, write: LogWrite) -> None:
         """See `LogStorage.append`."""
         if self._failure is not None:
             raise StorageError(self._failure)
-        previous_term = self._check(write)
+        previous_term = self._check_write(write)
         contents = encode_write(write, previous_term)
         try:
             needed_bytes = record_bytes(len(contents))
-            # What a snapshot leaves behind must not stay in the file that goes on.
-            is_new_beginning = write.installed_snapshot is not None and not self._is_fresh
-            if is_new_beginning or self._end_offset + needed_bytes > self._held.segments[-1].size_bytes:
+            # A snapshot starts a new segment, so that all earlier bytes can be deleted, erased data included.
+            restarts_log = write.installed_snapshot is not None and not self._is_fresh
+            if restarts_log or self._end_offset + needed_bytes > self._catalog.segments[-1].size_bytes:
                 self._roll(needed_bytes)
             offset = self._end_offset
             record, chain = encode_record(
@@ -218,9 +225,9 @@ class SegmentedLog:
                 sequence=self._next_sequence,
                 previous_chain=self._chain,
                 offset=offset,
-                seed=self._held.seed,
+                seed=self._catalog.seed,
             )
-            active = self._held.segments[-1]
+            active = self._catalog.segments[-1]
             active.write(record, offset)
         except OSError as error:
             if is_exhaustion(error):
@@ -234,15 +241,17 @@ class SegmentedLog:
                 "start the node again"
             )
             raise StorageError(self._failure) from error
+        # Only after the write, so that a retry encodes the same record, and no segment is retired before the
+        # snapshot that supersedes it is durable.
         self._is_fresh = False
         self._chain = chain
         self._next_sequence += 1
         self._end_offset = offset + len(record)
         superseded: list[Segment] = []
         with self._lock:
-            self._held.apply(write, previous_term, offset)
+            self._catalog.apply(write, previous_term, offset)
             if write.installed_snapshot is not None:
-                superseded = self._held.drop_all_but_last()
+                superseded = self._catalog.drop_all_but_last()
                 _close_all(superseded)
         if superseded:
             self._spares.retire(superseded)
@@ -255,8 +264,9 @@ class SegmentedLog:
         assert first <= last, (first, last)
         found: list[Entry] = []
         size_bytes = 0
+        # Raises LookupError for a range beyond the log, even if `bytes_max` would end it earlier.
         with self._lock:
-            self._held.find(last)
+            self._catalog.find(last)
         next_index = first
         while next_index <= last:
             for entry in self._read_entries(next_index):
@@ -272,33 +282,43 @@ class SegmentedLog:
     def plan_compaction(self, index: Index, retained_bytes: int) -> Index:
         """See `LogStorage.plan_compaction`."""
         with self._lock:
-            return self._held.plan_drop(index, retained_bytes)
+            return self._catalog.plan_drop(index, retained_bytes)
 
     def compact(self, base_index: Index) -> None:
-        """See `LogStorage.compact`. The files go in the background."""
+        """See `LogStorage.compact`. The files are deleted or recycled in the background."""
         with self._lock:
-            dropped = self._held.drop(base_index)
+            dropped = self._catalog.drop(base_index)
             _close_all(dropped)
         if dropped:
             self._spares.retire(dropped)
 
     def rebase(self, snapshot: InstalledSnapshot) -> None:
         """See `LogStorage.rebase`."""
-        held, index = self._held, snapshot.metadata.index
-        assert held.base_index <= index <= held.last_index, (index, held.base_index, held.last_index)
-        kept = self.entries(Index(index + 1), held.last_index, sys.maxsize) if index < held.last_index else []
+        catalog, index = self._catalog, snapshot.metadata.index
+        assert catalog.base_index <= index <= catalog.last_index, (
+            index,
+            catalog.base_index,
+            catalog.last_index,
+        )
+        kept = (
+            self.entries(Index(index + 1), catalog.last_index, sys.maxsize)
+            if index < catalog.last_index
+            else []
+        )
+        # One record for both. With two, a crash between them would lose acknowledged entries.
         self.append(LogWrite(installed_snapshot=snapshot, entries=tuple(kept)))
 
     def close(self) -> None:
-        """Waits for what goes on in the background."""
+        """Waits for the background work, and closes the files."""
         self._failure = f"the log in {self._directory} is closed"
         self._spares.close()
         with self._lock:
-            _close_all(self._held.segments)
+            _close_all(self._catalog.segments)
 
-    def _check(self, write: LogWrite) -> Term:
-        """Asserts our own invariants. Returns the term of the entry before the first one written."""
-        held, entries, snapshot = self._held, write.entries, write.installed_snapshot
+    def _check_write(self, write: LogWrite) -> Term:
+        """Asserts that the entries continue the log, and that their terms never decrease. Records store only
+        the first index, so a gap would go unnoticed later. Returns the term of the preceding entry."""
+        catalog, entries, snapshot = self._catalog, write.entries, write.installed_snapshot
         assert snapshot or write.hard_state or entries, "an empty write"
         if not entries:
             return Term(0)
@@ -307,7 +327,7 @@ class SegmentedLog:
             assert before == snapshot.metadata.index, (before, snapshot)
             previous_term = snapshot.metadata.term
         else:
-            previous_term = held.term(before)
+            previous_term = catalog.term(before)
         index, term = before, previous_term
         for entry in entries:
             assert entry.index == index + 1, (entry.index, index)
@@ -316,9 +336,10 @@ class SegmentedLog:
         return previous_term
 
     def _roll(self, needed_bytes: int) -> None:
-        """Begins the next segment, with room for a record of this size. Raises OSError."""
-        start = self._held.start_of_next_segment(self._segment_bytes, self._chain)
-        contents, size_bytes = _encode_with_room(start, needed_bytes)
+        """Starts a new segment that fits a record of this size, from the spare if possible. Raises
+        OSError."""
+        start = self._catalog.start_of_next_segment(self._segment_bytes, self._chain)
+        contents, size_bytes = _encode_start_to_fit(start, needed_bytes)
         next_path = self._directory / NEXT_NAME
         if size_bytes != self._segment_bytes or not self._spares.take(next_path):
             _fill_next(next_path, size_bytes)
@@ -326,22 +347,23 @@ class SegmentedLog:
         record, chain = encode_record(
             Kind.SEGMENT_START, contents, sequence=sequence, previous_chain=self._chain, offset=0
         )
-        segment = _begin_segment(self._directory, sequence, record, size_bytes)
+        segment = _publish_segment(self._directory, sequence, record, size_bytes)
         self._chain = chain
         self._next_sequence += 1
         self._end_offset = len(record)
         self._is_fresh = True
         self._spare_due_offset = size_bytes // 2
         with self._lock:
-            self._held.segments[-1].close()  # it is read from now on, if at all
-            self._held.segments.append(segment)
+            self._catalog.segments[-1].close()  # frees its writer; a read reopens it
+            self._catalog.segments.append(segment)
 
     def _read_entries(self, first: Index) -> list[Entry]:
-        """Returns the entries held from `first` on in the record that holds it."""
+        """Returns the live entries of one record, from `first` on. It verifies the checksums again, so that
+        damage since recovery is neither applied nor replicated."""
         with self._lock, _storage_errors("read the log", self._directory):
-            segment, offset, last = self._held.find(first)
+            segment, offset, last = self._catalog.find(first)
             data = segment.read(offset, _READ_BYTES)
-            header = parse_header(memoryview(data), 0, self._held.seed)
+            header = parse_header(memoryview(data), 0, self._catalog.seed)
             if header is not None and header.size_bytes > len(data):
                 data += segment.read(offset + len(data), header.size_bytes - len(data))
         record = memoryview(data)
@@ -360,9 +382,9 @@ class SegmentedLog:
         return list(write.entries[first - start : last - start + 1])
 
 
-def _encode_with_room(start: SegmentStart, needed_bytes: int) -> tuple[bytes, int]:
-    """Returns the contents of a segment's first record, and the size of its file: larger than usual if a
-    record of `needed_bytes` would not fit behind the first one."""
+def _encode_start_to_fit(start: SegmentStart, needed_bytes: int) -> tuple[bytes, int]:
+    """Returns the payload of a segment's first record, and the file's size. Records never span segments, so
+    the file is enlarged if one of `needed_bytes` would not fit."""
     contents = encode_start(start)
     needed_bytes += record_bytes(len(contents))
     if needed_bytes <= start.segment_bytes:
@@ -372,7 +394,8 @@ def _encode_with_room(start: SegmentStart, needed_bytes: int) -> tuple[bytes, in
 
 
 def _fill_next(path: Path, size_bytes: int) -> None:
-    """Raises OSError; half a file then keeps no room from others."""
+    """Creates a zero-filled file when no spare fits. A partial file is deleted to free its space. Raises
+    OSError."""
     try:
         fill_with_zeros(path, size_bytes)
     except OSError:
@@ -380,29 +403,33 @@ def _fill_next(path: Path, size_bytes: int) -> None:
         raise
 
 
-def _begin_segment(directory: Path, sequence: int, record: bytes, size_bytes: int) -> Segment:
-    """Makes a durable segment of the zero-filled file `NEXT_NAME`. Raises OSError; where something has run
-    out it may be tried again, since that does not happen once the file has its name."""
+def _publish_segment(directory: Path, sequence: int, record: bytes, size_bytes: int) -> Segment:
+    """Turns the zero-filled file `NEXT_NAME` into a durable segment. Raises OSError, which is retriable only
+    before the rename."""
     path = segment_path(directory, sequence)
-    with opened_directory(directory) as names:
+    # Opened first, so that running out of descriptors cannot happen after the rename.
+    with opened_directory(directory) as descriptor:
         with DirectFile(directory / NEXT_NAME, synchronous=True) as file:
             file.write(0, record)
+        # After the write, so that recovery never finds a segment without a valid first record.
         os.rename(directory / NEXT_NAME, path)
         try:
-            os.fsync(names)
-        except OSError as error:  # a second one would succeed and mean nothing
+            # Before any append, or a power loss could undo the rename, and startup would delete acknowledged
+            # entries with `NEXT_NAME`.
+            os.fsync(descriptor)
+        except OSError as error:  # always fatal, because a second fsync could falsely succeed
             raise OSError(errno.EIO, f"the name of {path} may not be durable: {error}") from error
     return Segment(path, size_bytes)
 
 
-def _settle(recovery: Recovery) -> None:
-    """Makes durable what recovery read, and cuts off a torn tail. Raises OSError.
+def _repair_tail(recovery: Recovery) -> None:
+    """Writes the last intact record again, and zeros a torn tail. Raises OSError.
 
-    What was read may be in the page cache only: the process may have died in the middle of its
-    last write, or because of it (after a failed one the cache calls pages clean that never reached the disk).
-    That can be true of the last record alone, so it is written once more as it is.
+    That record may exist only in a cache, if the previous process died during its write. This process could
+    acknowledge its entries, and then lose them in a power loss. An fsync is not enough, because Linux marks
+    pages clean after a failed write. Earlier records were durable before the last one began.
     """
-    active = recovery.held.segments[-1]
+    active = recovery.catalog.segments[-1]
     end = recovery.end_offset
     active.write(active.read(recovery.last_offset, end - recovery.last_offset), recovery.last_offset)
     if recovery.torn_bytes:
@@ -415,8 +442,9 @@ def _close_all(segments: list[Segment]) -> None:
 
 
 @contextmanager
-def _storage_errors(what: str, path: Path) -> Iterator[None]:
+def _storage_errors(action: str, path: Path) -> Iterator[None]:
+    """Converts OSError to a StorageError that names the action."""
     try:
         yield
     except OSError as error:
-        raise storage_error(error, f"cannot {what} in {path}: {error}") from error
+        raise storage_error(error, f"cannot {action} in {path}: {error}") from error

@@ -29,13 +29,13 @@ Modules:
 
 from kvraft.storage.state.generations import (
     FIRST_GENERATION,
+    create_rewrite_target,
     discard_state,
     discard_superseded,
     examine_state,
     open_received,
     open_state,
     receive_state,
-    state_beside,
 )
 from kvraft.storage.state.rewrite import RewriteTarget
 from kvraft.storage.state.store import LayeredState
@@ -50,5 +50,5 @@ __all__ = [
     "open_received",
     "open_state",
     "receive_state",
-    "state_beside",
+    "create_rewrite_target",
 ]

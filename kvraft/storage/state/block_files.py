@@ -1,10 +1,10 @@
-"""Blocks of bytes in files of one directory: appended, read by their place, dropped file by file.
+"""Append-only files for the blocks of the watch history, deleted one file at a time.
 
     history/00000001.blocks, 00000002.blocks, ...
 
-Where the blocks are is written elsewhere, in the transaction that makes them count (`Place`); so a file may
-hold more than that after a crash, and what nobody's place names is never looked at. Each block begins with a
-page and each start with a new file, so nothing that counts is ever written over.
+A block is committed by the LMDB transaction that stores its `Location`. Uncommitted bytes may remain after a
+crash, and are never read. Each block starts on a page boundary and each process starts a new file, so a torn
+write cannot damage a committed block.
 """
 
 from __future__ import annotations
@@ -17,22 +17,22 @@ from kvraft.process.directories import fsync_directory
 from kvraft.storage.direct_file import PAGE_BYTES, DirectFile
 
 BLOCKS_DIRECTORY = "history"
-"""Beside the environment whose transactions name the places."""
+"""A subdirectory of the LMDB environment."""
 FILE_BYTES = 32 << 20
-"""A file ends with the block that reaches this."""
+"""A file takes no more blocks once it has reached this size."""
 WRITE_BYTES = 1 << 20
-"""Blocks are written together: each system call gives the interpreter lock away and has to win it back."""
+"""Blocks are buffered up to this size, because each system call has to reacquire the GIL."""
 _SUFFIX = ".blocks"
 
 
 def disk_bytes(block: bytes) -> int:
-    """Returns what a block takes on the disk."""
+    """Returns a block's size on disk, padded to whole pages."""
     return len(block) + -len(block) % PAGE_BYTES
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
-    """Where a block is."""
+class Location:
+    """A block's file number, offset and unpadded size."""
 
     file: int
     offset: int
@@ -40,63 +40,69 @@ class Place:
 
 
 class BlockFiles:
-    """`append`, `sync` and `drop_before` come from one thread, `read` from another."""
+    """The block files of one generation. One thread writes and deletes, and another may `read`.
+
+    Invariants: only the file `_last` is written, and all earlier ones are durable. While it is open,
+    `_unwritten` holds its bytes from `_sizes[_last]` to `_end`.
+    """
 
     __slots__ = (
         "_descriptors",
         "_directory",
         "_end",
-        "_foreign",
         "_is_durable",
         "_last",
+        "_orphans",
         "_sizes",
         "_unwritten",
         "_writer",
     )
 
     def __init__(self, directory: Path, first: int, last: int) -> None:
-        """Files outside of first..last hold nothing that counts (`drop_foreign`). Raises OSError."""
+        """The committed blocks are in the files `first` to `last`. Other files are orphans. Raises
+        OSError."""
         self._directory = directory
         self._writer: DirectFile | None = None
         self._end = 0
-        """Where the next block belongs."""
+        """The offset of the next block."""
         self._unwritten: list[bytes] = []
-        """The last blocks, each with zeros behind it."""
+        """The buffered blocks, each followed by its padding."""
         self._is_durable = True
         self._descriptors: dict[int, int] = {}
-        """For reading."""
+        """The read descriptors, by file number."""
         numbers = [int(path.stem) for path in directory.glob(f"*{_SUFFIX}") if path.stem.isdecimal()]
         self._sizes = {
             number: self._path(number).stat().st_size for number in sorted(numbers) if first <= number <= last
         }
         self._last = max(numbers, default=0)
-        self._foreign = [number for number in numbers if number not in self._sizes]
+        self._orphans = [number for number in numbers if number not in self._sizes]
 
-    def drop_foreign(self) -> None:
-        """Deletes the files that hold nothing that counts. Raises OSError."""
-        while self._foreign:
-            self._path(self._foreign.pop()).unlink()
+    def drop_orphans(self) -> None:
+        """Deletes the files that a previous process left without committed blocks. Raises OSError."""
+        while self._orphans:
+            self._path(self._orphans.pop()).unlink()
 
     @property
     def size_bytes(self) -> int:
-        """Of all files."""
+        """The total size of the files."""
+        # Sums a copy, because the flushing thread may change the dictionary.
         return sum(tuple(self._sizes.values()))
 
-    def append(self, block: bytes) -> Place:
-        """Durable after `sync`. Raises OSError; `take_back` is due then."""
+    def append(self, block: bytes) -> Location:
+        """Adds a block, which is durable after `sync`. Raises OSError, which `roll_back` must follow."""
         if self._writer is None or self._end >= FILE_BYTES:
             self._begin_file()
-        place = Place(self._last, self._end, len(block))
+        location = Location(self._last, self._end, len(block))
         self._unwritten += (block, bytes(-len(block) % PAGE_BYTES))
         self._end += disk_bytes(block)
         self._is_durable = False
         if self._end - self._sizes[self._last] >= WRITE_BYTES:
             self._write()
-        return place
+        return location
 
-    def take_back(self, end: Place | None) -> None:
-        """Forgets what was appended behind `end`, the last block that counts (None: none does), and gives its
-        room back. What comes next begins a new file. Raises OSError."""
+    def roll_back(self, end: Location | None) -> None:
+        """Frees the blocks of a failed transaction: those after `end`, the last committed block, or all if it
+        is None. The next append starts a new file. Raises OSError."""
         self._close_writer()
         self._unwritten, self._is_durable = [], True
         last = 0 if end is None else end.file
@@ -108,35 +114,36 @@ class BlockFiles:
             self._sizes[end.file] = size_bytes
 
     def sync(self) -> None:
-        """Makes all that was appended durable. Raises OSError; `take_back` is due then."""
+        """Makes the appended blocks durable. Raises OSError, which `roll_back` must follow."""
         if not self._is_durable:
             assert self._writer is not None
             self._write()
             self._writer.sync()
             self._is_durable = True
 
-    def read(self, place: Place) -> bytes:
-        """Returns the block, or what is left of it. Raises OSError."""
-        descriptor = self._descriptors.get(place.file)
+    def read(self, location: Location) -> bytes:
+        """Returns a block. A missing or truncated file gives fewer bytes, which the caller's checksum reports
+        as corruption. Raises OSError."""
+        descriptor = self._descriptors.get(location.file)
         if descriptor is None:
             try:
-                descriptor = os.open(self._path(place.file), os.O_RDONLY | os.O_CLOEXEC)
+                descriptor = os.open(self._path(location.file), os.O_RDONLY | os.O_CLOEXEC)
             except FileNotFoundError:
                 return b""
-            self._descriptors[place.file] = descriptor
-        return os.pread(descriptor, place.size_bytes, place.offset)
+            self._descriptors[location.file] = descriptor
+        return os.pread(descriptor, location.size_bytes, location.offset)
 
-    def path(self, place: Place) -> Path:
+    def path(self, location: Location) -> Path:
         """Returns the file of a block, for messages."""
-        return self._path(place.file)
+        return self._path(location.file)
 
     @property
     def next_file(self) -> int:
-        """The number of a file that is yet to be begun."""
+        """The number of the next file to be created."""
         return self._last + 1
 
     def drop_before(self, file: int) -> None:
-        """Deletes older files, which nobody reads any more. Raises OSError."""
+        """Deletes the files with lower numbers. No reader may still need them. Raises OSError."""
         if self._last < file:
             self._close_writer()
         for number in [number for number in self._sizes if number < file]:
@@ -161,12 +168,15 @@ class BlockFiles:
             os.close(descriptor)
 
     def _write(self) -> None:
+        """Writes the buffered blocks, without syncing them."""
         assert self._writer is not None
         written, self._unwritten = self._unwritten, []
         self._writer.write(self._sizes[self._last], *written)
         self._sizes[self._last] = self._end
 
     def _begin_file(self) -> None:
+        """Switches to a new file. It syncs the old file and the new name now, because a later `sync` covers
+        only the new file's data."""
         self.sync()
         self._close_writer()
         self._last += 1

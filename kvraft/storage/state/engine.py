@@ -1,4 +1,4 @@
-"""What lies under the memory tables: ordered rows that survive a crash, as of one applied index."""
+"""The interface of the storage engine below the memory tables: durable, ordered rows at one applied index."""
 
 from __future__ import annotations
 
@@ -8,37 +8,37 @@ from typing import NamedTuple, Protocol
 from kvraft.storage.interfaces import Applied, Cleaned, HistoryExtent, StateReader, StateSizes, StateUsage
 
 Row = tuple[bytes, bytes | None]
-"""A key and its value; None: the key is to be deleted."""
+"""A key and its value. A value of None is a tombstone."""
 WRITE_CHUNK_ROWS = 256
 WRITE_PAUSE_S = 50e-6
 """The flushing thread pauses after each chunk of rows; `lmdb_engine` has the reason and measurements."""
 
 
 class Block(NamedTuple):
-    """A part of the history."""
+    """Consecutive changes of the watch history (`history`)."""
 
     key: bytes
-    """Where it belongs among the others."""
+    """Orders the blocks by their first change."""
     label: bytes
-    """What is to be known of it without reading it."""
+    """A summary, from which retention is decided without reading the contents."""
     contents: bytes
 
 
 class EngineReader(StateReader, Protocol):
-    """One moment of an engine, until it is closed. One thread at a time."""
+    """A read transaction, which sees no later writes. One thread may use it at a time."""
 
     def stream(self, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, bytes]]:
         """Like an ascending `scan`, with readahead if it turns out to be long."""
         ...
 
     def history(self, key: bytes) -> Iterator[bytes]:
-        """Returns the contents of the blocks of the history in the order of their keys, from the last one on
-        whose key is not after `key`; if there is none, from the first. Good until the write after the next
-        one."""
+        """Yields the contents of history blocks in key order. It starts at the last block whose key is at
+        most `key`, or else at the first. The second write after the reader was opened may delete their
+        files."""
         ...
 
     def close(self) -> None:
-        """Idempotent. Never while another thread reads."""
+        """Ends the transaction. It is idempotent, but must not run during a read."""
         ...
 
 
@@ -63,70 +63,71 @@ class Undo(Protocol):
 
 
 class HistoryWrite(Protocol):
-    """What a write does to the history, step by step, in this order."""
+    """The watch history's part of a transaction. The engine uses the members in this order, because each
+    depends on the totals that the previous one has updated."""
 
     def blocks(self) -> Iterator[Block]:
-        """Returns what is added, ascending, behind all that is there."""
+        """Yields the new blocks. Their keys ascend, and follow all stored ones."""
         ...
 
     def obsolete(self, label: bytes) -> bool:
-        """Asked for the first block, then for the next, until it has to stay: whether it goes."""
+        """Returns whether to delete the oldest remaining block. The engine calls it until it returns
+        False."""
         ...
 
     @property
     def extent(self) -> HistoryExtent:
-        """What there is after all that."""
+        """The extent after these additions and deletions."""
         ...
 
 
 class Engine(Protocol):
-    """Durable rows. `write`, `append`, `reader`, `usage` and `new_undo` may run in a thread of their own,
-    everything else in the owner's."""
+    """Durable rows. `write`, `append`, `reader`, `usage` and `new_undo` may run in the flushing thread, and
+    the rest only in the owner's."""
 
     cleaned: Cleaned | None
-    """What its files have never held; becomes durable with the next `write`. None in a new engine, until it
-    is known."""
+    """The erasure watermark, which the next `write` stores. None in a new engine until it is set."""
 
     @property
     def applied(self) -> Applied | None:
-        """What the rows include; None in a new engine."""
+        """The last entry that the rows include; None before the first `write`."""
         ...
 
     @property
     def history(self) -> HistoryExtent | None:
-        """What the history holds; None where none was ever written."""
+        """The extent of the watch history; None if none was ever written."""
         ...
 
     @property
     def usage(self) -> StateUsage:
-        """What it takes on the disk. Raises StorageError."""
+        """The disk usage. Raises StorageError."""
         ...
 
     @property
     def sizes(self) -> StateSizes:
-        """While they are incomplete, each `write` counts more rows."""
+        """The bytes by kind and shard. While they are incomplete, each `write` counts more rows."""
         ...
 
     def grow(self) -> None:
-        """Raises the limit of its size, if that is due. Only while no reader is open and nothing is being
-        written. Raises StorageError."""
+        """Enlarges the memory map if that is due. No transaction may be open, because remapping invalidates
+        its pointers. Raises StorageError."""
         ...
 
     def write(self, rows: Iterable[Row], applied: Applied, history: HistoryWrite | None = None) -> None:
-        """Makes rows, in ascending key order, what they include, and the history (None: nothing about it
-        changes) durable: all or nothing.
+        """Commits rows in ascending key order, their applied index and any history atomically.
 
-        Raises ExhaustedError, after which nothing has changed, and StorageError: the engine is then dead and
-        refuses every further `write` and `reader`.
+        After ExhaustedError, nothing has changed. After any other StorageError, the engine rejects every
+        further `write` and `reader`.
         """
         ...
 
     def append(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
-        """Adds rows behind all others, in ascending order, in one transaction. Raises StorageError."""
+        """Bulk-loads rows in one transaction. Their keys must ascend, and follow all stored ones. Raises
+        StorageError."""
         ...
 
     def reader(self) -> EngineReader:
-        """Returns a moment of the rows."""
+        """Opens a read transaction at the last commit."""
         ...
 
     def new_undo(self) -> Undo:

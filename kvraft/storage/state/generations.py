@@ -1,12 +1,13 @@
-"""Where states lie: `<data directory>/state/<generation>/`, eight digits.
+"""The generations of the state, in `<data directory>/state/<8-digit number>/`.
 
-A received snapshot becomes a new generation beside the present one, and so does the present one when it is
-rewritten (`rewrite`). Which generation is *the* state is written in the log (`InstalledSnapshot`), by the
-record that commits an installation; so no pointer file can disagree with it, and whatever else lies here was
-not finished or is superseded.
+A received snapshot or a rewrite creates a generation next to the current one, in three steps:
 
-The first generation gets its name when it is whole, by rename. So a directory with a name is sound
-after a crash at any moment, and one that is not was damaged.
+1. Its files and their directory entries are made durable.
+2. The log records an `InstalledSnapshot` with its number. This is the commit point.
+3. The previous generation is deleted.
+
+A crash before step 2 leaves the old state with the old log, and one after it the new state with the new log.
+A separate pointer file could not change atomically with the log. Startup deletes the other generations.
 """
 
 from __future__ import annotations
@@ -28,19 +29,18 @@ from kvraft.storage.state.rewrite import RewriteTarget
 from kvraft.storage.state.store import LayeredState
 
 FIRST_GENERATION = 1
-"""The state that a node begins with, empty."""
+"""The current generation until the log records a snapshot."""
 COMMIT_BYTES = 8 << 20
-"""Rows of a received state that go into one transaction."""
+"""The size of the transactions that load a snapshot, which bounds their memory."""
 
 _UNFINISHED = "new"
-_naming = threading.Lock()
-"""One state may be received while another is rewritten."""
+_numbering_lock = threading.Lock()
+"""Keeps a snapshot and a concurrent rewrite from choosing the same number."""
 
 
 def open_state(directory: Path, generation: int, *, configuration: Configuration = NOBODY) -> LayeredState:
-    """Opens the state of this generation when a node starts, and deletes all others. Only the first one
-    may be new: it is created with `configuration`. Raises DataDirectoryError, StorageError,
-    CorruptionError."""
+    """Opens the generation that the log names at startup, and deletes the others. A missing first generation
+    is created with `configuration`. Raises DataDirectoryError, StorageError, CorruptionError."""
     path = _path(directory, generation)
     with _errors_of(directory):
         create_directory(directory)
@@ -53,22 +53,22 @@ def open_state(directory: Path, generation: int, *, configuration: Configuration
 
 
 def examine_state(directory: Path, generation: int) -> LayeredState:
-    """Opens the state of this generation to look at it: no byte is changed, and no other process may have it.
-    Damage may end this process. Raises DataDirectoryError, StorageError, CorruptionError."""
+    """Opens a generation read-only. No other process may be writing it, and a damaged file may crash this
+    one. Raises DataDirectoryError, StorageError, CorruptionError."""
     return _open(_path(directory, generation), read_only=True)
 
 
 def open_received(directory: Path, generation: int) -> LayeredState:
-    """Opens a received state while the node runs. The older ones are for `discard_superseded`. Raises
-    DataDirectoryError, StorageError, CorruptionError."""
+    """Opens an installed snapshot on a running node. It leaves the slow deletion of older generations to
+    `discard_superseded`. Raises DataDirectoryError, StorageError, CorruptionError."""
     return _open(_path(directory, generation))
 
 
 def discard_superseded(directory: Path, generation: int) -> None:
-    """Deletes every state older than the present one; views of them stay good. Younger ones may be
-    arriving just now, and stay. What a crash leaves behind is deleted by the next start.
+    """Deletes the generations before this one. Later ones stay, because a snapshot may be arriving. Open
+    views remain valid, because their files stay mapped.
 
-    Deleting a large file takes long, so this is for a thread in the background. Raises StorageError.
+    It is slow, so call it in a background thread. Raises StorageError.
     """
     with _errors_of(directory):
         for other in _generations(directory):
@@ -77,33 +77,37 @@ def discard_superseded(directory: Path, generation: int) -> None:
 
 
 def discard_state(directory: Path, generation: int) -> None:
-    """Deletes a state that is not wanted, or that another one has replaced; views of it stay good, and it may
-    be gone already. For a thread in the background. Raises StorageError."""
+    """Deletes an abandoned or replaced generation, if it exists. Open views remain valid. Call it in a
+    background thread. Raises StorageError."""
     with _errors_of(directory), contextlib.suppress(FileNotFoundError):
         shutil.rmtree(_path(directory, generation))
 
 
 def receive_state(directory: Path) -> StateReceiver:
-    """Begins the next generation. Raises StorageError."""
-    # Nothing counts before `finish` has synced it all, so single commits need not.
+    """Creates a generation for a snapshot. Raises StorageError."""
+    # A crash before `finish` discards the generation, so its commits need no fsync.
     generation, engine = _create_next(directory, sync_commits=False)
     return StateReceiver(directory, generation, engine)
 
 
-def state_beside(directory: Path) -> RewriteTarget:
-    """Begins the next generation, for a rewrite of the present one. Raises StorageError."""
+def create_rewrite_target(directory: Path) -> RewriteTarget:
+    """Creates a generation for a rewrite. Its commits are synced, because the log may switch to it after any
+    flush once it is complete. Raises StorageError."""
     generation, engine = _create_next(directory, sync_commits=True)
 
-    def settle() -> None:
+    def sync_directories() -> None:
         with _errors_of(directory):
             fsync_directory(_path(directory, generation))
             fsync_directory(directory)
 
-    return RewriteTarget(generation, engine, settle)
+    return RewriteTarget(generation, engine, sync_directories)
 
 
 class StateReceiver:
-    """Implements `kvraft.storage.interfaces.SnapshotReceiver`."""
+    """Implements `kvraft.storage.interfaces.SnapshotReceiver`.
+
+    Invariant: `_digest` covers all rows up to `_last_key`, whether committed or still in `_rows`.
+    """
 
     def __init__(self, directory: Path, generation: int, engine: LmdbEngine) -> None:
         """See `receive_state`."""
@@ -116,11 +120,12 @@ class StateReceiver:
         self._last_key = b""
         self._digest = 0
         self._lock = threading.Lock()
-        """Whoever abandons a state need not know whether a thread still writes it."""
+        """Keeps `abandon` from closing the environment while another thread writes it."""
 
     def write_rows(self, rows: list[tuple[bytes, bytes]]) -> None:
         with self._lock:
             for key, value in rows:
+                # LMDB's append mode would skip such a row, although the digest includes it.
                 if key <= self._last_key:
                     raise ValueError(f"row {key[:32].hex()} does not follow row {self._last_key[:32].hex()}")
                 if len(key) > KEY_BYTES_MAX:
@@ -147,6 +152,7 @@ class StateReceiver:
                 digest=digest,
             )
             self._engine.write((), applied)
+            # The data and both directory entries must be durable before the log refers to them.
             self._engine.sync()
             self._engine.close()
             with _errors_of(self._path):
@@ -165,7 +171,8 @@ class StateReceiver:
 
 
 def _create_next(directory: Path, *, sync_commits: bool) -> tuple[int, LmdbEngine]:
-    with _errors_of(directory), _naming:
+    """Creates an empty generation with a higher number than any existing one."""
+    with _errors_of(directory), _numbering_lock:
         generation = max(_generations(directory), default=FIRST_GENERATION) + 1
         try:
             return generation, LmdbEngine.create(_path(directory, generation), sync_commits=sync_commits)
@@ -175,6 +182,8 @@ def _create_next(directory: Path, *, sync_commits: bool) -> tuple[int, LmdbEngin
 
 
 def _create_first(directory: Path, configuration: Configuration) -> None:
+    """Creates the empty first generation. No log record commits it, so a rename does. Otherwise a crash could
+    leave a partial environment, which the next start would report as corrupt."""
     unfinished = directory / _UNFINISHED
     if unfinished.exists():
         shutil.rmtree(unfinished)
@@ -206,6 +215,7 @@ def _path(directory: Path, generation: int) -> Path:
 
 @contextlib.contextmanager
 def _errors_of(path: Path) -> Iterator[None]:
+    """Converts OSError to a StorageError that names the path."""
     try:
         yield
     except OSError as error:

@@ -1,23 +1,20 @@
-"""What the key-value space changed, by revision, for as long as it is kept.
+"""The watch history: recent changes by revision, from which a watch resumes.
 
-The history is no part of the state: it is in no digest and no snapshot, each node has its own, and it could
-be made again from the log. What was applied since the last flush is held in memory, the very bytes that the
-tables hold, in flat lists, since a container for each change would double what a write pays. A flush writes
-it into the engine in the same transaction as the rows, so that a restart has the flushed history and makes
-the rest by replaying the log.
+Each node has its own, and it is in neither the digest nor a snapshot. Unflushed changes stay in memory, and
+share their bytes with the memory tables. A flush commits them in one transaction with the rows, so log replay
+recreates exactly the rest.
 
-On disk the changes lie in blocks, in the order in which they were made: a row for each change would cost as
-much as the change itself, and so would a step of Python's for each, where a block is made. It is named by its
-first change, and its label has its last revision, how many revisions begin in it, the replicated time at
-which it was written, and its size on disk, 8 bytes each. Its contents, numbers big-endian:
+On disk, changes are grouped into blocks, because an LMDB row for each would double the cost of a write. A
+block's key is its first revision and the position of its first change within that revision. Its label has
+four 8-byte fields: its last revision, the number of revisions that begin in it, the replicated time of the
+flush, and its size on disk. Its contents are big-endian:
 
     number of changes 4
     the revision of each change, 8
     three lengths for each change, 4: of its key, its row and its previous row (-1: there is none)
     the bytes of all these
 
-A revision may begin in one block and end in another. Blocks go one by one, the oldest first, when the history
-is longer, larger or older than it may be.
+A revision may span blocks. The oldest blocks are dropped when the history exceeds its `HistoryLimits`.
 """
 
 from __future__ import annotations
@@ -34,12 +31,12 @@ from kvraft.storage.state.engine import Block, EngineReader
 
 BLOCK_BYTES = 256 << 10
 BLOCK_CHANGES = 256
-"""A block ends when it has reached one of these: what is encoded between two pauses of the flush."""
+"""A block ends at either limit. They bound the work of reading one revision."""
 SLICE_CHANGES = 500
 SLICE_BYTES = 256 << 10
-"""What `History.read` answers at most, except that a revision is never cut: about a millisecond."""
+"""The limits of one `History.read`, about 1 ms of work. A revision is never split."""
 CHANGE_BYTES = 160
-"""What a change costs in memory beside the rows: its tuple, its key, its places in lists."""
+"""The estimated memory of a change, apart from its values."""
 
 Revision = tuple[int, Sequence[Change]]
 """A revision and its changes."""
@@ -49,31 +46,34 @@ _LABEL = struct.Struct(">QQQQ")
 _COUNT = struct.Struct(">I")
 
 
-class _Recent:
-    """Changes in memory, ascending."""
+class _Unflushed:
+    """Changes in memory. They are in flat lists, because keeping an object for each slows down every write.
 
-    __slots__ = ("held_bytes", "parts", "revisions")
+    Invariant: `revisions` is sorted, and `parts` has three items for each of its items.
+    """
 
-    def __init__(self, revisions: list[int], parts: list[bytes | None], held_bytes: int) -> None:
+    __slots__ = ("memory_bytes", "parts", "revisions")
+
+    def __init__(self, revisions: list[int], parts: list[bytes | None], memory_bytes: int) -> None:
         self.revisions = revisions
-        """Of each change."""
+        """The revision of each change."""
         self.parts = parts
         """Key, row and previous row of each change."""
-        self.held_bytes = held_bytes
-        """Bytes held beyond the rows of the tables. A row belongs to a table until another takes its place;
-        from then on only the history holds it."""
+        self.memory_bytes = memory_bytes
+        """Counts the previous values, but not the new ones, which the memory tables count."""
 
-    def copy(self) -> _Recent:
-        return _Recent(self.revisions.copy(), self.parts.copy(), self.held_bytes)
+    def copy(self) -> _Unflushed:
+        """Returns a shallow copy for the flushing thread, while the owner keeps appending."""
+        return _Unflushed(self.revisions.copy(), self.parts.copy(), self.memory_bytes)
 
-    def drop(self, flushed: _Recent) -> None:
-        """Lets go of what `first` has, a copy of before."""
+    def drop(self, flushed: _Unflushed) -> None:
+        """Removes the flushed changes. They are an earlier `copy`, and therefore a prefix."""
         del self.revisions[: len(flushed.revisions)]
         del self.parts[: len(flushed.parts)]
-        self.held_bytes -= flushed.held_bytes
+        self.memory_bytes -= flushed.memory_bytes
 
     def changes(self, begin: int = 0) -> Iterator[tuple[int, Change]]:
-        """Yields the changes from the `begin`-th on."""
+        """Yields each revision and change, from position `begin` on."""
         parts = islice(self.parts, 3 * begin, None)
         for revision, key, row, previous in zip(
             islice(self.revisions, begin, None), parts, parts, parts, strict=True
@@ -83,25 +83,29 @@ class _Recent:
 
 
 class History:
-    """Implements `kvraft.storage.interfaces.History`."""
+    """Implements `kvraft.storage.interfaces.History`.
 
-    __slots__ = ("_bytes_max", "_clock_ms", "_extent", "_limits", "_recent")
+    Invariant: each change from `oldest_revision` on is either in the store's read transaction or in
+    `_unflushed`, and never in both. The store therefore renews that transaction together with `flush_done`.
+    """
+
+    __slots__ = ("_bytes_max", "_clock_ms", "_extent", "_limits", "_unflushed")
 
     def __init__(self, extent: HistoryExtent | None) -> None:
-        """`extent`: what the engine holds, if it ever held some."""
+        """`extent` describes the engine's stored history, if it has one."""
         self._extent = extent
         self._limits: HistoryLimits | None = None
-        """Known once it has begun."""
+        """None until `begin`."""
         self._bytes_max: int | None = None
-        """What there is room for, where that is known."""
-        self._recent = _Recent([], [], 0)
-        """Not yet in the engine; those of the flush are the first ones."""
+        """The cap of `limit_bytes`, if any."""
+        self._unflushed = _Unflushed([], [], 0)
+        """Includes the changes of a flush in progress."""
         self._clock_ms = 0
 
     @property
     def memory_bytes(self) -> int:
-        """Held beyond the rows of the tables."""
-        return self._recent.held_bytes
+        """The memory in addition to that of the memory tables."""
+        return self._unflushed.memory_bytes
 
     @property
     def oldest_revision(self) -> int:
@@ -114,38 +118,40 @@ class History:
             self._extent = HistoryExtent(oldest_revision=revision + 1, revisions=0, size_bytes=0)
 
     def limit_bytes(self, bytes_max: int) -> None:
-        """See the interface. What alone is more is not written."""
+        """Caps the size on disk from the next flush on. A flush that alone exceeds the cap writes no
+        history."""
         self._bytes_max = bytes_max
 
-    def begin_anew(self, revision: int) -> None:
-        """The state, at `revision`, lies in an engine without history: only what was not yet flushed is left.
-        Never during a flush."""
-        recent = self._recent.revisions
-        oldest_revision = recent[0] if recent else revision + 1
+    def restart(self, revision: int) -> None:
+        """Forgets the flushed history after a rewrite, which does not copy it. `revision` is the state's
+        current one. No flush may be in progress."""
+        unflushed = self._unflushed.revisions
+        oldest_revision = unflushed[0] if unflushed else revision + 1
         self._extent = HistoryExtent(oldest_revision=oldest_revision, revisions=0, size_bytes=0)
 
     def record(self, revisions: Sequence[Revision], clock_ms: int) -> None:
         self._clock_ms = clock_ms
-        recent = self._recent
-        parts, add_revision = recent.parts, recent.revisions.append
-        length_before, held_bytes = len(parts), 0
+        unflushed = self._unflushed
+        parts, add_revision = unflushed.parts, unflushed.revisions.append
+        length_before, memory_bytes = len(parts), 0
         for revision, changes in revisions:
             for change in changes:
                 add_revision(revision)
                 parts += change
                 if change[2] is not None:
-                    held_bytes += len(change[2])
-        recent.held_bytes += held_bytes + CHANGE_BYTES * (len(parts) - length_before) // 3
+                    memory_bytes += len(change[2])
+        unflushed.memory_bytes += memory_bytes + CHANGE_BYTES * (len(parts) - length_before) // 3
 
     def read(self, first: int, reader: EngineReader) -> list[Revision]:
-        """As `StateStore.read_history`, what is flushed from the moment of `reader`."""
+        """Implements `StateStore.read_history`. `reader` supplies the flushed changes."""
         if first < self.oldest_revision:
             raise HistoryCompactedError(self.oldest_revision)
-        recent = self._recent
-        begin = bisect_left(recent.revisions, first)
+        unflushed = self._unflushed
+        begin = bisect_left(unflushed.revisions, first)
+        # If an earlier revision is still in memory, the disk has nothing to add.
         if begin > 0:
-            return _slice(recent.changes(begin))
-        return _slice(chain(_decoded(reader, first), recent.changes()))
+            return _slice(unflushed.changes(begin))
+        return _slice(chain(_decoded(reader, first), unflushed.changes()))
 
     def freeze(self, *, keeps: bool = True) -> HistoryFlush | None:
         """Returns what to flush; None if the history never started. Without `keeps`, for lack of space,
@@ -154,58 +160,63 @@ class History:
             return None
         assert self._extent is not None
         limits = self._limits
-        room_bytes = limits.bytes_max if self._bytes_max is None else min(self._bytes_max, limits.bytes_max)
+        allowed_bytes = (
+            limits.bytes_max if self._bytes_max is None else min(self._bytes_max, limits.bytes_max)
+        )
         if not keeps:
-            room_bytes = 0
+            allowed_bytes = 0
         return HistoryFlush(
-            self._recent.copy(),
+            self._unflushed.copy(),
             self._extent,
-            replace(limits, bytes_max=room_bytes),
+            replace(limits, bytes_max=allowed_bytes),
             self._clock_ms,
-            all_or_nothing=room_bytes < limits.bytes_max,
+            all_or_nothing=allowed_bytes < limits.bytes_max,
         )
 
     def flush_done(self, flush: HistoryFlush | None) -> None:
-        """Lets go of what was flushed, which `freeze` has given; None: nothing was."""
+        """Frees the changes of a committed flush. `flush` is the result of `freeze`."""
         if flush is not None:
-            self._recent.drop(flush.recent)
+            self._unflushed.drop(flush.unflushed)
             self._extent = flush.extent
 
 
 class HistoryFlush:
-    """Changes on their way into the engine, and what goes to make room for them. The thread that flushes
-    goes through the `blocks` first, and asks then what is `obsolete`."""
+    """Implements `engine.HistoryWrite`. It works on copies, so a failed flush leaves `History` unchanged."""
 
-    __slots__ = ("_all_or_nothing", "_clock_ms", "_limits", "_newest", "extent", "recent")
+    __slots__ = ("_all_or_nothing", "_clock_ms", "_limits", "_newest", "extent", "unflushed")
 
     def __init__(
         self,
-        recent: _Recent,
+        unflushed: _Unflushed,
         extent: HistoryExtent,
         limits: HistoryLimits,
         clock_ms: int,
         *,
         all_or_nothing: bool = False,
     ) -> None:
-        """`all_or_nothing`: where these changes alone are more than the limit, none is written, since there
-        is no room for them even for a moment."""
+        """With `all_or_nothing`, changes that alone exceed the size limit are not written. Normally they are
+        written and then trimmed, for which a nearly full disk has no space."""
         self._all_or_nothing = all_or_nothing
-        self.recent = recent
+        self.unflushed = unflushed
         self.extent = extent
-        """What the engine holds, this flush included as far as it has come."""
+        """Updated as blocks are added and dropped."""
         self._limits = limits
         self._clock_ms = clock_ms
-        self._newest = recent.revisions[-1] if recent.revisions else 0
+        self._newest = unflushed.revisions[-1] if unflushed.revisions else 0
 
     def blocks(self) -> Iterator[Block]:
-        """In ascending order of their keys, behind all that the engine has."""
-        if self._all_or_nothing and sum(map(len, filter(None, self.recent.parts))) > self._limits.bytes_max:
+        """Yields the new blocks in key order. If they are skipped for lack of space, all older ones become
+        obsolete too, because a watch must never cross a gap."""
+        if (
+            self._all_or_nothing
+            and sum(map(len, filter(None, self.unflushed.parts))) > self._limits.bytes_max
+        ):
             self._limits = replace(self._limits, bytes_max=0)
         if self._limits.bytes_max == 0:
             if self._newest:
                 self.extent = replace(self.extent, oldest_revision=self._newest + 1)
             return
-        for block in _encoded(self.recent, self._clock_ms):
+        for block in _encoded(self.unflushed, self._clock_ms):
             _, revisions, _, size_bytes = _LABEL.unpack(block.label)
             self.extent = replace(
                 self.extent,
@@ -215,7 +226,8 @@ class HistoryFlush:
             yield block
 
     def obsolete(self, label: bytes) -> bool:
-        """Returns whether the oldest block that is left has to go; it is then taken for gone."""
+        """Returns whether the limits require dropping the oldest block, and if so removes it from `extent`.
+        Its last revision becomes unreadable, even if that continues in the next block."""
         limits = self._limits
         last_revision, revisions, time_ms, size_bytes = _LABEL.unpack(label)
         if (
@@ -234,22 +246,25 @@ class HistoryFlush:
 
 
 def first_key(revision: int) -> bytes:
-    """Returns the name of the block that begins with the first change of a revision."""
+    """Returns the key of a block that begins with the first change of a revision."""
     return _KEY.pack(revision, 0)
 
 
-def _encoded(recent: _Recent, time_ms: int) -> Iterator[Block]:
+def _encoded(unflushed: _Unflushed, time_ms: int) -> Iterator[Block]:
+    """Yields the changes as blocks, in the module's format."""
     begin = 0
-    while begin < len(recent.revisions):
-        revisions = recent.revisions[begin : begin + BLOCK_CHANGES]
-        parts = recent.parts[3 * begin : 3 * (begin + BLOCK_CHANGES)]
+    while begin < len(unflushed.revisions):
+        revisions = unflushed.revisions[begin : begin + BLOCK_CHANGES]
+        parts = unflushed.parts[3 * begin : 3 * (begin + BLOCK_CHANGES)]
         lengths = [-1 if part is None else len(part) for part in parts]
+        # Includes the change that reaches the limit, so that an oversized one also gets a block.
         fitting = bisect_left(list(accumulate(lengths)), BLOCK_BYTES) // 3 + 1
         del revisions[fitting:], parts[3 * fitting :], lengths[3 * fitting :]
         count = len(revisions)
         numbers = _numbers(count).pack(*revisions, *lengths)
         contents = b"".join((_COUNT.pack(count), numbers, *filter(None, parts)))
-        position = begin - bisect_left(recent.revisions, revisions[0])
+        # Nonzero if the first revision began in an earlier block, which has already counted it.
+        position = begin - bisect_left(unflushed.revisions, revisions[0])
         begun = len(set(revisions)) - (position > 0)
         label = _LABEL.pack(revisions[-1], begun, time_ms, disk_bytes(contents))
         yield Block(_KEY.pack(revisions[0], position), label, contents)
@@ -263,6 +278,7 @@ def _decoded(reader: EngineReader, first: int) -> Iterator[tuple[int, Change]]:
 
 
 def _changes_of(block: bytes, first: int) -> Iterator[tuple[int, Change]]:
+    """Decodes a block's changes from revision `first` on, without copying the earlier ones."""
     (count,) = _COUNT.unpack_from(block)
     layout = _numbers(count)
     numbers = layout.unpack_from(block, _COUNT.size)
@@ -283,12 +299,13 @@ def _changes_of(block: bytes, first: int) -> Iterator[tuple[int, Change]]:
 
 
 def _numbers(count: int) -> struct.Struct:
-    """Returns the revisions and lengths of so many changes."""
+    """Returns the layout of the revisions and lengths in a block of `count` changes."""
     return struct.Struct(f">{count}Q{3 * count}i")
 
 
 def _slice(changes: Iterable[tuple[int, Change]]) -> list[Revision]:
-    """Returns the first changes, by revision."""
+    """Groups the first changes by revision, up to the slice limits. It ends only between revisions, because
+    the reader resumes at the next one."""
     by_revision: dict[int, list[Change]] = {}
     size_bytes = 0
     for count, (revision, change) in enumerate(changes):

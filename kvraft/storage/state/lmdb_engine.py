@@ -1,38 +1,29 @@
-"""The engine on disk: LMDB. Only the `lmdb_*` modules import it.
+"""The storage engine on LMDB. In this package, only the `lmdb_*` modules import the binding.
 
-A state is one environment with three tables: `rows` and `history`, whose values end with an 8-byte
-checksum because LMDB does not notice a flipped bit, and `meta`, with records of the applied index, the
-extent of the history and the `sizes` of the rows. All change in one transaction, and the tables exist from
-the first one on: an environment without them was damaged, never new.
+A generation is one environment with three named databases, which each flush changes in one transaction:
 
-The blocks of the history lie beside it, in `block_files`: large, written in the order in which they will be
-deleted, and hardly ever read, they would only take LMDB's pages through the page cache and its lists of free
-ones. The table has for each block where it is, its checksum and its label. A file of blocks is deleted by the
-write after the one that let go of its last block: by then nobody reads what was before.
+- `rows`: the state. Each value ends with an 8-byte checksum, because LMDB has none.
+- `history`: the location, checksum and label of each block of the watch history. The blocks themselves are
+  large, short-lived and seldom read, so they are in `block_files`, outside the page cache and the freelist.
+- `meta`: the applied index, the history's extent and the `sizes`.
 
-A write that finds the disk full is taken back as a whole, and may be retried: all pages of a transaction are
-new to it and are written by its commit, so nothing rests on what a failed one left behind. Only after a
-failed write of a meta page, which says where the newest pages are, LMDB refuses all further transactions, and
-the node has to stop.
-
-Rows are read through a transaction that is renewed after each write, which makes a read about as
-cheap as a dictionary of Python's; read snapshots have their own (`views`).
+LMDB is copy-on-write, so a transaction that finds the disk full damages no committed page, and can be
+retried. The exception is a failed write of the meta page, after which LMDB rejects all transactions.
 
 The kernel's readahead is off. Rows are read at random, so in a state larger than memory each page fault would
-evict useful pages for hundreds of KiB that nobody reads. Long scans use `readahead` instead.
+evict useful pages for hundreds of KiB of useless ones. Long scans use `readahead` instead.
 
-While rows are written the thread that answers clients wants the interpreter too. LMDB's binding releases the
-interpreter lock around every single row (`putmulti` as well), but for less than a microsecond: too short
-for the other thread to wake up and take it, which then waits until the interpreter's switch interval
-(5 ms) is over, after each of its system calls. So the writer pauses for real after each chunk. Measured
-with 150 us of work and a poll in turn, p99 of a round while 40,000 rows of 300 bytes are written, and how
-long writing takes beside that thread, and beside one that never lets go of the interpreter:
+A flush competes with the event loop for the GIL. The binding releases it for each row, but too briefly for
+another thread to wake up. The event loop would wait for the 5 ms switch interval after each system call, so
+the writer sleeps after each chunk. The table shows a flush of 40,000 rows of 300 bytes: the p99 latency of a
+loop that alternates 150 us of work with a poll, and the flush's duration next to that loop and next to a
+CPU-bound thread.
 
-    rows per chunk, pause      p99       polling     never letting go
+    rows per chunk, pause      p99       polling     CPU-bound
     no pause                   4.2 ms    0.12 s      0.21 s
      64 rows, 50 us            0.4 ms    0.26 s      3.5 s
     256 rows, 50 us            0.7 ms    0.16 s      1.0 s
-    256 rows, sleep(0)         as with 50 us in Python 3.11, but nothing promises that it lets go long enough
+    256 rows, sleep(0)         as with 50 us in Python 3.11, but not guaranteed to yield long enough
 """
 
 from __future__ import annotations
@@ -60,7 +51,7 @@ from kvraft.storage.errors import (
 )
 from kvraft.storage.interfaces import Applied, Cleaned, HistoryExtent, StateSizes, StateUsage
 from kvraft.storage.state import map_size
-from kvraft.storage.state.block_files import BLOCKS_DIRECTORY, BlockFiles, Place
+from kvraft.storage.state.block_files import BLOCKS_DIRECTORY, BlockFiles, Location
 from kvraft.storage.state.engine import WRITE_CHUNK_ROWS, WRITE_PAUSE_S, HistoryWrite, Row
 from kvraft.storage.state.lmdb_errors import CHECK_DISK, errors_of, translated
 from kvraft.storage.state.lmdb_undo import LmdbUndo
@@ -70,9 +61,9 @@ from kvraft.storage.state.sizes import Tally
 
 KEY_BYTES_MAX = 511
 READERS_MAX = 16_384
-"""Views that may be open at once."""
+"""The slots in LMDB's reader table, which limit the open read transactions."""
 _READERS_HEADER_BYTES, _READER_BYTES = 128, 64
-"""Of the lock file. LMDB takes it as large as it is, if it is large enough."""
+"""The layout of the lock file. LMDB keeps an existing file that is large enough."""
 LONG_SCAN_BYTES = 64 << 10
 """A scan reads ahead once it has returned this much."""
 _META_PAGES = 2
@@ -95,20 +86,29 @@ _CHECK_OWNER = "check that this user owns it and that it is not already open in 
 
 
 class LmdbEngine:
-    """Implements `Engine` in one directory; `create` or `open` it."""
+    """Implements `Engine` in one directory. Use `create` or `open`.
+
+    Invariants:
+
+    - `applied`, `history` and `sizes` change only after a commit.
+    - Every block that a committed transaction lists is durable. Between writes, none is in a file before
+      `_oldest_file`.
+    """
 
     def __init__(
         self, file: Path, environment: lmdb.Environment, *, is_new: bool, read_only: bool = False
     ) -> None:
         self._file = file
         self._environment = environment
-        self._is_dead = False
+        self._has_failed = False
         self._undo_files = 0
-        self._is_read = False
+        self._had_reader = False
         """Whether it ever had a reader. Until then only the writer uses the map, and may replace it."""
         with errors_of(file):
+            # Frees the reader slots of dead processes, which would prevent the reuse of pages.
             environment.reader_check()
             self._main = environment.open_db()
+            # A missing database in an existing environment is corruption, so it is not created.
             self._rows = environment.open_db(_ROWS, create=is_new)
             self._blocks = environment.open_db(_HISTORY, create=is_new)
             self._meta = environment.open_db(_META, create=is_new)
@@ -124,11 +124,10 @@ class LmdbEngine:
 
     @classmethod
     def create(cls, path: Path, *, sync_commits: bool = True) -> LmdbEngine:
-        """Returns a new environment in a new directory `path`. It can be opened again from the first `write`
-        on, and is durable when `path` and its parent are fsynced after that; without `sync_commits`, after
-        `sync`.
+        """Creates an environment in the new directory `path`. Raises StorageError, OSError.
 
-        Raises StorageError, OSError.
+        To survive a crash, it needs a `write`, then `sync` unless `sync_commits` is set, and an fsync of
+        `path` and its parent.
         """
         path.mkdir(mode=0o700)
         (path / BLOCKS_DIRECTORY).mkdir(mode=0o700)
@@ -137,10 +136,12 @@ class LmdbEngine:
 
     @classmethod
     def open(cls, path: Path, *, read_only: bool = False) -> LmdbEngine:
-        """Opens an environment that was written to. With `read_only` no byte is changed, which a damaged file
-        may answer by ending the process. Raises StorageError, CorruptionError, DataDirectoryError if a newer
-        version wrote it, OSError."""
-        # Damage, here and below, must not pass for something new and empty.
+        """Opens an existing environment. `read_only` skips `pad_truncated_file`, so a truncated file may then
+        crash the process.
+
+        Raises StorageError, CorruptionError, OSError, and DataDirectoryError for a newer format.
+        """
+        # LMDB would silently initialize a missing or empty file.
         file = path / _DATA_FILE
         if not file.exists() or not file.stat().st_size:
             raise CorruptionError(f"{file} is empty or missing; {RESEED}")
@@ -173,7 +174,7 @@ class LmdbEngine:
                 **options,
             )
         try:
-            fill_end(file, environment)
+            pad_truncated_file(file, environment)
             return cls(file, environment, is_new=is_new)
         except BaseException:
             environment.close()
@@ -241,8 +242,8 @@ class LmdbEngine:
             self._environment.sync(True)
 
     def reader(self) -> LmdbReader:
-        self._check_alive()
-        self._is_read = True
+        self._check_usable()
+        self._had_reader = True
         with errors_of(self._file):
             return LmdbReader(
                 self._file,
@@ -253,6 +254,7 @@ class LmdbEngine:
             )
 
     def _read_ahead(self, transaction: lmdb.Transaction, start: bytes, end: bytes | None) -> Iterator[int]:
+        """Returns the readahead steps for a key range. LMDB's main database has the root page of `rows`."""
         with errors_of(self._file):
             tree = bytes(transaction.get(_ROWS, db=self._main) or b"")
             return read_ahead(self._descriptor, self._environment.stat()["psize"], tree, start, end)
@@ -268,20 +270,23 @@ class LmdbEngine:
         self._environment.close()
         self._block_files.close()
 
-    def _check_alive(self) -> None:
-        if self._is_dead:
+    def _check_usable(self) -> None:
+        if self._has_failed:
             raise StorageError(
                 f"{self._file}: an earlier write failed, so the contents on disk are unknown; {CHECK_DISK}"
             )
 
     @contextlib.contextmanager
     def _transaction(self, applied: Applied | None) -> Iterator[tuple[lmdb.Transaction, Tally]]:
-        """Writes all or nothing; after nothing, never again, unless it was only for lack of room: LMDB itself
-        would let the next commit succeed after any failure."""
-        self._check_alive()
+        """Runs a write transaction, and stores the updated sizes in it.
+
+        Exhaustion is rolled back, and may be retried. Any other failure disables the engine, because LMDB
+        would accept another commit although the disk's contents are unknown.
+        """
+        self._check_usable()
         tally = self._tally.copy()
         try:
-            if not self._is_read:
+            if not self._had_reader:
                 self.grow()
             with errors_of(self._file), self._environment.begin(db=self._rows, write=True) as transaction:
                 yield transaction, tally
@@ -289,28 +294,29 @@ class LmdbEngine:
                 transaction.put(_SIZES_KEY, encode_record(record), db=self._meta)
             self._tally = tally
         except ExhaustedError:
-            self._take_back()
+            self._roll_back()
             raise
         except BaseException:
-            self._is_dead = True
+            self._has_failed = True
             raise
 
-    def _take_back(self) -> None:
-        """Gives back the room of what a failed transaction wrote."""
+    def _roll_back(self) -> None:
+        """Frees the disk space that a failed transaction has taken, which the log may need. It also removes a
+        partial page, which `pad_truncated_file` could take for corruption."""
         try:
             with errors_of(self._file):
-                self._block_files.take_back(self._block_at_end(last=True))
+                self._block_files.roll_back(self._block_at_end(last=True))
                 oldest = self._block_at_end(last=False)
                 self._oldest_file = 0 if oldest is None else oldest.file
                 size_bytes = self._file.stat().st_size
                 whole_bytes = size_bytes - size_bytes % self._environment.stat()["psize"]
                 os.truncate(self._file, min(whole_bytes, _used_bytes(self._environment)))
         except StorageError:
-            self._is_dead = True
+            self._has_failed = True
             raise
 
-    def _block_at_end(self, *, last: bool) -> Place | None:
-        """Returns the first or the last block that counts."""
+    def _block_at_end(self, *, last: bool) -> Location | None:
+        """Returns the location of the first or last committed block, or None if there is none."""
         with self._environment.begin() as transaction, transaction.cursor(self._blocks) as cursor:
             if not (cursor.last() if last else cursor.first()):
                 return None
@@ -324,6 +330,7 @@ class LmdbEngine:
 
     @staticmethod
     def _count_next(transaction: lmdb.Transaction, tally: Tally) -> None:
+        """Counts the next part of a state whose `sizes` are incomplete."""
         with transaction.cursor() as cursor:
             rows = _rows_of(cursor.iternext()) if cursor.set_range(tally.uncounted or b"") else ()
             tally.count_next(
@@ -333,33 +340,38 @@ class LmdbEngine:
             )
 
     def _put_history(self, transaction: lmdb.Transaction, history: HistoryWrite) -> None:
+        """Appends the new history blocks, and drops the obsolete ones from the database."""
         files = self._block_files
+        # These files became obsolete in the previous write. It could not delete them, because it might have
+        # been aborted, and the store's read transaction still listed their blocks.
         files.drop_before(self._oldest_file)
         for key, label, contents in history.blocks():
-            place = files.append(contents)
+            location = files.append(contents)
             checksum = row_checksum(key, contents)
-            entry = _BLOCK_ENTRY.pack(place.file, place.offset, place.size_bytes, checksum) + label
+            entry = _BLOCK_ENTRY.pack(location.file, location.offset, location.size_bytes, checksum) + label
             transaction.put(key, _stored(key, entry), db=self._blocks, append=True)
+        # Before the commit, or a power loss could leave locations of blocks that were never written.
         files.sync()
         with transaction.cursor(self._blocks) as cursor:
             self._oldest_file = files.next_file
             while cursor.first():
-                place, _, label = _block_entry(self._file, *_item(cursor))
+                location, _, label = _block_entry(self._file, *_item(cursor))
                 if not history.obsolete(label):
-                    self._oldest_file = place.file
+                    self._oldest_file = location.file
                     break
                 cursor.delete()
         transaction.put(_EXTENT_KEY, encode_record(asdict(history.extent)), db=self._meta)
 
     def _open_block_files(self, *, read_only: bool) -> tuple[BlockFiles, int]:
-        """And the oldest of them. Raises StorageError, CorruptionError."""
+        """Returns the block files, and the number of the oldest one in use. Deletes orphans unless
+        `read_only`. Raises StorageError, CorruptionError."""
         with errors_of(self._file):
             oldest, newest = self._block_at_end(last=False), self._block_at_end(last=True)
             first = 0 if oldest is None else oldest.file
             last = 0 if newest is None else newest.file
             files = BlockFiles(self._file.parent / BLOCKS_DIRECTORY, first, last)
             if not read_only:
-                files.drop_foreign()
+                files.drop_orphans()
             return files, first
 
     def _get_record(self, key: bytes) -> bytes | None:
@@ -394,16 +406,16 @@ class LmdbReader:
         self._file = file
         self._transaction = transaction
         self._cursor: Any = transaction.cursor()
-        """For single rows: it looks first where it looked last, where the next key of a batch often is. Its
-        rows are `bytes`, as in `_rows_of`."""
+        """For point reads. A cursor first checks its current leaf page, which often has the next key of a
+        batch."""
         self._blocks = blocks
-        """The table of the history; LMDB's binding does not name its type."""
+        """The `history` database. The binding does not export its type."""
         self._block_files = block_files
 
     def get(self, key: bytes) -> bytes | None:
         try:
             stored: bytes | None = self._cursor.get(key)
-        except lmdb.Error as error:  # written out: a context manager would cost more than the look-up
+        except lmdb.Error as error:  # `errors_of` would cost more than the lookup
             raise translated(error, self._file) from error
         return None if stored is None else _checked(self._file, key, stored)
 
@@ -445,13 +457,13 @@ class LmdbReader:
                 found = cursor.last()
             else:
                 found = cursor.key() == key or cursor.prev() or cursor.first()
-            for each, stored in _rows_of(cursor.iternext()) if found else ():
-                place, checksum, _ = _block_entry(self._file, each, stored)
-                contents = self._block_files.read(place)
-                if row_checksum(each, contents) != checksum:
+            for block_key, stored in _rows_of(cursor.iternext()) if found else ():
+                location, checksum, _ = _block_entry(self._file, block_key, stored)
+                contents = self._block_files.read(location)
+                if row_checksum(block_key, contents) != checksum:
                     raise CorruptionError(
-                        f"{self._block_files.path(place)}, offset {place.offset}: checksum mismatch in "
-                        f"{place.size_bytes} bytes of history; {RESEED}"
+                        f"{self._block_files.path(location)}, offset {location.offset}: checksum mismatch in "
+                        f"{location.size_bytes} bytes of history; {RESEED}"
                     )
                 yield contents
 
@@ -461,6 +473,8 @@ class LmdbReader:
 
 
 def _put_chunk(cursor: lmdb.Cursor, chunk: list[Row], tally: Tally) -> None:
+    """Writes rows and tombstones, and counts the size changes. `pop` and `replace` return the old value,
+    which saves a second lookup."""
     pop, replace = cursor.pop, cursor.replace
     for key, value in chunk:
         if value is None:
@@ -474,36 +488,37 @@ def _put_chunk(cursor: lmdb.Cursor, chunk: list[Row], tally: Tally) -> None:
 
 
 def _stored(key: bytes, value: bytes) -> bytes:
-    """Returns a value with its checksum."""
+    """Appends a value's checksum. It also covers the key, so that a value under the wrong key is detected."""
     return binary.numbered(value, b"", row_hash(key, value))
 
 
 def _checked(file: Path, key: bytes, stored: bytes) -> bytes:
+    """Verifies and removes the checksum of a stored value. Raises CorruptionError."""
     value = stored[:-_CHECKSUM_BYTES]
     if len(stored) < _CHECKSUM_BYTES or binary.number_at(stored, len(value)) != row_hash(key, value):
         raise CorruptionError(f"{file}: checksum mismatch in the value of key {key[:32].hex()}; {RESEED}")
     return value
 
 
-def _block_entry(file: Path, key: bytes, stored: bytes) -> tuple[Place, bytes, bytes]:
-    """Returns where a block is, its checksum and its label."""
+def _block_entry(file: Path, key: bytes, stored: bytes) -> tuple[Location, bytes, bytes]:
+    """Decodes a row of the `history` database into a block's location, checksum and label."""
     entry = _checked(file, key, stored)
     number, offset, size_bytes, checksum = _BLOCK_ENTRY.unpack_from(entry)
-    return Place(number, offset, size_bytes), checksum, entry[_BLOCK_ENTRY.size :]
+    return Location(number, offset, size_bytes), checksum, entry[_BLOCK_ENTRY.size :]
 
 
 def _item(cursor: lmdb.Cursor) -> tuple[bytes, bytes]:
-    """See `_rows_of`."""
+    """Returns the cursor's row, typed as in `_rows_of`."""
     return cast(tuple[bytes, bytes], cursor.item())
 
 
 def _rows_of(iterator: Iterator[tuple[Any, Any]]) -> Iterator[tuple[bytes, bytes]]:
-    """LMDB's rows are `bytes`, since no transaction here asks for views of its memory."""
+    """Narrows the type for mypy. Rows are `bytes`, because no transaction here sets `buffers`."""
     return iterator
 
 
 def _chunks(rows: Iterable[_Row]) -> Iterator[list[_Row]]:
-    """Yields the rows in chunks, and pauses after each for the other threads."""
+    """Yields the rows in chunks, and sleeps after each so that the event loop gets the GIL."""
     remaining = iter(rows)
     while chunk := list(islice(remaining, WRITE_CHUNK_ROWS)):
         yield chunk
@@ -520,6 +535,7 @@ def _map_bytes(file: Path) -> int:
 
 
 def _used_bytes(environment: lmdb.Environment) -> int:
+    """Returns the size up to the last committed page, including free pages."""
     return int((environment.info()["last_pgno"] + 1) * environment.stat()["psize"])
 
 
@@ -536,11 +552,13 @@ def _reserve_readers(file: Path) -> None:
         os.close(descriptor)
 
 
-def fill_end(file: Path, environment: lmdb.Environment) -> None:
-    """LMDB reads its file as memory, where touching what lies behind the end of the file kills the process.
-    A file that lost its end is filled up with zeros, which LMDB and the checksums recognise as damage. (Pages
-    at the end that were taken and freed in one transaction are never written, so a sound file may be short
-    as well.)"""
+def pad_truncated_file(file: Path, environment: lmdb.Environment) -> None:
+    """Extends a short data file with zeros, because reading a mapped page beyond its end raises SIGBUS. LMDB
+    or a checksum then reports any lost page as corruption.
+
+    A short file alone is no error: LMDB never writes final pages that one transaction has both allocated and
+    freed. Raises CorruptionError for an implausible size.
+    """
     used, size_bytes = _used_bytes(environment), file.stat().st_size
     if used > size_bytes + map_size.INITIAL_BYTES:
         raise CorruptionError(f"{file} reports an invalid size of {used} bytes; {RESEED}")

@@ -1,7 +1,4 @@
-"""What LMDB's errors mean, as errors of a disk: damage, want of room, or a broken disk.
-
-LMDB says little of a write that failed, so where it may have been want of room the disk is asked.
-"""
+"""Classifies LMDB's errors as corruption, exhaustion or disk failure (`kvraft.storage.errors`)."""
 
 from __future__ import annotations
 
@@ -25,10 +22,11 @@ from kvraft.storage.errors import (
 from kvraft.storage.state.block_files import BLOCKS_DIRECTORY
 
 AMPLE_BYTES = 256 << 20
-"""With less, a disk may have been full a moment ago: a segment of the log that did not fit was given back."""
+"""With less free space, the disk may have been full a moment ago, before a partial log segment was
+deleted."""
 _PROBE_BYTES = 1 << 20
 
-_DAMAGE = (
+_CORRUPTION = (
     lmdb.BadChecksumError,
     lmdb.CorruptedError,
     lmdb.InvalidError,
@@ -37,26 +35,25 @@ _DAMAGE = (
     lmdb.VersionMismatchError,
 )
 CHECK_DISK = "check the disk before restarting this node"
-_MAKE_ROOM = "the write is retried until space is available: free disk space, or delete keys"
-_OUT_OF = (lmdb.DiskError, lmdb.MapFullError, lmdb.TxnFullError, lmdb.ReadersFullError, lmdb.MemoryError)
+_FREE_SPACE = "the write is retried until space is available: free disk space, or delete keys"
+_EXHAUSTION = (lmdb.DiskError, lmdb.MapFullError, lmdb.TxnFullError, lmdb.ReadersFullError, lmdb.MemoryError)
 
 
 def translated(error: lmdb.Error, file: Path, advice: str = CHECK_DISK) -> StorageError:
-    """Returns what an error of LMDB amounts to."""
-    if isinstance(error, _DAMAGE):
+    """Returns the StorageError for an LMDB error, with the remedy."""
+    if isinstance(error, _CORRUPTION):
         return CorruptionError(f"{file} is damaged: {error}; {RESEED}")
-    if isinstance(error, _OUT_OF) or is_exhaustion(OSError(error.code, error.reason)):
-        return ExhaustedError(f"{file}: {error}; {_MAKE_ROOM}")
-    if error.code == errno.EIO and not _has_ample_room(file):
-        # Of a write that was cut short since the disk became full, LMDB says no more than that.
-        return ExhaustedError(f"{file}: {error}, and the disk is full; {_MAKE_ROOM}")
+    if isinstance(error, _EXHAUSTION) or is_exhaustion(OSError(error.code, error.reason)):
+        return ExhaustedError(f"{file}: {error}; {_FREE_SPACE}")
+    if error.code == errno.EIO and not _has_ample_space(file):
+        # LMDB reports a short write as EIO. A full disk must not stop the node as a failed one does.
+        return ExhaustedError(f"{file}: {error}, and the disk is full; {_FREE_SPACE}")
     return StorageError(f"{file}: {error}; {advice}")
 
 
-def _has_ample_room(file: Path) -> bool:
-    """Returns whether want of room cannot have been why a write to a file failed just now: its disk has much
-    of it, also if some was given back meanwhile, and neither a quota nor a limit forbids it to become
-    larger."""
+def _has_ample_space(file: Path) -> bool:
+    """Returns whether lack of space can be ruled out as the cause of a failed write. If the file system
+    cannot be queried, it returns True, so that the error counts as a disk failure."""
     try:
         statistics = os.statvfs(file)
     except OSError:
@@ -65,7 +62,8 @@ def _has_ample_room(file: Path) -> bool:
 
 
 def _can_grow(file: Path) -> bool:
-    """Returns whether a file may become a little larger, which a quota or a limit may forbid."""
+    """Tests whether a file can be extended, and restores its size. `statvfs` shows neither user quotas nor
+    file size limits."""
     try:
         descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
         try:
@@ -83,10 +81,10 @@ def _can_grow(file: Path) -> bool:
 
 @contextlib.contextmanager
 def errors_of(file: Path, advice: str = CHECK_DISK) -> Iterator[None]:
-    """Makes what LMDB and the files beside it raise into a StorageError that says what to do."""
+    """Converts errors of LMDB and of the block files to a StorageError with the remedy."""
     try:
         yield
     except lmdb.Error as error:
         raise translated(error, file, advice) from error
-    except OSError as error:  # of the files with the blocks
+    except OSError as error:  # from the block files
         raise storage_error(error, f"{file.parent / BLOCKS_DIRECTORY}: {error}; {advice}") from error

@@ -51,6 +51,7 @@ class LmdbUndo:
                 if not cursor.first() or bytes(cursor.key()) >= needed_from:
                     break
                 cursor.delete()
+            # The first saved value is the snapshot's. Later ones were written after it was opened.
             cursor.putmulti(stored, overwrite=False)
         self.size_bytes = (environment.info()["last_pgno"] + 1) * environment.stat()["psize"]
 
@@ -70,6 +71,8 @@ class LmdbUndo:
         self._environment.close()
 
     def _read(self, start: bytes, end: bytes | None, limit: int, *, reverse: bool) -> list[Row]:
+        """Returns the next batch of a scan. Its transaction ends here, because the environment has no reader
+        table to protect it from the next `add`."""
         rows, size_bytes = list[Row](), 0
         with errors_of(self._file), self._environment.begin() as transaction, transaction.cursor() as cursor:
             if reverse:
@@ -86,6 +89,7 @@ class LmdbUndo:
         return rows
 
     def _row(self, key: bytes, stored: bytes) -> Row:
+        """Decodes a saved row, and verifies its checksum. Raises CorruptionError."""
         if not stored:
             return key, None
         value = stored[:-CHECKSUM_BYTES]

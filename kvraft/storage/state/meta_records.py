@@ -1,5 +1,4 @@
-"""The records beside the rows of a state, as bytes: which applied index the rows stand for, and what the
-history holds. JSON and a checksum, because LMDB does not notice a flipped bit."""
+"""The records of LMDB's `meta` database: JSON with a checksum, because LMDB does not detect bit flips."""
 
 from __future__ import annotations
 
@@ -24,17 +23,17 @@ def encode_record(fields: dict[str, Any]) -> bytes:
     return record + xxh3_64_digest(record)
 
 
-def decode_record(file: Path, stored: bytes, what: str) -> dict[str, Any]:
-    """Returns the fields of the record of `what` in a file. Raises CorruptionError."""
+def decode_record(file: Path, stored: bytes, name: str) -> dict[str, Any]:
+    """Verifies and decodes a record. `file` and `name` are for the message of a CorruptionError."""
     record, checksum = stored[:-CHECKSUM_BYTES], stored[-CHECKSUM_BYTES:]
     if xxh3_64_digest(record) != checksum:
-        raise CorruptionError(f"{file}: the record of the {what} is damaged or missing; {RESEED}")
+        raise CorruptionError(f"{file}: the record of the {name} is damaged or missing; {RESEED}")
     fields: dict[str, Any] = json.loads(record)
     return fields
 
 
 def encode_applied(applied: Applied, cleaned: Cleaned | None) -> bytes:
-    """Returns the record of what the rows stand for, and of what their files have never held."""
+    """Returns the record of the applied index and the erasure watermark."""
     return encode_record(
         {
             "format": FORMAT_VERSION,
@@ -49,8 +48,7 @@ def encode_applied(applied: Applied, cleaned: Cleaned | None) -> bytes:
 
 
 def decode_applied(file: Path, stored: bytes) -> tuple[Applied, Cleaned | None]:
-    """Returns what `encode_applied` was given. Raises CorruptionError, DataDirectoryError if a newer version
-    wrote it."""
+    """The inverse of `encode_applied`. Raises CorruptionError, and DataDirectoryError for a newer format."""
     fields = decode_record(file, stored, "applied index")
     if fields["format"] != FORMAT_VERSION:
         raise DataDirectoryError(

@@ -1,13 +1,11 @@
-"""A state copied into new files, which never held what was deleted before, while the old ones stay in use.
+"""An online copy of the state into new files, which purges deleted data and reclaims free pages.
 
-LMDB leaves the bytes of deleted rows in pages that are free, and never makes its file smaller. So what was
-erased is only gone when all that is left lies in another file. The copy goes along with the flushes, in
-their thread: each one writes what it has into the old files, the same rows into the part of the copy that is
-there, and then copies the next rows in key order, as much as does not hold up the next flush. There is no
-long read that would pin pages, and no moment when writes must wait. Once the copy has come to the last row it
-holds what is flushed, and every further flush keeps it so.
+LMDB leaves deleted rows in free pages, and never shrinks its file. Each flush advances the copy: it applies
+its changes to the key range that is already copied, and then copies the next rows in key order. So no long
+read transaction pins pages, and writes never pause. A read snapshot would not do, because the copy must equal
+the latest flushed state when it replaces it.
 
-The history (`history`) is not copied: it holds what rows held before.
+The watch history is not copied, because it contains the previous values of rows.
 """
 
 from __future__ import annotations
@@ -21,24 +19,28 @@ from kvraft.storage.interfaces import Applied, Cleaned
 from kvraft.storage.state.engine import Engine, Row
 
 COPY_BYTES_PER_FLUSH = 32 << 20
-"""Less than a second of the flushing thread; at a flush every two seconds, a minute for 1 GB."""
+"""Adds less than 1 s to a flush. With a flush every 2 s, 1 GB takes about a minute."""
 COMMIT_BYTES = 8 << 20
-"""Rows that go into one transaction."""
+"""The size of one transaction of the copy."""
 
 
 @dataclass(frozen=True, slots=True)
 class RewriteTarget:
-    """New, empty files for a state."""
+    """The empty generation that receives a rewrite."""
 
     generation: int
     engine: Engine
-    settle: Callable[[], None]
-    """Makes the names of the files durable, after the first write. Raises StorageError."""
+    sync_directories: Callable[[], None]
+    """Makes its directory entries durable. Raises StorageError."""
 
 
 class Rewrite:
-    """Implements `kvraft.storage.interfaces.StateRewrite`. `go_on` runs in the thread that flushes, the rest
-    in the owner's, never at the same time."""
+    """Implements `kvraft.storage.interfaces.StateRewrite`. The flushing thread advances it, and the owner's
+    thread changes it only between flushes.
+
+    Invariant: after each flush, unless it has failed, the copy has exactly the source's rows up to
+    `_position`, or all of them once it is complete.
+    """
 
     __slots__ = (
         "_new_target",
@@ -51,12 +53,13 @@ class Rewrite:
     )
 
     def __init__(self, new_target: Callable[[], RewriteTarget], cleaned: Cleaned) -> None:
-        """`new_target` is called in the thread that flushes. Raises StorageError."""
+        """The first flush calls `new_target`, so that creating the files does not block the owner's
+        thread."""
         self._new_target = new_target
         self.cleaned = cleaned
         self._target: RewriteTarget | None = None
         self._position = b""
-        """Rows up to this key are copied."""
+        """The last key that was copied."""
         self.copied_bytes = 0
         self.is_complete = False
         self.has_failed = False
@@ -70,21 +73,22 @@ class Rewrite:
         assert self._target is not None, "no flush has begun the copy"
         return self._target.engine
 
-    def go_on(self, source: Engine, flushed: Iterable[Row], applied: Applied) -> None:
-        """`source` has just been given `flushed`, rows and deletions in ascending order, and is at `applied`.
-        Where there is no room for it, it has failed. Raises StorageError."""
+    def advance(self, source: Engine, flushed: Iterable[Row], applied: Applied) -> None:
+        """Updates and extends the copy, after `source` has committed `flushed` at `applied`. Lack of space
+        fails only the rewrite, and not the flush. Raises StorageError."""
         if self.has_failed:
             return
         try:
-            self._go_on(source, flushed, applied)
+            self._copy(source, flushed, applied)
         except ExhaustedError:
-            self.give_up()
+            self.fail()
 
-    def give_up(self) -> None:
-        """Notes that there is no room for it."""
+    def fail(self) -> None:
+        """Marks the rewrite as failed for lack of space. The copy receives no more flushes, so it no longer
+        counts as complete."""
         self.is_complete, self.has_failed = False, True
 
-    def _go_on(self, source: Engine, flushed: Iterable[Row], applied: Applied) -> None:
+    def _copy(self, source: Engine, flushed: Iterable[Row], applied: Applied) -> None:
         if self._target is None:
             self._target = self._new_target()
             self._target.engine.cleaned = self.cleaned
@@ -92,26 +96,28 @@ class Rewrite:
         if self.is_complete:
             engine.write(flushed, applied)
             return
+        # The scan will reach the later keys. Writing them now would break the key order of `append`.
         engine.write(takewhile(lambda row: row[0] <= self._position, flushed), applied)
         reader = source.reader()
         try:
             for _ in range(COPY_BYTES_PER_FLUSH // COMMIT_BYTES):
                 before = self._position
-                engine.append(self._rows_behind(reader.stream(before, None)))
+                engine.append(self._next_batch(reader.stream(before, None)))
                 if self._position == before:
-                    self._target.settle()
+                    # Before `is_complete`, which allows the log to refer to this generation.
+                    self._target.sync_directories()
                     self.is_complete = True
                     return
         finally:
             reader.close()
 
     def close(self) -> None:
-        """Lets go of the files."""
+        """Closes the copy's engine, without deleting its files."""
         if self._target is not None:
             self._target.engine.close()
 
-    def _rows_behind(self, rows: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
-        """Yields the next rows of the source, as many as one transaction takes."""
+    def _next_batch(self, rows: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+        """Yields the rows after `_position` for one transaction, and advances it."""
         size_bytes = 0
         for key, value in rows:
             if key == self._position:

@@ -80,10 +80,11 @@ _BY_USER_TAG = _table(
 )
 """The ranges are for new kinds of rows, which then need no change here."""
 _BY_INBOX_TAG = _table("outbox", other=b"\xfc", push=b"\xfd", accounts=b"\xfe", queues=b"\xff")
-"""By the byte after ff, which no shard number begins with."""
+"""Indexed by the byte after 0xff, with which no shard number begins."""
 _OWNERS, _USER, _INBOX = 0x04, 0x01, 0x06
 _SLOT_AT = bytes((0, 0, 0, 6, 1, 5, 1)).ljust(256, b"\0")
-"""By space; 0 if its keys have no slot. In space 03, only those that continue with 04 have one."""
+"""The offset of the slot in a key, by key space; 0 if it has none. In space 03, only the keys that continue
+with 04 have one."""
 
 
 def kind_of(key: bytes) -> int:
@@ -108,7 +109,10 @@ def shard_of_row(key: bytes) -> int | None:
 
 
 class Tally:
-    """The counts of one engine. A transaction changes a `copy`, which replaces the original on commit."""
+    """The counts of one engine. A transaction changes a `copy`, which replaces the original on commit.
+
+    Invariant: they cover exactly the rows before `uncounted`.
+    """
 
     __slots__ = ("_by_kind", "_by_shard", "uncounted")
 
@@ -152,7 +156,7 @@ class Tally:
         )
 
     def add(self, key: bytes, change_bytes: int) -> None:
-        """Counts the change in a row's size."""
+        """Counts the change in a row's size, unless `count_next` has yet to reach that row."""
         if self.uncounted is None or key < self.uncounted:
             self._by_kind[kind_of(key)] += change_bytes
             shard = shard_of_row(key)

@@ -9,7 +9,7 @@ cdef Py_ssize_t _SCAN_WORK, _TOMBSTONES_PER_WORK
 cdef object _ABSENT
 
 cdef class LayeredState(RowAccess):
-    cdef public object history, lacks_room
+    cdef public object history, lacks_space
     cdef readonly object _applied, _shared, _flush, _flushed, _frozen_bytes, _is_closed
     cdef readonly object _reader, _rewrite
     cdef Table _active

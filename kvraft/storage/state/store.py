@@ -1,4 +1,4 @@
-"""The state: an active table in memory, frozen ones on their way to disk, and an engine below."""
+"""The state store: an active memory table, frozen tables, and a durable engine below them."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from kvraft.storage.state.tables import ROW_OVERHEAD_BYTES, ScanCost, Table
 from kvraft.storage.state.views import LayeredView, SharedEngine
 
 SMALL_TABLE_ROWS = 512
-"""Tables frozen by views are joined up to this size, in about 0.1 ms: else each of many views between
-two flushes would leave a table that every read must look into."""
+"""Tables that views have frozen are merged up to this size, in about 0.1 ms. Otherwise each view would add a
+table that every read must search."""
 THAWED_ROWS_MAX = 8_192
 """The most rows that are moved at once into a table that no view needs any more, in a few milliseconds."""
 FROZEN_TABLES_MAX = 4
@@ -36,23 +36,32 @@ _ABSENT: Any = object()
 
 
 class _Flush:
-    """Frozen tables on their way into the engine, and the applied index they stand for."""
+    """The input and the outcome of one flush, shared with the flushing thread."""
 
-    __slots__ = ("applied", "found_no_room", "history", "is_written", "tables")
+    __slots__ = ("applied", "history", "is_written", "ran_out_of_space", "tables")
 
     def __init__(self, frozen: tuple[Table, ...], applied: Applied, history: HistoryFlush | None) -> None:
         self.tables = frozen
         self.applied = applied
         self.history = history
-        self.is_written = self.found_no_room = False
-        """One of them is set by the thread that flushes, last of all."""
+        self.is_written = self.ran_out_of_space = False
+        """The flushing thread sets one of them as its last step, because `flush_done` may then proceed."""
 
 
 class LayeredState(RowAccess):
-    """Implements `kvraft.storage.interfaces.StateStore` over an engine."""
+    """Implements `kvraft.storage.interfaces.StateStore` over an engine.
+
+    Invariants:
+
+    - A row's value is in the first layer that has its key: `_active`, `_frozen` (newest first), `_reader`.
+    - `_reader` is at `_flushed`, even while a flush commits. The tables hold all changes since then.
+    - The tables of `_flush` are the last ones in `_frozen`. No table changes while a flush or a view uses it,
+      so other threads read it without a lock.
+    - `_digest` covers the current rows. Between entries, it equals `_applied.digest`.
+    """
 
     def __init__(self, engine: Engine, *, configuration: Configuration) -> None:
-        """`configuration` is that of a new state; one that has applied something knows its own."""
+        """`configuration` is used only if the engine is new."""
         self._shared = SharedEngine(engine)
         self._rewrite: Rewrite | None = None
         self._flushed = engine.applied or Applied(
@@ -64,7 +73,7 @@ class LayeredState(RowAccess):
         self._frozen: tuple[Table, ...] = ()
         self._frozen_bytes = 0
         self._flush: _Flush | None = None
-        self.lacks_room = False
+        self.lacks_space = False
         self._reader: EngineReader = engine.reader()
         self._cache: dict[bytes, bytes | None] = {}
         """Verified rows and misses of `_reader`. The tables take precedence, so writes leave it valid."""
@@ -119,7 +128,7 @@ class LayeredState(RowAccess):
     def read_history(self, first: int) -> list[tuple[int, Sequence[Change]]]:
         return self.history.read(first, self._reader)
 
-    # --- how far --------------------------------------------------------------------------------
+    # --- progress -------------------------------------------------------------------------------
 
     @property
     def applied(self) -> Applied:
@@ -159,10 +168,10 @@ class LayeredState(RowAccess):
     def sizes(self) -> StateSizes:
         return self._shared.engine.sizes
 
-    # --- moments and flushes --------------------------------------------------------------------
+    # --- views and flushes ----------------------------------------------------------------------
 
     def view(self, *, may_abort: bool = True) -> LayeredView:
-        """Raises StorageError."""
+        """See `StateStore.view`. It freezes the active table instead of copying it."""
         self._freeze_active()
         return self._shared.open_view(self._frozen, self._applied, may_abort=may_abort)
 
@@ -177,8 +186,9 @@ class LayeredState(RowAccess):
         )
 
     def freeze(self, *, trims_history: bool = False) -> bool:
-        """Also true where only the applied index has risen: a restart then begins from it; and while there
-        is a rewrite or a count to continue. Raises StorageError if the last flush failed, or is not over."""
+        """See `StateStore.freeze`. Even without changed rows, a flush is needed to store a higher applied
+        index, or to continue a rewrite or a count. Raises StorageError if the last flush is still running, or
+        failed fatally."""
         self.flush_done()
         if self._flush is not None:
             raise StorageError(
@@ -187,10 +197,10 @@ class LayeredState(RowAccess):
             )
         assert self._digest == self._applied.digest, "an entry is only half applied"
         is_flushed = self._applied.index == self._flushed.index and self.sizes.is_complete
-        if is_flushed and self._rewrite is None and not (trims_history or self.lacks_room):
+        if is_flushed and self._rewrite is None and not (trims_history or self.lacks_space):
             return False
         self._freeze_active()
-        self._flush = _Flush(self._frozen, self._applied, self.history.freeze(keeps=not self.lacks_room))
+        self._flush = _Flush(self._frozen, self._applied, self.history.freeze(keeps=not self.lacks_space))
         return True
 
     def flush(self) -> None:
@@ -199,13 +209,15 @@ class LayeredState(RowAccess):
         try:
             self._shared.engine.write(tables.merge(flush.tables), flush.applied, flush.history)
         except ExhaustedError:
+            # The state needs the space more than its copy does.
             if self._rewrite is not None:
-                self._rewrite.give_up()
-            flush.found_no_room = True
+                self._rewrite.fail()
+            flush.ran_out_of_space = True
             raise
+        # After the commit, because the snapshots and the rewrite open transactions that must include it.
         self._shared.advance(flush.tables)
         if self._rewrite is not None:
-            self._rewrite.go_on(self._shared.engine, tables.merge(flush.tables), flush.applied)
+            self._rewrite.advance(self._shared.engine, tables.merge(flush.tables), flush.applied)
         flush.is_written = True
 
     def flush_now(self) -> None:
@@ -215,34 +227,35 @@ class LayeredState(RowAccess):
         self.flush_done()
 
     def flush_done(self) -> None:
-        """Harmless where there is nothing to let go of: a node that stops may hear late of its last
-        flush."""
+        """See `StateStore.flush_done`. It does nothing without a finished flush, or after `close`, because
+        the completion may arrive during shutdown."""
         flush = self._flush
         if flush is None or self._is_closed:
             return
-        if flush.found_no_room:
-            self._flush, self.lacks_room = None, True
+        if flush.ran_out_of_space:
+            # The tables stay for the next flush. Renewing the reader lets a full memory map grow.
+            self._flush, self.lacks_space = None, True
             self._renew_reader()
             return
         if not flush.is_written:
             return
-        self.lacks_room = False
+        self.lacks_space = False
         self._renew_reader()
-        # Tables frozen meanwhile are in front of those that were flushed.
-        self._freeze(self._frozen[: len(self._frozen) - len(flush.tables)])
+        # Only the renewed reader has the flushed rows. Tables that were frozen during the flush stay.
+        self._set_frozen(self._frozen[: len(self._frozen) - len(flush.tables)])
         self.history.flush_done(flush.history)
         self._flushed = flush.applied
         self._flush = None
 
-    # --- new files -------------------------------------------------------------------------------
+    # --- rewrites -------------------------------------------------------------------------------
 
     @property
     def cleaned(self) -> Cleaned:
         cleaned = self._shared.engine.cleaned
-        assert cleaned is not None, "begin_cleaned comes first"
+        assert cleaned is not None, "init_cleaned has not been called"
         return cleaned
 
-    def begin_cleaned(self, cleaned: Cleaned) -> None:
+    def init_cleaned(self, cleaned: Cleaned) -> None:
         engine = self._shared.engine
         if engine.cleaned is None:
             engine.cleaned = cleaned
@@ -252,34 +265,35 @@ class LayeredState(RowAccess):
         return self._rewrite
 
     def begin_rewrite(self, new_target: Callable[[], RewriteTarget], cleaned: Cleaned) -> None:
-        """Every flush from the next one on makes a part of the copy. `new_target` is called by the first one,
-        which has everything that is applied now; so the copy never holds what is erased now, which `cleaned`
-        says. Never while `flush` runs."""
-        assert self._rewrite is None, "one at a time"
+        """Starts a rewrite with the next flush. That flush commits all deletions so far before it copies a
+        row, so the copy satisfies `cleaned`. No flush may be in progress, because it could lack some of
+        them."""
+        assert self._rewrite is None, "a rewrite is already running"
         self._rewrite = Rewrite(new_target, cleaned)
 
     def exchange(self, revision: int, time_ms: int) -> None:
-        """The complete copy becomes what lies below the tables; views stay good. The history of what was
-        flushed stays behind: it restarts. `revision` is the state's, `time_ms` since the Unix epoch."""
+        """Switches to the completed rewrite, once the log has recorded it. Open views keep the old engine,
+        and the flushed watch history is dropped. `revision` is the state's current one, and `time_ms` is Unix
+        time."""
         rewrite = self._rewrite
         assert rewrite is not None, "there is no copy"
         assert rewrite.is_complete, "the copy is not complete"
-        assert self._flush is None, "exchanged under a flush"
+        assert self._flush is None, "a flush is in progress"
         duration_ms = max(0, time_ms - rewrite.cleaned.time_ms)
         rewrite.engine.cleaned = replace(rewrite.cleaned, time_ms=time_ms, duration_ms=duration_ms)
-        left, self._shared, self._rewrite = self._shared, SharedEngine(rewrite.engine), None
+        replaced, self._shared, self._rewrite = self._shared, SharedEngine(rewrite.engine), None
         self._renew_reader()
-        left.release()
-        self.history.begin_anew(revision)
+        replaced.release()
+        self.history.restart(revision)
 
     def abandon_rewrite(self) -> None:
-        """Lets go of the copy, if there is one. Never while `flush` runs."""
+        """Closes the copy, if there is one. The caller deletes its files. No flush may be running."""
         if self._rewrite is not None:
             self._rewrite.close()
             self._rewrite = None
 
     def close(self) -> None:
-        """Views that are still open stay good; the last one takes the engine with it."""
+        """Closes the store without a flush. The engine stays open until the last view is closed."""
         self._is_closed = True
         self.abandon_rewrite()
         self._cache.clear()
@@ -287,10 +301,8 @@ class LayeredState(RowAccess):
         self._shared.release()
 
     def verify(self) -> int:
-        """Reads everything that is flushed and compares checksums and digest: how many rows there are.
-
-        Raises CorruptionError.
-        """
+        """Checks every flushed row, and returns their number. The digest detects missing and stale rows,
+        which their own checksums cannot. Raises CorruptionError."""
         digest = rows = 0
         for key, value in self._reader.stream(b"", None):
             digest = after_change(digest, key, value, None)
@@ -303,12 +315,16 @@ class LayeredState(RowAccess):
         return rows
 
     def _renew_reader(self) -> None:
+        """Moves the read transaction to the last commit, which lets LMDB reuse older pages, and clears its
+        cache. The map grows in between, because that requires that no transaction is open."""
         self._reader.close()
         self._shared.grow()
         self._reader = self._shared.engine.reader()
         self._cache, self._cache_bytes, self._misses = {}, 0, 0
 
     def _freeze_active(self) -> None:
+        """Makes the active table immutable, for a view or a flush. A small one is merged with the previous
+        table into a new one, because a view may be reading the original."""
         active = self._active
         if not active.size_bytes:
             return
@@ -316,9 +332,9 @@ class LayeredState(RowAccess):
         self._active = Table()
         in_flush = 0 if self._flush is None else len(self._flush.tables)
         if len(self._frozen) > in_flush and len(self._frozen[0].rows) + len(active.rows) <= SMALL_TABLE_ROWS:
-            self._freeze((self._frozen[0].overlaid(active), *self._frozen[1:]))
+            self._set_frozen((self._frozen[0].overlaid(active), *self._frozen[1:]))
         else:
-            self._freeze((active, *self._frozen))
+            self._set_frozen((active, *self._frozen))
 
     def _thaw(self) -> None:
         """Makes the newest frozen tables active again once their views are closed. Otherwise each view would
@@ -330,7 +346,7 @@ class LayeredState(RowAccess):
                 return
             newest.absorb(self._active)
             self._active = newest
-            self._freeze(self._frozen[1:])
+            self._set_frozen(self._frozen[1:])
 
-    def _freeze(self, frozen: tuple[Table, ...]) -> None:
+    def _set_frozen(self, frozen: tuple[Table, ...]) -> None:
         self._frozen, self._frozen_bytes = frozen, sum(table.size_bytes for table in frozen)

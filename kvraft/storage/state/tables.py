@@ -12,14 +12,14 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.storage.state.engine import Row
 
 ROW_OVERHEAD_BYTES = _OVERHEAD_BYTES = 120
-"""What a row costs in memory beyond its key and value."""
+"""The memory of a row in addition to its key and value."""
 _BLOCK_KEYS = 64
 _ABSENT: Any = object()
 """Distinguishes a key that is not in a table from a tombstone."""
 
 
 class ScanCost:
-    """Counts the tombstones that scans pass over."""
+    """Counts the tombstones that scans skip, which take time without yielding a row."""
 
     __slots__ = ("tombstones",)
 
@@ -28,18 +28,23 @@ class ScanCost:
 
 
 class _Keys:
-    """The keys of a table that begin with the same byte, in sorted blocks."""
+    """The keys of a table that begin with the same byte. They are in blocks, so that an insertion moves few.
+
+    Invariant: no block is empty, and the keys ascend strictly across all blocks.
+    """
 
     __slots__ = ("_lasts", "blocks", "unordered")
 
     def __init__(self) -> None:
         self.blocks: list[list[bytes]] = []
         self._lasts: list[bytes] = []
-        """The last key of each block."""
+        """The last key of block block."""
         self.unordered: list[bytes] = []
         """The keys that were added since the last `order`. They may repeat, and may have no row."""
 
     def order(self, rows: dict[bytes, bytes | None]) -> None:
+        """Moves the new keys that still have a row into the blocks. Sorting is deferred, because most keys
+        are never scanned before their flush."""
         if not self.unordered:
             return
         added, self.unordered = [key for key in self.unordered if key in rows], []
@@ -50,9 +55,10 @@ class _Keys:
         added.sort()
         added = [key for at, key in enumerate(added) if not at or key != added[at - 1]]
         self.blocks = [added[at : at + _BLOCK_KEYS] for at in range(0, len(added), _BLOCK_KEYS)]
-        self._lasts = [each[-1] for each in self.blocks]
+        self._lasts = [block[-1] for block in self.blocks]
 
     def _insert(self, key: bytes) -> None:
+        """Inserts a key unless it is present, and splits a block that has doubled in size."""
         at = binary.position(self._lasts, key)
         if at == len(self._lasts):
             at -= 1
@@ -86,10 +92,12 @@ class _Keys:
 
 
 class Table:
-    """Rows and tombstones (a value of None).
+    """A memory table: rows, and tombstones with a value of None.
 
-    New keys are put in order when a scan reaches their first byte, at the latest when the table is frozen. A
-    row that is created and deleted in one table, as most queued messages are, leaves nothing to flush.
+    New keys are sorted when a scan reaches their first byte, at the latest when the table is frozen.
+
+    Invariant: a tombstone exists only for a key in `_replacing`. So a row that is created and deleted in one
+    table, as most queued messages are, leaves nothing to flush.
     """
 
     __slots__ = ("_by_first_byte", "_replacing", "rows", "size_bytes", "snapshots")
@@ -119,6 +127,7 @@ class Table:
             del self.rows[key]  # the key stays in its group, and counts until the table is flushed
 
     def _add(self, key: bytes) -> None:
+        """Queues a new key for sorting, and counts its memory."""
         keys = self._by_first_byte[key[0]]
         if keys is None:
             keys = self._by_first_byte[key[0]] = _Keys()
@@ -126,7 +135,8 @@ class Table:
         self.size_bytes += len(key) + _OVERHEAD_BYTES
 
     def order(self) -> None:
-        """Must be called before a thread that does not write the table may scan it."""
+        """Sorts all new keys. It must precede sharing the table with another thread, because a scan would
+        otherwise modify it."""
         for keys in self._by_first_byte:
             if keys is not None:
                 keys.order(self.rows)
@@ -143,6 +153,7 @@ class Table:
         return self._rows(groups[::-1] if reverse else groups, start, end, reverse) if groups else None
 
     def _rows(self, groups: list[_Keys], start: bytes, end: bytes | None, reverse: bool) -> Iterator[Row]:
+        """Yields the rows of a scan one block at a time, so that a short scan copies few keys."""
         for keys in groups:
             while page := keys.page(start, end, reverse):
                 for key in page:
@@ -181,7 +192,8 @@ def scan(
     reverse: bool,
     cost: ScanCost | None = None,
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yields the newest values in key order; `tables` newest first. Lazy: a short page reads a short way."""
+    """Yields the live rows of `tables`, newest first, over those of `below`, in key order. It reads only as
+    far as the caller iterates."""
     if end is not None and start >= end:
         return
     engine_rows = below.scan(start, end, reverse=reverse)
@@ -202,14 +214,15 @@ def merge(tables: Iterable[Table]) -> Iterator[Row]:
 
 
 def merge_layers(layers: Iterable[Iterator[Row]], *, reverse: bool) -> Iterator[Row]:
-    """Returns all rows in key order; of equal keys the newest layer's. `layers` newest first."""
-    # Innermost the newest: the rows of the lowest layer, which are the most, pass only one merge.
+    """Merges sorted layers, given newest first. For equal keys, the newest layer wins."""
+    # The oldest layer has the most rows, so it is merged last, and they pass through only one merge.
     remaining = iter(layers)
     newest = next(remaining, iter(()))
     return reduce(lambda upper, lower: _overlaid(upper, lower, reverse=reverse), remaining, newest)
 
 
 def _overlaid(upper: Iterator[Row], lower: Iterator[Row], *, reverse: bool) -> Iterator[Row]:
+    """Merges two sorted layers. A row or tombstone of `upper` hides the row of `lower` with the same key."""
     above, below = next(upper, None), next(lower, None)
     while above is not None and below is not None:
         if above[0] == below[0]:

@@ -46,7 +46,7 @@ class SharedEngine:
         return len(self._snapshots)
 
     def open_view(self, frozen: tuple[Table, ...], applied: Applied, *, may_abort: bool) -> LayeredView:
-        """Raises StorageError."""
+        """Opens a read snapshot of these tables over the last commit. Raises StorageError."""
         snapshot = _Snapshot(self, frozen, applied)
         view = LayeredView(snapshot, may_abort=may_abort)  # first, or `advance` could take it for closed
         self._snapshots.append(snapshot)
@@ -92,6 +92,7 @@ class SharedEngine:
         self._close_if_unused()
 
     def remove(self, snapshot: _Snapshot) -> None:
+        """Unregisters a closed snapshot, so that the store may modify its tables again."""
         self._snapshots.remove(snapshot)
         for table in snapshot.frozen:
             table.snapshots -= 1
@@ -116,6 +117,7 @@ class _Snapshot:
 
     @property
     def takes_space(self) -> bool:
+        """Whether it keeps a replaced generation, pinned pages or an undo file."""
         return self.shared.is_released or self.is_pinned or self.undo is not None
 
     def get(self, key: bytes) -> bytes | None:
@@ -153,7 +155,8 @@ class _Snapshot:
             return False  # what was saved equals the rows of the old transaction, so it is harmless
 
     def _save_some(self, changes: Iterator[Row]) -> bool:
-        """Returns whether changes may be left."""
+        """Saves the old values of one chunk of changes, which bounds how long readers wait for the lock. Keys
+        that all views have consumed are skipped. Returns whether changes may be left."""
         needed_from = min(view.needed_from for view in self.views)
         old_rows, count, size_bytes = list[Row](), 0, 0
         for key, _ in islice(changes, WRITE_CHUNK_ROWS):
@@ -198,6 +201,7 @@ class LayeredView:
         rows: Iterator[Row] = iter(())
         while True:
             with snapshot.lock:
+                # A flush may have replaced the transaction. The scan then resumes after its last key.
                 if reader is not snapshot.reader or self._error is not None:
                     if row is not None:
                         start, end = (start, row[0]) if reverse else (row[0] + b"\0", end)
@@ -239,6 +243,7 @@ class LayeredView:
         snapshot.shared.remove(snapshot)
 
     def _check_readable(self, key: bytes) -> None:
+        """Raises if the view is closed, or if `consume` has passed the key, whose old value may be lost."""
         if self._error is not None:
             raise copy.copy(self._error)
         if key < self.needed_from:

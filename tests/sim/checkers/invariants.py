@@ -84,7 +84,7 @@ def _check_log(log: RaftLog) -> None:
     assert log.base_index < log._cache_first <= log.last_index + 1, "the cache is a tail of the log"
     assert len(log._cache) == log.last_index + 1 - log._cache_first, "the cache has no holes"
     assert log._cache_bytes == sum(map(_size_bytes, log._cache.values())), "cached bytes"
-    (known, _), *after = log.configurations._held
+    (known, _), *after = log.configurations._by_index
     found = [entry for entry in log._cache.values() if entry.kind is _CONFIGURATION]
     if not found and not after:
         return
@@ -117,7 +117,7 @@ def _check_leader(state: State, leader: Leader) -> None:
     assert leader.term_start <= log.last_index, _at(state, "the term begins with its no-op")
     changes = [
         index
-        for index, _ in log.configurations._held
+        for index, _ in log.configurations._by_index
         if index >= leader.term_start and index > state.commit_index
     ]
     assert len(changes) <= (state.commit_index >= leader.term_start), _at(

@@ -118,7 +118,7 @@ class Node:
     def __init__(self) -> None:
         self.replica: Any = self
         self.raft = SimpleNamespace(
-            configuration=MEMBERS, term=2, leader_id=LEADER, applied_index=0, wrong_claim=lambda _: None
+            configuration=MEMBERS, term=2, leader_id=LEADER, applied_index=0, validation_error=lambda _: None
         )
         self.machine = SimpleNamespace(revision=0, clock_ms=0)
         self.members: Any = self

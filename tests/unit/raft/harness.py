@@ -40,7 +40,16 @@ from kvraft.raft.messages import (
 )
 from kvraft.raft.progress import Progress
 from kvraft.raft.raft import Raft
-from kvraft.raft.ready import ConfirmedRead, Proposed, Ready, Refusal, Refused, Role, RoleChange, WrongClaim
+from kvraft.raft.ready import (
+    ConfirmedRead,
+    InvalidMessage,
+    Proposed,
+    Ready,
+    Refusal,
+    Refused,
+    Role,
+    RoleChange,
+)
 from kvraft.raft.settings import Settings
 from kvraft.raft.state import State
 from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, SnapshotMetadata, Term
@@ -176,7 +185,7 @@ class Node:
         self.refused: list[Refused] = []
         self.confirmed_reads: list[ConfirmedRead] = []
         self.failed_reads: list[int] = []
-        self.wrong_claims: list[WrongClaim] = []
+        self.invalid_messages: list[InvalidMessage] = []
         self.role_changes: list[RoleChange] = []
         self.start()
 
@@ -242,7 +251,7 @@ class Node:
         self.refused.extend(ready.refused)
         self.confirmed_reads.extend(ready.confirmed_reads)
         self.failed_reads.extend(ready.failed_reads)
-        self.wrong_claims.extend(ready.wrong_claims)
+        self.invalid_messages.extend(ready.invalid_messages)
         if ready.role_change is not None:
             self.role_changes.append(ready.role_change)
         for applied in ready.committed:

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from kvraft.raft.configuration import Build
-from kvraft.raft.events import Promote, Recognise, RequestRead, TimePassed, TransferLeadership, Unreachable
+from kvraft.raft.events import Promote, Register, RequestRead, TimePassed, TransferLeadership, Unreachable
 from kvraft.raft.settings import Settings
 from tests.sim.lease_read_mutants import RAFT
 from tests.unit.raft.harness import Cluster, become_leader, heartbeat, heartbeat_response, request_vote
@@ -193,7 +193,7 @@ def test_follower_promises_only_after_its_disk_write() -> None:
 )
 def test_promise_is_stored_only_from_the_committed_feature_level() -> None:
     cluster = started(replace(LEASES, lease_level=6))
-    cluster.change(1, Recognise(node_id=1, incarnation=1, build=Build("new", 1, 6)))
+    cluster.change(1, Register(node_id=1, incarnation=1, build=Build("new", 1, 6)))
     cluster.receive(cluster.network[0])
     cluster.receive(heartbeat(2, term=1))
     assert cluster[2].raft.configuration.level == 6

@@ -13,7 +13,7 @@ from kvraft.raft.events import (
     MembershipChange,
     Promote,
     RaiseLevel,
-    Recognise,
+    Register,
     Remove,
     StateDiverged,
     TransferLeadership,
@@ -425,7 +425,7 @@ def test_unknown_member_repeated_promotion_and_taken_address_are_rejected() -> N
     for change, refusal in (
         (promote(9), Refusal.NOT_A_MEMBER),
         (remove(9), Refusal.NOT_A_MEMBER),
-        (promote(2), Refusal.VOTES_ALREADY),
+        (promote(2), Refusal.ALREADY_VOTER),
         (learner("four"), Refusal.ADDRESS_TAKEN),
         (Describe(node_id=NodeId(2), client_address="two:1", peer_address="four:1"), Refusal.ADDRESS_TAKEN),
     ):
@@ -575,8 +575,8 @@ def builds(*known: Build, level: int = 0) -> Configuration:
 OLD, NEW, NEWER = Build("1", 1, 1), Build("2", 1, 2), Build("3", 2, 3)
 
 
-def recognise(build: Build, incarnation: int = 7) -> Recognise:
-    return Recognise(node_id=NodeId(1), incarnation=incarnation, build=build)
+def recognise(build: Build, incarnation: int = 7) -> Register:
+    return Register(node_id=NodeId(1), incarnation=incarnation, build=build)
 
 
 def test_first_recorded_build_sets_the_feature_level() -> None:
@@ -588,13 +588,13 @@ def test_first_recorded_build_sets_the_feature_level() -> None:
     [
         (builds(OLD, OLD, level=1), recognise(NEW), builds(NEW, OLD, level=1)),
         (builds(NEW, OLD, level=1), recognise(OLD), builds(OLD, OLD, level=1)),
-        (builds(NEW, NEW, level=2), recognise(OLD), Refusal.LEVEL_IMPOSSIBLE),
-        (builds(OLD, OLD, level=1), recognise(NEWER), Refusal.LEVEL_IMPOSSIBLE),
-        (builds(OLD, OLD, level=1), recognise(OLD), Refusal.KNOWN_ALREADY),
-        (builds(OLD, OLD, level=1), recognise(NEW, incarnation=8), Refusal.KNOWN_ALREADY),
+        (builds(NEW, NEW, level=2), recognise(OLD), Refusal.LEVEL_UNSUPPORTED),
+        (builds(OLD, OLD, level=1), recognise(NEWER), Refusal.LEVEL_UNSUPPORTED),
+        (builds(OLD, OLD, level=1), recognise(OLD), Refusal.ALREADY_REGISTERED),
+        (builds(OLD, OLD, level=1), recognise(NEW, incarnation=8), Refusal.ALREADY_REGISTERED),
         (builds(NEW, NEW, level=1), RaiseLevel(level=2), builds(NEW, NEW, level=2)),
-        (builds(NEW, OLD, level=1), RaiseLevel(level=2), Refusal.LEVEL_IMPOSSIBLE),
-        (builds(NEW, Build(), level=1), RaiseLevel(level=2), Refusal.LEVEL_IMPOSSIBLE),
+        (builds(NEW, OLD, level=1), RaiseLevel(level=2), Refusal.LEVEL_UNSUPPORTED),
+        (builds(NEW, Build(), level=1), RaiseLevel(level=2), Refusal.LEVEL_UNSUPPORTED),
         (builds(NEW, NEW, level=2), RaiseLevel(level=2), Refusal.LEVEL_REACHED),
         (builds(NEW, NEW, level=2), remove(2), builds(NEW, level=2)),
     ],
@@ -630,17 +630,17 @@ def test_feature_level_needs_support_from_every_member(
 def test_invalid_configuration_entry_is_rejected(data: bytes) -> None:
     cluster = Cluster(3)
     cluster.receive(append(2, Entry(Index(1), Term(1), EntryKind.CONFIGURATION, data), term=1))
-    assert "sent entry 1" in cluster[2].wrong_claims[0].claim
+    assert "sent entry 1" in cluster[2].invalid_messages[0].error
     assert cluster[2].raft.last_log_index == 0
 
 
 def test_snapshot_without_voters_is_rejected() -> None:
     cluster = Cluster(3)
     cluster.receive(install(2, 4, 1, term=1, configuration=Configuration.of([], [2])))
-    assert "with no voters" in cluster[2].wrong_claims[0].claim
+    assert "with no voters" in cluster[2].invalid_messages[0].error
 
 
 def test_snapshot_with_a_lower_last_id_is_rejected() -> None:
     cluster = Cluster(3)
     cluster.receive(install(2, 4, 1, term=1, configuration=Configuration.of([1, 2])))
-    assert "node 3 was never a member" in cluster[2].wrong_claims[0].claim
+    assert "node 3 was never a member" in cluster[2].invalid_messages[0].error

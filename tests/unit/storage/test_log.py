@@ -502,7 +502,7 @@ def test_failed_segment_deletion_is_retried_later(
             raise OSError(errno.EIO, "Input/output error")
 
     with monkeypatch.context() as patch:
-        patch.setattr("kvraft.storage.log.spares.fsync_directory", fail_once)
+        patch.setattr("kvraft.storage.log.preallocation.fsync_directory", fail_once)
         log.compact(base_index)
         log._spares.wait()
     assert log.spare_failure is not None

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from kvraft.storage.errors import ExhaustedError, StorageError
-from kvraft.storage.log import SegmentedLog, spares
+from kvraft.storage.log import SegmentedLog, preallocation
 from tests.unit.storage.log_samples import (
     IDENTITY,
     SEGMENT_BYTES,
@@ -221,9 +221,9 @@ def test_full_disk_fails_an_append_only_when_it_needs_a_new_segment(
 def test_failed_spare_segment_is_retried_automatically(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(spares, "RETRY_S", 0.01)
+    monkeypatch.setattr(preallocation, "RETRY_S", 0.01)
     made, full = threading.Event(), iter([True, True])
-    real_fill = spares.fill_with_zeros
+    real_fill = preallocation.fill_with_zeros
 
     def fill(path: Path, size_bytes: int) -> None:
         if next(full, False):
@@ -231,7 +231,7 @@ def test_failed_spare_segment_is_retried_automatically(
         real_fill(path, size_bytes)
         made.set()
 
-    monkeypatch.setattr(spares, "fill_with_zeros", fill)
+    monkeypatch.setattr(preallocation, "fill_with_zeros", fill)
     log = create(tmp_path)
     log._spares.prepare()
     assert made.wait(PATIENCE_S)

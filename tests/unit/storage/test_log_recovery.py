@@ -61,7 +61,7 @@ def test_tail_torn_at_any_byte_is_truncated_and_reported(tmp_path: Path) -> None
         torn = raw[:cut] + bytes(SEGMENT_BYTES - cut)
         path.write_bytes(torn)
         recovery = recover(tmp_path)
-        assert recovery.held.last_index == 3
+        assert recovery.catalog.last_index == 3
         assert recovery.end_offset == start
         assert recovery.torn_bytes == len(torn.rstrip(b"\0")) - start > 0
     path.write_bytes(raw[:start] + bytes(SEGMENT_BYTES - start))
@@ -98,7 +98,7 @@ def test_a_write_of_which_any_sectors_are_missing_is_torn(tmp_path: Path, hole: 
                 torn = replace(torn, first, bytes(after - first))
         path.write_bytes(torn)
         recovery = recover(tmp_path)
-        assert recovery.held.last_index == (4 if torn == raw else 3)
+        assert recovery.catalog.last_index == (4 if torn == raw else 3)
         assert (recovery.torn_bytes > 0) == (torn != raw and torn[start:].rstrip(b"\0") != b"")
 
 
@@ -138,7 +138,7 @@ def test_a_flipped_bit_after_the_last_record_loses_nothing(tmp_path: Path) -> No
         except CorruptionError:
             assert offset == end + HEADER_BYTES - 1  # looks like the end of a header
         else:
-            assert (recovery.held.last_index, recovery.torn_bytes) == (3, offset + 1 - end)
+            assert (recovery.catalog.last_index, recovery.torn_bytes) == (3, offset + 1 - end)
 
 
 def test_only_two_bytes_of_the_last_record_could_become_zero_unnoticed(tmp_path: Path) -> None:
@@ -154,7 +154,7 @@ def test_only_two_bytes_of_the_last_record_could_become_zero_unnoticed(tmp_path:
             except CorruptionError:
                 continue
             assert recovery.torn_bytes > 0
-            assert recovery.held.last_index == 3
+            assert recovery.catalog.last_index == 3
             cut_at.append((offset, changed))
     assert cut_at == [(start + HEADER_BYTES - 1, 0), (end - 1, 0)]
 
@@ -336,7 +336,7 @@ def test_segment_bytes_inside_a_torn_value_are_not_read_as_records(tmp_path: Pat
     assert inner % 64 == 0
     path.write_bytes(replace(raw, start, bytes(HEADER_BYTES)))
     recovery = recover(tmp_path / "b")
-    assert recovery.held.last_index == Index(5)
+    assert recovery.catalog.last_index == Index(5)
     assert recovery.torn_bytes > 0
 
 

@@ -36,7 +36,7 @@ def test_a_state_outgrows_its_first_map_also_in_a_rewrite_and_a_snapshot(tmp_pat
         add_rows(state, 24)
     with closing(open_first(tmp_path)) as state:
         assert state.usage.map_bytes > 2 * state.usage.file_bytes > 6 * INITIAL_BYTES
-        state.begin_cleaned(Cleaned(revision=0, time_ms=0))
+        state.init_cleaned(Cleaned(revision=0, time_ms=0))
         rewritten(state, tmp_path)
         assert state.verify() == 24
         receiver, applied = receive_state(tmp_path), state.applied
@@ -63,7 +63,7 @@ def test_growth_waits_for_open_views_and_a_full_map_recovers(tmp_path: Path) -> 
             flush(state)
         state.flush_done()
         add_rows(state, 8)
-        assert not state.lacks_room
+        assert not state.lacks_space
 
 
 def test_a_map_leaves_address_space_for_other_generations(monkeypatch: pytest.MonkeyPatch) -> None:

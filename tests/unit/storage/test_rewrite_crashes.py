@@ -14,9 +14,9 @@ from kvraft.storage.log import SegmentedLog
 from kvraft.storage.state import (
     FIRST_GENERATION,
     LayeredState,
+    create_rewrite_target,
     discard_state,
     open_state,
-    state_beside,
 )
 from tests.unit.storage.log_samples import (
     SEGMENT_BYTES,
@@ -51,7 +51,7 @@ def prepare(directory: Path) -> None:
 
 def flush(state: LayeredState, index: int) -> None:
     state.mark_applied(Index(index), Term(1))
-    state.begin_cleaned(Cleaned(revision=0, time_ms=0))
+    state.init_cleaned(Cleaned(revision=0, time_ms=0))
     assert state.freeze()
     state.flush()
     state.flush_done()
@@ -69,7 +69,9 @@ def make_anew(directory: Path) -> None:
     log, state = start(directory)
     try:
         replaced = int(min(path.name for path in (directory / "state").iterdir()))
-        state.begin_rewrite(lambda: state_beside(directory / "state"), Cleaned(revision=9, time_ms=1))
+        state.begin_rewrite(
+            lambda: create_rewrite_target(directory / "state"), Cleaned(revision=9, time_ms=1)
+        )
         assert state.freeze()
         state.flush()
         state.flush_done()

@@ -138,7 +138,7 @@ def test_sizes_survive_a_restart_a_rewrite_and_a_snapshot(tmp_path: Path) -> Non
             assert_exact(state)
     with closing(open_first(tmp_path)) as state:
         assert_exact(state)
-        state.begin_cleaned(Cleaned(revision=0, time_ms=0))
+        state.init_cleaned(Cleaned(revision=0, time_ms=0))
         generation = rewritten(state, tmp_path)
         assert_exact(state)
     with closing(open_received(tmp_path, generation)) as state:

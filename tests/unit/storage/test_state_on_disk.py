@@ -23,13 +23,13 @@ from kvraft.storage.interfaces import HistoryLimits
 from kvraft.storage.state import (
     FIRST_GENERATION,
     LayeredState,
+    create_rewrite_target,
     lmdb_engine,
     lmdb_errors,
     map_size,
     meta_records,
     open_state,
     receive_state,
-    state_beside,
 )
 from kvraft.storage.state.lmdb_engine import LmdbEngine
 
@@ -180,7 +180,7 @@ def test_a_flush_for_which_there_is_no_space_is_retried_and_nothing_is_lost(tmp_
             state.flush()
         assert data_file(tmp_path).stat().st_size == size_before, "room is kept for nothing"
         state.flush_done()
-        assert state.lacks_room
+        assert state.lacks_space
     assert (state.flushed_index, state.get(b"b"), view.get(b"a")) == (1, b"2", b"1")
     state.view().close()
     state.put(b"c", b"3", None)
@@ -190,7 +190,7 @@ def test_a_flush_for_which_there_is_no_space_is_retried_and_nothing_is_lost(tmp_
     with full_disk(256 << 10):
         state.flush()
     state.flush_done()
-    assert not state.lacks_room
+    assert not state.lacks_space
     assert (state.flushed_index, view.get(b"a"), state.get(b"a")) == (3, b"1", b"4")
     view.close()
     state.close()
@@ -216,7 +216,7 @@ def test_lmdb_mapped_memory_is_preallocated_on_disk(tmp_path: Path, monkeypatch:
     assert len(set(sizes)) == 1
     with monkeypatch.context() as full:
         full.setattr(os, "posix_fallocate", no_room)
-        for begin in (receive_state, state_beside):
+        for begin in (receive_state, create_rewrite_target):
             with pytest.raises(ExhaustedError, match="No space left"):
                 begin(tmp_path)
     assert [path.name for path in tmp_path.iterdir()] == ["00000001"], "room is kept for nothing"

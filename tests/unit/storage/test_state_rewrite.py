@@ -15,10 +15,10 @@ from kvraft.storage.state import (
     FIRST_GENERATION,
     LayeredState,
     RewriteTarget,
+    create_rewrite_target,
     open_received,
     open_state,
     rewrite,
-    state_beside,
 )
 from tests.fakes.memory_engine import MemoryEngine
 from tests.unit.storage.test_history import LIMITS
@@ -36,7 +36,7 @@ def small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def state(tmp_path: Path) -> Iterator[LayeredState]:
     state = open_state(tmp_path, FIRST_GENERATION, configuration=Configuration.of((1,)))
-    state.begin_cleaned(Cleaned(revision=0, time_ms=0))
+    state.init_cleaned(Cleaned(revision=0, time_ms=0))
     state.history.begin(0, LIMITS)
     yield state
     state.close()
@@ -65,7 +65,7 @@ def rows_of(state: LayeredState) -> list[tuple[bytes, bytes]]:
 
 def rewritten(state: LayeredState, directory: Path) -> int:
     """Rewrites the state, switches to the copy, and returns the new generation."""
-    state.begin_rewrite(lambda: state_beside(directory), CLEANED)
+    state.begin_rewrite(lambda: create_rewrite_target(directory), CLEANED)
     while not (state.rewrite is not None and state.rewrite.is_complete):
         assert state.freeze(), "a rewrite goes on without new entries"
         state.flush()
@@ -105,7 +105,7 @@ def test_rewrite_includes_writes_on_both_sides_of_its_cursor(state: LayeredState
     for number in range(300):
         put(state, b"row%03d" % number, bytes(20))
     flush(state)
-    state.begin_rewrite(lambda: state_beside(tmp_path), CLEANED)
+    state.begin_rewrite(lambda: create_rewrite_target(tmp_path), CLEANED)
     flushes = 0
     while not (state.rewrite is not None and state.rewrite.is_complete) or flushes < 20:
         for _ in range(10):
@@ -159,7 +159,7 @@ def test_rewrite_discards_flushed_history(state: LayeredState, tmp_path: Path) -
 def test_an_abandoned_copy_leaves_the_state_as_it_is(state: LayeredState, tmp_path: Path) -> None:
     put(state, b"a", b"1")
     flush(state)
-    state.begin_rewrite(lambda: state_beside(tmp_path), CLEANED)
+    state.begin_rewrite(lambda: create_rewrite_target(tmp_path), CLEANED)
     flush(state)
     state.abandon_rewrite()
     put(state, b"b", b"2")
@@ -182,7 +182,7 @@ def test_rewrite_copies_keys_of_maximum_length(state: LayeredState, tmp_path: Pa
 
 def test_an_empty_state_is_copied_by_the_first_flush() -> None:
     state = LayeredState(MemoryEngine(), configuration=Configuration.of((1,)))
-    state.begin_cleaned(Cleaned(revision=0, time_ms=0))
+    state.init_cleaned(Cleaned(revision=0, time_ms=0))
     state.begin_rewrite(lambda: RewriteTarget(2, MemoryEngine(), lambda: None), CLEANED)
     flush(state)
     assert state.rewrite is not None

@@ -37,7 +37,7 @@ class Node:
     def __init__(self) -> None:
         self.engine = MemoryEngine()
         self.state = LayeredState(self.engine, configuration=Configuration.of((1,)))
-        self.state.begin_cleaned(Cleaned(revision=0, time_ms=0))
+        self.state.init_cleaned(Cleaned(revision=0, time_ms=0))
         self.machine = Machine(self.state)
         self.erasures = Erasures(DELAY_MS)
         self.now_ms = ERASED_MS
@@ -94,7 +94,7 @@ def test_restarted_node_finds_pending_erasures(node: Node) -> None:
 def test_completed_erasure_rewrite_is_not_repeated(node: Node) -> None:
     erased = node.erase()
     done = LayeredState(MemoryEngine(), configuration=Configuration.of((1,)))
-    done.begin_cleaned(Cleaned(revision=erased, time_ms=1))
+    done.init_cleaned(Cleaned(revision=erased, time_ms=1))
     for key, row in node.state.scan(b"", None):
         done.put(key, row, None)
     node.erasures.begin(done)
@@ -218,7 +218,7 @@ def test_a_restart_does_not_postpone_the_deadline_for_the_users_of_other_cells(n
 
 def test_the_files_that_were_replaced_are_deleted(tmp_path: Path) -> None:
     state = open_state(tmp_path, FIRST_GENERATION, configuration=Configuration.of((1,)))
-    state.begin_cleaned(Cleaned(revision=0, time_ms=0))
+    state.init_cleaned(Cleaned(revision=0, time_ms=0))
     state.put(b"a", b"1", None)
     state.mark_applied(Index(1), Term(1))
     with asyncio.Runner() as runner:
@@ -249,7 +249,7 @@ def test_the_files_that_were_replaced_are_deleted(tmp_path: Path) -> None:
 
 def test_abandoned_copy_is_deleted(tmp_path: Path) -> None:
     state = open_state(tmp_path, FIRST_GENERATION, configuration=Configuration.of((1,)))
-    state.begin_cleaned(Cleaned(revision=0, time_ms=0))
+    state.init_cleaned(Cleaned(revision=0, time_ms=0))
     with asyncio.Runner() as runner:
         disk = ThreadedDisk(
             log=MemoryLog(IDENTITY),

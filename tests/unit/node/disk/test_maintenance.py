@@ -79,7 +79,7 @@ def test_a_node_that_refuses_writes_keeps_no_history(
     store = SimpleNamespace(
         usage=StateUsage(rows_bytes=0, reusable_bytes=0, history_bytes=20 * MIB),
         history=SimpleNamespace(limit_bytes=limits.append),
-        lacks_room=False,
+        lacks_space=False,
         memory_bytes=0,
     )
     frozen: list[bool] = []

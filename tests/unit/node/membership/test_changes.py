@@ -23,7 +23,7 @@ from kvraft.raft.events import (
     MembershipChange,
     Promote,
     RaiseLevel,
-    Recognise,
+    Register,
     Remove,
     Reseed,
     TransferLeadership,
@@ -174,7 +174,7 @@ def test_the_first_leader_sets_the_feature_level_without_delay() -> None:
     members.tick(0)
     members.note_identity(NodeId(1), 1, BUILD)
     members.tick(1)
-    assert replica.changes == [Recognise(node_id=NodeId(1), incarnation=1, build=BUILD)]
+    assert replica.changes == [Register(node_id=NodeId(1), incarnation=1, build=BUILD)]
 
 
 def test_refused_member_change_has_a_reason() -> None:
@@ -187,7 +187,7 @@ def test_refused_member_change_has_a_reason() -> None:
 
 @pytest.mark.parametrize(
     ("refusal", "reason"),
-    [(Refusal.NO_MAJORITY, Reason.MAJORITY_AT_RISK), (Refusal.STILL_HEARD, Reason.NODE_RUNS)],
+    [(Refusal.NO_MAJORITY, Reason.MAJORITY_AT_RISK), (Refusal.STILL_ACTIVE, Reason.NODE_RUNS)],
 )
 def test_member_change_waits_an_election_timeout_for_liveness(refusal: Refusal, reason: Reason) -> None:
     replica, outcomes = Replica(), list[Configuration | RequestError]()
@@ -277,7 +277,7 @@ def test_leader_records_incarnations_and_promotes_caught_up_learners() -> None:
     look.now_ms = 0  # type: ignore[attr-defined]
     assert look(3) == []
     members.note_identity(NodeId(5), 55, BUILD)
-    assert look(1) == [Recognise(node_id=NodeId(5), incarnation=55, build=BUILD)]
+    assert look(1) == [Register(node_id=NodeId(5), incarnation=55, build=BUILD)]
     heard = Member(node_id=NodeId(5), is_voter=False, incarnation=55, build=BUILD)
     replica.configuration = Configuration((*FOUNDERS.records, heard, standby), NodeId(6))
     replica.steady = {NodeId(5), NodeId(6)}
@@ -299,7 +299,7 @@ def test_a_reseeded_member_does_not_get_its_old_data_directory_back() -> None:
     assert replica.changes == []
     members.note_identity(NodeId(2), 22, BUILD)
     members.tick(2 * CHECK_INTERVAL_MS)
-    assert replica.changes == [Recognise(node_id=NodeId(2), incarnation=22, build=BUILD)]
+    assert replica.changes == [Register(node_id=NodeId(2), incarnation=22, build=BUILD)]
 
 
 def test_a_reseed_waits_until_a_new_voter_is_recorded() -> None:
@@ -337,7 +337,7 @@ def test_incarnations_are_recorded_only_for_plausible_member_ids() -> None:
     replica.configuration = Configuration((*FOUNDERS.records, *joined), NodeId(last + 99))
     members.tick(CHECK_INTERVAL_MS)
     members.tick(2 * CHECK_INTERVAL_MS)
-    assert replica.changes == [Recognise(node_id=last, incarnation=7, build=BUILD)] * 2
+    assert replica.changes == [Register(node_id=last, incarnation=7, build=BUILD)] * 2
 
 
 def test_a_node_was_removed_if_its_own_log_or_most_others_say_so() -> None:
@@ -392,7 +392,7 @@ def test_leader_records_member_versions_starting_with_its_own() -> None:
     for node_id in (1, 2, 3):
         members.note_identity(NodeId(node_id), node_id, new)
     members.tick(CHECK_INTERVAL_MS)
-    assert replica.changes == [Recognise(node_id=NodeId(2), incarnation=2, build=new)]
+    assert replica.changes == [Register(node_id=NodeId(2), incarnation=2, build=new)]
 
 
 def test_version_that_does_not_support_the_feature_level_is_not_recorded() -> None:

@@ -16,7 +16,7 @@ from kvraft.raft.state import State
 from kvraft.raft.types import Index, NodeId, Term
 
 
-def recognise_leader(state: State, leader: NodeId) -> None:
+def recognize_leader(state: State, leader: NodeId) -> None:
     """Follows the current term's leader, and resets the election timer.
 
     "If the leader's term (included in its RPC) is at least as large as the candidate's current
@@ -40,14 +40,16 @@ def on_leader_unreachable(state: State) -> None:
     if isinstance(state.role, Follower):
         state.role.last_contact_ms = LONG_AGO_MS
         half_ms = state.settings.election_timeout_ms // 2
-        left = sorted({*state.configuration.voters, state.node_id} - {state.role.leader})
-        deadline_ms = state.now_ms + half_ms + half_ms * left.index(state.node_id) // (2 * len(left))
+        candidates = sorted({*state.configuration.voters, state.node_id} - {state.role.leader})
+        deadline_ms = (
+            state.now_ms + half_ms + half_ms * candidates.index(state.node_id) // (2 * len(candidates))
+        )
         state.election_deadline_ms = min(state.election_deadline_ms, deadline_ms)
 
 
 def on_append_entries(state: State, message: AppendEntries) -> None:
     """ "Receiver implementation" of AppendEntries, after rule 1 (older terms)."""
-    recognise_leader(state, message.sender)
+    recognize_leader(state, message.sender)
     log = state.log
     # 2. "Reply false if log doesn't contain an entry at prevLogIndex whose term matches
     #    prevLogTerm (5.3)". Committed entries always match, even if they are compacted.
@@ -62,7 +64,7 @@ def on_append_entries(state: State, message: AppendEntries) -> None:
     last_new = Index(message.prev_log_index + len(message.entries))
     for position, entry in enumerate(message.entries):
         if entry.index > log.base_index and log.term(entry.index) != entry.term:
-            assert entry.index > state.commit_index, (entry.index, state.commit_index)  # `claims`
+            assert entry.index > state.commit_index, (entry.index, state.commit_index)  # `validation`
             if entry.index <= log.last_index:
                 log.truncate(entry.index)
             log.append(message.entries[position:])
@@ -76,12 +78,12 @@ def on_append_entries(state: State, message: AppendEntries) -> None:
 def on_heartbeat(state: State, message: Heartbeat) -> None:
     """Handles a heartbeat. It needs no consistency check, because the leader caps its commit index at this
     follower's match index."""
-    recognise_leader(state, message.sender)
+    recognize_leader(state, message.sender)
     commit_to(state, message.commit_index)
-    answer_heartbeat(state, message)
+    respond_to_heartbeat(state, message)
 
 
-def answer_heartbeat(state: State, message: Heartbeat) -> None:
+def respond_to_heartbeat(state: State, message: Heartbeat) -> None:
     """Responds without waiting for the disk, unless the term is not durable yet: no entry is acknowledged.
 
     A heartbeat of a stale term gets round 0. Rounds restart in each term, and its sender may lead the current
@@ -110,6 +112,8 @@ def commit_to(state: State, index: Index) -> None:
 
 
 def accept(state: State, leader: NodeId, match_index: Index) -> None:
+    """Acknowledges the log up to `match_index` once it is durable, because the leader counts it toward a
+    commit."""
     state.send_after_persist(
         AppendEntriesAccepted(sender=state.node_id, target=leader, term=state.term, match_index=match_index)
     )

@@ -2,8 +2,8 @@
 
 A correct node never contradicts what this node knows for certain: its own log, what is committed, who leads
 the term, and what it has sent. A message that does, or whose numbers are implausibly large, comes from a
-faulty or impersonated node. It is dropped without a response, and `Ready.wrong_claims` names the sender. It
-never stops this node: a peer's claim proves nothing about local data.
+faulty or impersonated node. It is dropped without a response, and `Ready.invalid_messages` names the sender.
+It never stops this node: a peer's claim proves nothing about local data.
 
 An accepted term is persisted at once and spreads to every node. So a term may exceed the current one by at
 most `TERM_JUMP_MAX`: even a million forged messages cannot exhaust the range, and elections continue above
@@ -36,7 +36,7 @@ INDEX_JUMP_MAX = 1 << 48
 """How far a snapshot's index may exceed the local commit index."""
 
 
-def wrong_claim(state: State, message: Message) -> str | None:
+def validation_error(state: State, message: Message) -> str | None:
     """Returns why a message is invalid, as a phrase that follows the peer's name, or None if it is valid."""
     return _impossible_number(state, message) or _contradiction(state, message)
 
@@ -45,6 +45,7 @@ def wrong_claim(state: State, message: Message) -> str | None:
 
 
 def _impossible_number(state: State, message: Message) -> str | None:
+    """Rejects a term or index so large that adopting it could exhaust its range."""
     term = message.term
     limit = state.term + TERM_JUMP_MAX if state.term else FIRST_TERM_MAX
     if term > min(limit, TERM_MAX):
@@ -56,6 +57,7 @@ def _impossible_number(state: State, message: Message) -> str | None:
 
 
 def _highest_index(message: Message) -> Index:
+    """Returns the highest log index that a message mentions, or 0."""
     match message:
         case HeartbeatResponse():
             return Index(0)
@@ -75,6 +77,7 @@ def _highest_index(message: Message) -> Index:
 
 
 def _contradiction(state: State, message: Message) -> str | None:
+    """Rejects a message that no correct peer could have sent, given this node's state."""
     if message.term < state.term:
         return None  # it is rejected as stale anyway
     match message:

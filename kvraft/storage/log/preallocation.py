@@ -1,10 +1,10 @@
-"""Files for segments to come: made ready ahead, in a thread of their own, since filling 64 MiB with
-zeros takes longer than clients should wait. Segments that compaction freed are filled again and
-serve as the next spare: overwriting a file allocates nothing, so it works on a full disk as well.
+"""Prepares the next segment file and disposes of old ones, in a background thread.
 
-Nothing that goes wrong here is fatal: it is tried again after a while, and a missing spare only means that
-the log makes the file itself, and meets the error itself if it lasts. What was left over at a crash is
-deleted when the log is opened, never trusted: it may be half filled.
+Zero-filling 64 MiB would stall appends, so a *spare* file is kept ready. A compacted segment is recycled as
+the spare if there is none, because overwriting it needs no new disk space.
+
+Failures are not fatal, and are retried. Without a spare, the log fills the next file itself. A spare that is
+found at startup may be only partly zeroed, so it is deleted.
 """
 
 from __future__ import annotations
@@ -21,19 +21,25 @@ from kvraft.storage.log.segment import Segment, fill_with_zeros
 SPARE_NAME = "spare.tmp"
 NEXT_NAME = "next.tmp"
 RETRY_S = 1.0
-"""After this what failed is tried again, also where the log does not go on."""
+"""The backoff after a failure. It uses a timer, because an idle log must also delete erased data."""
 
 
 class Spares:
-    """At most one spare, and the segments that wait for being deleted."""
+    """At most one spare, and the retired segments that await recycling or deletion.
+
+    Invariants:
+
+    - While `_ready`, the spare is durably zero-filled, and the background thread does not write it.
+    - A segment stays in `_retired` until its name is durably gone.
+    """
 
     __slots__ = (
         "_directory",
+        "_has_old_bytes",
         "_is_closed",
         "_job",
         "_lock",
         "_ready",
-        "_recycled",
         "_retired",
         "_retry",
         "_segment_bytes",
@@ -55,35 +61,35 @@ class Spares:
         self._wanted = False
         self._ready = False
         self._retired: deque[Segment] = deque()
-        self._recycled = False
-        """Whether the file of the spare still holds a segment's bytes."""
+        self._has_old_bytes = False
+        """Whether the spare is a recycled segment that has not been zeroed yet."""
 
     @property
     def size_bytes(self) -> int:
-        """What the spare and the segments to be deleted take on disk."""
+        """The disk space of the finished spare and the retired segments."""
         with self._lock:
             spare = self._segment_bytes if self._ready else 0
             return spare + sum(segment.size_bytes for segment in self._retired)
 
     @property
     def is_tidy(self) -> bool:
-        """Whether all that was retired is gone, bytes and all."""
+        """Whether every retired segment has been deleted or zeroed."""
         with self._lock:
-            return not self._retired and not self._recycled
+            return not self._retired and not self._has_old_bytes
 
     def prepare(self) -> None:
-        """Begins to make a spare, if there is none. Tries again what failed before."""
+        """Requests a spare, unless one is ready."""
         with self._lock:
             if self._ready:
                 return
             self._wanted = True
-        self._begin()
+        self._schedule()
 
     def retire(self, segments: list[Segment]) -> None:
-        """Begins to delete or recycle segments, closed and in their order."""
+        """Queues closed segments, oldest first, for recycling or deletion."""
         with self._lock:
             self._retired.extend(segments)
-        self._begin()
+        self._schedule()
 
     def take(self, path: Path) -> bool:
         """Renames the spare to `path`. False if none is ready. Raises OSError."""
@@ -95,12 +101,12 @@ class Spares:
         return True
 
     def wait(self) -> None:
-        """Waits until all that was begun has ended."""
+        """Waits for the submitted work, but not for a pending retry."""
         if self._job is not None:
             self._job.result()
 
     def close(self) -> None:
-        """Waits, then lets the thread go."""
+        """Cancels any retry, waits for the submitted work, and stops the thread."""
         with self._lock:
             self._is_closed = True
             if self._retry is not None:
@@ -108,24 +114,27 @@ class Spares:
         self.wait()
         self._thread.shutdown()
 
-    def _begin(self) -> None:
+    def _schedule(self) -> None:
         with self._lock:
             if self._is_closed:
                 return
             if self._job is not None and self._job.done():
-                self._job.result()  # raises what can only be a bug
+                # `_work` handles I/O errors, so this raises only bugs, which the future would hide.
+                self._job.result()
             self._job = self._thread.submit(self._work)
 
-    def _begin_later(self) -> None:
+    def _schedule_retry(self) -> None:
         with self._lock:
             if self._retry is not None:
                 self._retry.cancel()
             if not self._is_closed:
-                self._retry = threading.Timer(RETRY_S, self._begin)
+                self._retry = threading.Timer(RETRY_S, self._schedule)
                 self._retry.daemon = True
                 self._retry.start()
 
     def _work(self) -> None:
+        """Runs in the background thread. Retired segments come first, because they free space and may supply
+        the spare."""
         try:
             self._clear_retired()
             with self._lock:
@@ -135,21 +144,23 @@ class Spares:
             self.failure = None
         except OSError as error:
             self.failure = error
-            self._begin_later()
+            self._schedule_retry()
 
     def _clear_retired(self) -> None:
-        """Deletes retired files, oldest first, each durably gone before the next: no crash may leave a
-        gap."""
+        """Recycles or deletes the retired segments, oldest first."""
         spare = self._directory / SPARE_NAME
         while self._retired:
             segment = self._retired[0]
-            is_there = segment.path.exists()  # not if it was only the fsync that failed last time
-            recyclable = is_there and segment.size_bytes == self._segment_bytes and not spare.exists()
+            # It is already gone if only the fsync failed in the last attempt.
+            exists = segment.path.exists()
+            recyclable = exists and segment.size_bytes == self._segment_bytes and not spare.exists()
             if recyclable:
                 os.rename(segment.path, spare)
-                self._recycled = True
+                self._has_old_bytes = True
             else:
                 segment.path.unlink(missing_ok=True)
+            # Before this file is zeroed and the next is removed. Otherwise a power loss could bring back a
+            # zeroed segment, or segment 1 without segment 2, and recovery would report corruption.
             fsync_directory(self._directory)
             with self._lock:
                 self._retired.popleft()
@@ -157,14 +168,16 @@ class Spares:
                 self._fill()
 
     def _fill(self) -> None:
+        """Zero-fills the spare, and marks it ready. Raises OSError."""
         spare = self._directory / SPARE_NAME
         try:
             fill_with_zeros(spare, self._segment_bytes)
         except OSError:
-            spare.unlink(missing_ok=True)  # half a file is no use, and the disk may be full
-            self._recycled = False
+            # Frees the partial file's space, because the disk may be full.
+            spare.unlink(missing_ok=True)
+            self._has_old_bytes = False
             raise
         with self._lock:
             self._ready = True
             self._wanted = False
-            self._recycled = False
+            self._has_old_bytes = False

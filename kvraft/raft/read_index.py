@@ -40,7 +40,7 @@ def _start_round(state: State, leader: Leader) -> None:
     """Starts a round. If it skips followers, a full round follows soon, whose responses also count."""
     thrift = leader.rounds_thrift
     thrift.choose_deferred(leader.round + 1, state.now_ms)
-    targets = [peer for peer in leader.progress if not thrift.spares(peer)]
+    targets = [peer for peer in leader.progress if not thrift.defers(peer)]
     if len(targets) == len(leader.progress):
         state.start_round(leader)
         return

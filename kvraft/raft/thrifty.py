@@ -23,7 +23,7 @@ applying."""
 
 class Thrift:
     """Selects the followers to defer, for one increasing sequence: log indexes or heartbeat rounds. Each has
-    its own instance, because the follower with the fastest disk need not be the nearest.
+    its position instance, because the follower with the fastest disk need not be the nearest.
 
     Invariant: followers are deferred only while `due_ms` is set, which is at most one interval ahead.
     """
@@ -52,10 +52,10 @@ class Thrift:
         elif is_new or now_ms >= self.due_ms:
             self._broadcast_ms, self.due_ms = now_ms, NEVER_MS
 
-    def spares(self, peer: NodeId) -> bool:
+    def defers(self, peer: NodeId) -> bool:
         """Returns whether messages to a follower are deferred."""
         return self.due_ms != NEVER_MS and peer not in self._fastest
 
     def acknowledged(self, number: int, reached: Mapping[NodeId, int]) -> None:
         """Records the majority that has acknowledged `number` first."""
-        self._fastest = [node for node, own in reached.items() if own >= number]
+        self._fastest = [node for node, position in reached.items() if position >= number]

@@ -6,7 +6,7 @@ import pytest
 
 from kvraft.raft.events import CommitWanted, Propose
 from kvraft.raft.messages import AppendEntries
-from kvraft.raft.thrift import BYTES_MAX
+from kvraft.raft.thrifty import BYTES_MAX
 from kvraft.raft.types import NodeId
 from tests.unit.raft.harness import Cluster
 

@@ -1,7 +1,9 @@
-"""What the records of a log, read in order, amount to: which entries are held and where, the hard
-state, the installed snapshot.
+"""The in-memory catalog of a log: the location and term of each entry, the hard state and the installed
+snapshot.
 
-The same rules serve recovery, with old records, and appending, with new ones.
+Records are never changed. A conflicting suffix is "deleted" (5.3) by a later record that repeats its first
+index. After the records [1-5] and [4], the log has the entries 1-3 of the first and 4 of the second, and no
+entry 5. Appending and recovery share `LogCatalog.apply`, so a restart reaches the same result.
 """
 
 from __future__ import annotations
@@ -14,8 +16,15 @@ from kvraft.storage.log.contents import SegmentStart
 from kvraft.storage.log.segment import Segment
 
 
-class HeldLog:
-    """Entries base_index + 1 .. last_index, each in the segment whose record wrote it last."""
+class LogCatalog:
+    """The entries `base_index + 1` to `last_index`.
+
+    Invariants:
+
+    - `Segment.first_indexes` ascends strictly across all segments, and lists exactly the records with live
+      entries. A record's live entries end where those of the next begin.
+    - Terms are run-length encoded, and the first run starts at `base_index`.
+    """
 
     __slots__ = (
         "_run_starts",
@@ -30,13 +39,13 @@ class HeldLog:
     )
 
     def __init__(self, start: SegmentStart) -> None:
-        """`start` is that of the oldest segment."""
+        """`start` is the first record of the oldest segment."""
         self.identity: Identity = start.identity
         self.seed = start.seed
         self.hard_state: HardState = start.hard_state
         self.installed_snapshot: InstalledSnapshot | None = start.installed_snapshot
         self.segments: list[Segment] = []
-        """Oldest first; the last one is written to."""
+        """Oldest first. The last one is active: it receives the appends."""
         self.base_index = self.last_index = start.last_index
         self._run_starts: list[int] = [start.last_index]
         self._run_terms: list[Term] = [start.last_term]
@@ -54,12 +63,12 @@ class HeldLog:
         return sum(segment.size_bytes for segment in self.segments)
 
     def term(self, index: Index) -> Term:
-        """Returns the term of the entry at base_index .. last_index."""
+        """Returns the term of an entry from `base_index` to `last_index`."""
         assert self.base_index <= index <= self.last_index, (index, self.base_index, self.last_index)
         return self._run_terms[bisect_right(self._run_starts, index) - 1]
 
     def term_starts(self) -> tuple[tuple[Index, Term], ...]:
-        """Returns the starts of terms as `RecoveredLog.term_starts` wants them."""
+        """Returns the runs for `RecoveredLog.term_starts`, which excludes the entry at `base_index`."""
         runs = dict(zip(self._run_starts, self._run_terms, strict=True))
         del runs[self.base_index]
         if self.last_index > self.base_index:
@@ -67,6 +76,8 @@ class HeldLog:
         return tuple((Index(start), runs[start]) for start in sorted(runs))
 
     def start_of_next_segment(self, size_bytes: int, previous_chain: bytes) -> SegmentStart:
+        """Returns the first record of a segment that would begin now. Recovery compares it with the stored
+        one."""
         return SegmentStart(
             identity=self.identity,
             seed=self.seed,
@@ -79,7 +90,7 @@ class HeldLog:
         )
 
     def apply(self, write: LogWrite, previous_term: Term, offset: int) -> None:
-        """The record of `write` is at `offset` of the last segment."""
+        """Updates the catalog for a record at `offset` of the active segment."""
         if write.installed_snapshot is not None:
             self.installed_snapshot = write.installed_snapshot
             metadata = write.installed_snapshot.metadata
@@ -89,7 +100,7 @@ class HeldLog:
         if write.entries:
             first = write.entries[0].index
             if first <= self.base_index:
-                # Only in recovery: what this record overwrote went with older segments.
+                # Only in recovery: the overwritten entries were in segments that have since been dropped.
                 self._restart_after(Index(first - 1), previous_term)
             elif first <= self.last_index:
                 self._truncate(first)
@@ -104,8 +115,8 @@ class HeldLog:
             self.last_index = write.entries[-1].index
 
     def find(self, index: Index) -> tuple[Segment, int, Index]:
-        """Returns the segment and offset of the record that holds the entry, and the last entry that this
-        record holds; what it says of later ones is overwritten. Raises LookupError."""
+        """Returns the segment and offset of an entry's record, and the index of that record's last live
+        entry. Any later entries in it have been overwritten. Raises LookupError."""
         if not self.base_index < index <= self.last_index:
             raise LookupError(
                 f"entry {index} is not in the log, which holds {self.base_index + 1}..{self.last_index}"
@@ -118,7 +129,7 @@ class HeldLog:
                 last_index = Index(starts[after] - 1)
             if after:
                 return segment, segment.offsets[after - 1], last_index
-        raise AssertionError(f"entry {index} is held, but in no segment")
+        raise AssertionError(f"entry {index} is in the log, but in no segment")
 
     def plan_drop(self, index: Index, retained_bytes: int) -> Index:
         """See `LogStorage.plan_compaction`."""
@@ -131,23 +142,24 @@ class HeldLog:
         return base_index
 
     def drop(self, base_index: Index) -> list[Segment]:
-        """Takes out the oldest segments that hold no entry after `base_index`; never the last one."""
+        """Removes and returns the oldest segments that have no entry after `base_index`. The active one
+        stays, because it has the hard state."""
         count = 0
         for last_index in self._last_indexes()[:-1]:
             if last_index > base_index:
                 break
             count += 1
             if last_index > self.base_index:
-                self._forget_until(last_index)
+                self._advance_base(last_index)
         return self._take_oldest(count)
 
     def drop_all_but_last(self) -> list[Segment]:
-        """Takes out the segments before the last one, which must hold every entry there is."""
+        """Removes and returns the segments that an installed snapshot has superseded."""
         assert not any(segment.first_indexes for segment in self.segments[:-1])
         return self._take_oldest(len(self.segments) - 1)
 
     def _last_indexes(self) -> list[Index]:
-        """Returns for each segment the last entry held by it or an older one."""
+        """Returns, for each segment, the base index that results from dropping it and all older ones."""
         last_indexes = []
         last_index = self.last_index
         for segment in reversed(self.segments):
@@ -174,8 +186,8 @@ class HeldLog:
         del self._run_terms[keep:]
         self.last_index = Index(index - 1)
 
-    def _forget_until(self, index: Index) -> None:
-        """Entries up to and with `index` are no longer held."""
+    def _advance_base(self, index: Index) -> None:
+        """Discards the entries up to and including `index`. Its term is kept for Raft's consistency check."""
         term = self.term(index)
         keep = bisect_right(self._run_starts, index)
         self._run_starts[:keep] = [index]

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from kvraft.raft.claims import FIRST_TERM_MAX, TERM_JUMP_MAX
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.messages import Message
 from kvraft.raft.ready import Role
 from kvraft.raft.types import INDEX_MAX, TERM_MAX, NodeId
+from kvraft.raft.validation import FIRST_TERM_MAX, TERM_JUMP_MAX
 from tests.unit.raft.harness import (
     Cluster,
     accepted,
@@ -55,8 +55,8 @@ def test_implausible_term_is_neither_adopted_nor_stored(term: int) -> None:
         cluster.receive(message)
         assert (node.raft.term, node.disk.hard_state.term) == (5, 5), message
         assert cluster.take_sent() == [], message
-        assert [claim.peer for claim in node.wrong_claims] == [2], message
-        assert f"term {term}" in node.wrong_claims[0].claim
+        assert [claim.peer for claim in node.invalid_messages] == [2], message
+        assert f"term {term}" in node.invalid_messages[0].error
 
 
 def test_leader_ignores_an_implausible_term() -> None:
@@ -105,7 +105,7 @@ def test_impossible_index_is_rejected(index: int) -> None:
         cluster = Cluster(3, terms={1: 5})
         cluster.receive(message)
         assert cluster[1].raft.term == 5, message
-        assert len(cluster[1].wrong_claims) == 1, message
+        assert len(cluster[1].invalid_messages) == 1, message
 
 
 def test_snapshot_at_the_maximum_index_is_rejected() -> None:
@@ -113,7 +113,7 @@ def test_snapshot_at_the_maximum_index_is_rejected() -> None:
     cluster.receive(heartbeat(2, term=1))
     cluster.receive(install(2, INDEX_MAX, 1, term=1, configuration=THREE))
     assert cluster[2].raft.last_log_index == 0
-    assert "snapshot of entry" in cluster[2].wrong_claims[0].claim
+    assert "snapshot of entry" in cluster[2].invalid_messages[0].error
 
 
 # --- who leads ----------------------------------------------------------------------------
@@ -138,7 +138,7 @@ def test_second_leader_of_a_term_is_rejected_and_the_first_is_followed(message: 
     assert (cluster[2].raft.leader_id, cluster[2].raft.role) == (1, Role.FOLLOWER)
     assert cluster[2].log_terms == []
     assert cluster.take_sent() == []
-    assert "lead term 1, whose leader is node 1" in cluster[2].wrong_claims[0].claim
+    assert "lead term 1, whose leader is node 1" in cluster[2].invalid_messages[0].error
 
 
 def test_leader_ignores_a_second_leader_of_its_term() -> None:
@@ -146,7 +146,7 @@ def test_leader_ignores_a_second_leader_of_its_term() -> None:
     leader = become_leader(cluster)
     cluster.receive(heartbeat(1, term=1, sender=2))
     assert leader.raft.role is Role.LEADER
-    assert "lead term 1, whose leader is node 1" in leader.wrong_claims[0].claim
+    assert "lead term 1, whose leader is node 1" in leader.invalid_messages[0].error
 
 
 # --- what this node knows better ----------------------------------------------------------
@@ -161,7 +161,7 @@ def test_overwrite_of_committed_entries_is_rejected() -> None:
     assert cluster[2].log_terms == [1, 1, 1]
     assert cluster[2].raft.term == 1
     assert cluster.take_sent() == []
-    assert "tried, as leader of term 2, to overwrite entry 2" in cluster[2].wrong_claims[0].claim
+    assert "tried, as leader of term 2, to overwrite entry 2" in cluster[2].invalid_messages[0].error
 
 
 def test_commit_index_beyond_the_log_is_rejected() -> None:
@@ -170,7 +170,7 @@ def test_commit_index_beyond_the_log_is_rejected() -> None:
     cluster = Cluster(3)
     cluster.receive(heartbeat(2, term=1, commit=5))
     assert cluster.take_sent() == []
-    assert "lost acknowledged data" in cluster[2].wrong_claims[0].claim
+    assert "lost acknowledged data" in cluster[2].invalid_messages[0].error
 
 
 def test_snapshot_of_another_history_is_rejected() -> None:
@@ -178,7 +178,7 @@ def test_snapshot_of_another_history_is_rejected() -> None:
     cluster.receive(append(2, *entries(1, 4, 4, 4), term=4, commit=3))
     for index, of_term in ((9, 5), (9, 3)):  # of a term to come; older than what is committed before it
         cluster.receive(install(2, index, of_term, term=4, configuration=THREE))
-    assert len(cluster[2].wrong_claims) == 2
+    assert len(cluster[2].invalid_messages) == 2
     assert cluster[2].log_terms == [4, 4, 4]
 
 
@@ -195,7 +195,7 @@ def test_response_to_an_unsent_round_confirms_no_read() -> None:
     cluster.read(1, 1)
     cluster.receive(heartbeat_response(2, term=1, round=1 << 40))
     assert leader.confirmed_reads == []
-    assert "acknowledged heartbeat round" in leader.wrong_claims[0].claim
+    assert "acknowledged heartbeat round" in leader.invalid_messages[0].error
 
 
 # --- set aside ----------------------------------------------------------------------------
@@ -207,7 +207,7 @@ def test_follower_that_acknowledges_unsent_entries_is_distrusted() -> None:
     cluster.receive(accepted(2, term=1, match=9))
     assert leader.raft.role is Role.LEADER
     assert leader.raft.commit_index == 0
-    assert "acknowledged entries up to 9" in leader.wrong_claims[0].claim
+    assert "acknowledged entries up to 9" in leader.invalid_messages[0].error
     assert leader.progress(2).is_distrusted
     cluster.receive(accepted(3, term=1, match=1))
     assert leader.raft.commit_index == 1
