@@ -37,6 +37,7 @@ class _ClientConnection(Connection):
 
     @property
     def is_usable(self) -> bool:
+        """Whether it accepts new calls. After a GOAWAY, it only finishes the open ones."""
         return not self.close_reason and not self.session.has_goaway
 
     def _on_received(self) -> None:
@@ -53,7 +54,7 @@ class _ClientConnection(Connection):
 
 
 class Channel:
-    """Plaintext without `tls`."""
+    """A client of one address, in plaintext without `tls`. Concurrent calls share one connection attempt."""
 
     def __init__(self, address: str, tls: Pem | None, limits: Limits) -> None:
         self._address = address
@@ -97,6 +98,7 @@ class Channel:
         streams_requests: bool,
         _registered_method: bool = False,
     ) -> Callable[..., ClientCall]:
+        """Returns the callable that a generated stub uses for one method, with its headers built once."""
         headers = (
             (b":method", b"POST"),
             (b":scheme", b"http" if self._tls is None else b"https"),
@@ -136,6 +138,7 @@ class Channel:
                     return self._connections[-1]
                 self._connecting = asyncio.create_task(self._connect())
             attempt = self._connecting
+            # Awaiting the task directly would let one cancelled caller cancel the attempt for all.
             await asyncio.wait((attempt,))
             if not attempt.cancelled() and (failure := attempt.result()):
                 if not wait_for_ready:
@@ -147,7 +150,7 @@ class Channel:
         """Tries each address of the host. Returns the last failure; empty on success."""
         loop = asyncio.get_running_loop()
         host, port = split_address(self._address)
-        self._connections = [each for each in self._connections if not each.is_lost]
+        self._connections = [connection for connection in self._connections if not connection.is_lost]
         try:
             found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
         except OSError as error:
@@ -162,6 +165,7 @@ class Channel:
             except OSError as error:
                 failure = os.strerror(error.errno) if error.errno else "timed out"
                 continue
+            # Before the handshake ends, so that `close` can abort it.
             self._connections.append(connection)
             await connection.settled.wait()
             if connection.is_usable:

@@ -36,7 +36,10 @@ _HTTP_CODES = {
 
 
 class ClientCall(Messages):
-    """Await it for a single response, or iterate it for a stream. Failures raise `grpc.aio.AioRpcError`."""
+    """Await it for a single response, or iterate it for a stream. Failures raise `grpc.aio.AioRpcError`.
+
+    Invariants: the call has a stream only if `_is_attached`, and `_sender` is None once it has ended.
+    """
 
     __slots__ = ("_deadline_s", "_error", "_has_headers", "_is_attached", "_sender", "_timer")
     SIDE = "CLIENT"
@@ -68,8 +71,11 @@ class ClientCall(Messages):
         headers: list[Pair],
         requests: Requests,
     ) -> None:
+        """Connects and sends the requests. It runs in its own task, so that responses can be read
+        meanwhile."""
         try:
             connection = await connect()
+            # After connecting, so that the server receives only the remaining time.
             if self._deadline_s < inf:
                 headers.append((b"grpc-timeout", _timeout(self._deadline_s - monotonic())))
             self._attach(connection, connection.session.request(Fields(headers)))
@@ -125,6 +131,8 @@ class ClientCall(Messages):
             self._connection.flush_soon()
 
     def _end(self, error: StatusError) -> None:
+        """Ends the call from this side, and wakes its reader. Later reads report the first error."""
+        # A copy, because the traceback of a raised error would form a reference cycle with this call.
         self._error = self._error or StatusError(error.code, error.details)
         self._stop_sending()
         if self._reader is not None and not self._reader.done():
@@ -173,17 +181,22 @@ class ClientCall(Messages):
         return self._only_response().__await__()
 
     async def _only_response(self) -> Any:
+        """Returns a unary response. It reads to the end, because an error status may follow the message."""
         response = await self.read()
         if response is EOF or await self.read() is not EOF:
             self._fail(StatusError(grpc.StatusCode.UNIMPLEMENTED, "expected exactly one response"))
         return response
 
     def _status_block(self) -> bytes | None:
+        """Returns the header block with the status: the trailers, or the headers of a Trailers-Only
+        response."""
         if not self._is_attached or not self._stream.is_ended:
             return None
         return self._stream.headers if self._stream.trailers is None else self._stream.trailers
 
     def _status(self) -> tuple[grpc.StatusCode, str]:
+        """Returns the status of an ended call. The server's takes precedence over a later reset or
+        disconnect."""
         if self._error is not None:
             return self._error.code, self._error.details
         if self._stream.is_ended:
@@ -204,6 +217,8 @@ def _metadata(block: bytes | None) -> grpc.aio.Metadata:
 
 
 def _timeout(seconds: float) -> bytes:
+    """Encodes `grpc-timeout`, which has at most 8 digits. It rounds up, so that the server never expires
+    first."""
     milliseconds = max(0, int(seconds * 1_000)) + 1
     if milliseconds <= _TIMEOUT_DIGITS_MAX:
         return b"%dm" % milliseconds

@@ -35,6 +35,8 @@ async def decompress(message: bytes, encoding: bytes, size_max: int) -> bytes:
 
 
 def _inflate(message: bytes, encoding: bytes, size_max: int) -> bytes:
+    """Inflates at most `size_max + 1` bytes, which detects an oversized message without allocating it. Raises
+    StatusError for invalid, truncated or trailing data."""
     inflater = zlib.decompressobj(WINDOW_BITS[encoding])
     try:
         inflated = inflater.decompress(message, size_max + 1)
@@ -47,4 +49,5 @@ def _inflate(message: bytes, encoding: bytes, size_max: int) -> bytes:
 
 @cache
 def _thread() -> ThreadPoolExecutor:
+    """Returns the single inflating thread, which limits decompression to one core."""
     return ThreadPoolExecutor(1, thread_name_prefix="kvraft-inflate")

@@ -37,7 +37,11 @@ _log = structlog.get_logger(__name__)
 
 
 class Connection(asyncio.Protocol):
-    """Subclasses decide what happens with streams that have no owner."""
+    """Moves bytes between a socket and an HTTP/2 session. Subclasses handle the streams without an owner.
+
+    Invariants: once `close_reason` is set, it never changes, all streams are closed, and input is discarded.
+    `_timer` serves one purpose at a time: the handshake, keepalive or lingering.
+    """
 
     def __init__(self, port_limits: Limits, windows: Windows, tls: Tls | None, *, is_server: bool) -> None:
         self.limits = port_limits
@@ -104,6 +108,7 @@ class Connection(asyncio.Protocol):
         limit_unsent(transport.get_extra_info("socket"))
         self._set_timer(min(self.limits.handshake_timeout_s, self.limits.keepalive_interval_s))
         self._opened_s = monotonic()
+        # Starts the TLS handshake, or sends the initial SETTINGS.
         self.data_received(b"")
 
     def data_received(self, data: bytes) -> None:
@@ -119,6 +124,7 @@ class Connection(asyncio.Protocol):
         except ProtocolError as error:
             self.close(f"HTTP/2 protocol error: {error}", fields.PROTOCOL_ERROR)
             return
+        # Before the dispatch, so that the read that exceeds a limit starts no handlers.
         if violation := self._floods.violation(session, now_s):
             self._on_violation(violation)
             self.close(violation, fields.ENHANCE_YOUR_CALM)
@@ -159,6 +165,7 @@ class Connection(asyncio.Protocol):
             self.abort(f"cannot send: {error}")
         finally:
             self._is_flushing = False
+        # Sending also drains and closes streams. Their owners run after the loop, because they may flush.
         if changed := session.take_changed():
             self._dispatch(changed)
         if session.is_over:
@@ -166,7 +173,8 @@ class Connection(asyncio.Protocol):
         self._on_flushed()
 
     def _write(self) -> bool:
-        """Returns whether there may be more to write."""
+        """Writes one batch of output, and returns whether there may be more. Frames stay in the session until
+        the TLS handshake is complete."""
         tls = self._tls
         plain = self.session.take_output(WRITE_BYTES) if tls is None or tls.is_established else b""
         data = plain if tls is None else tls.encrypt(plain)
@@ -190,6 +198,8 @@ class Connection(asyncio.Protocol):
         self._timer = self.loop.call_later(delay_s, self._keep_alive, context=self._context)
 
     def _keep_alive(self) -> None:
+        """Enforces the handshake timeout, and afterwards pings a silent peer. Reads only update `_heard_s`,
+        which is cheaper than resetting a timer for each."""
         if not self.session.has_settings:
             left_s = self._opened_s + self.limits.handshake_timeout_s - monotonic()
             if left_s > 0:
@@ -201,6 +211,7 @@ class Connection(asyncio.Protocol):
         if left_s > 0:
             self._set_timer(left_s)
         else:
+            # Before the ping is written, so that only the output ahead of it counts as progress.
             self._await_input(self._written_bytes, _bytes_in_transit(self._socket))
             self.session.ping()
             self.flush()
@@ -208,13 +219,15 @@ class Connection(asyncio.Protocol):
             self._on_interval()
 
     def _confirm_handshake(self) -> None:
+        """Aborts an overdue handshake, unless it has completed during `STALL_GRACE_S`."""
         if self.session.has_settings:
             self._keep_alive()
         else:
             self.abort("the handshake timed out")
 
     def _await_input(self, ping_offset: int, ahead_bytes: int, waited_s: float = 0) -> None:
-        """`ahead_bytes` precede the ping and have not been delivered for `waited_s`."""
+        """Schedules the next check of a ping at `ping_offset` of the output. `ahead_bytes` precede it, and
+        have made no progress for `waited_s`."""
         left_s = self.limits.keepalive_timeout_s - waited_s
         delay_s = min(left_s, self.limits.keepalive_interval_s) if left_s > 0 else STALL_GRACE_S
         self._timer = self.loop.call_later(
@@ -222,7 +235,11 @@ class Connection(asyncio.Protocol):
         )
 
     def _expect_input(self, heard_s: float, ping_offset: int, ahead_bytes: int, waited_s: float) -> None:
-        """Output after the ping is no sign of life, because the kernel of a hung process accepts it too."""
+        """Aborts the connection if a ping has timed out. Any input counts as a response.
+
+        On a slow link, the ping waits behind earlier output, whose delivery therefore restarts the timeout.
+        Later output does not, because the kernel of a hung process accepts it too.
+        """
         still_ahead = max(0, _bytes_in_transit(self._socket) - (self._written_bytes - ping_offset))
         if self._heard_s != heard_s:
             self._keep_alive()
@@ -253,10 +270,13 @@ class Connection(asyncio.Protocol):
                 if self._tls is not None:
                     self._socket.write(self._tls.close())
                 self._socket.write_eof()
+        # After the GOAWAY is written, because this frees the session.
         self._end(reason)
         self._linger(LINGER_ROUNDS if self.session.has_settings and error_code is None else 0)
 
     def _linger(self, rounds: int) -> None:
+        """Delays closing the socket. Otherwise a late frame from the peer, such as a window update, would
+        cause a TCP reset, which discards the responses that are still in transit."""
         self._timer = self.loop.call_later(LINGER_S, self._end_linger, rounds, context=self._context)
 
     def _end_linger(self, rounds: int) -> None:
@@ -277,6 +297,7 @@ class Connection(asyncio.Protocol):
         self.abort("the peer closed the connection")
 
     def _end(self, reason: str) -> None:
+        """Stops the timer, and fails the open calls once. The reason is set first, because they report it."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

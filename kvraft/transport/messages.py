@@ -32,7 +32,11 @@ EOF: Any = grpc.aio.EOF
 
 
 class Messages(DirectStream):
-    """The base of server and client calls. One task at a time may read."""
+    """The base of server and client calls. One task at a time may read.
+
+    Invariant: a call returns its upload admission and its window growth when its stream closes, at the
+    latest. Both budgets are shared, so a leak would starve other calls.
+    """
 
     __slots__ = (
         "_connection",
@@ -127,6 +131,7 @@ class Messages(DirectStream):
             self._consumer = None
 
     async def _read(self) -> Any:
+        """Returns the next message or EOF, and fails the call at an invalid one."""
         try:
             return await self._next()
         except StatusError as error:
@@ -136,6 +141,7 @@ class Messages(DirectStream):
             self._fail(StatusError(grpc.StatusCode.INTERNAL, "cannot decode a message"))
 
     async def _next(self) -> Any:
+        """Waits for the next message, and decodes it. Raises StatusError, DecodeError."""
         stream = self._stream
         self._reads += 1
         if self._reads % READS_PER_YIELD == 0:
@@ -180,6 +186,7 @@ class Messages(DirectStream):
             consumer(message if decode is None else decode(message))
 
     def _take(self) -> bytes | None:
+        """Removes the next message if it is complete, which lets another upload begin."""
         message = self._stream.take_message()
         if self._is_uploading and message is not None:
             self._end_upload()
@@ -189,6 +196,7 @@ class Messages(DirectStream):
         """Returns whether a read would return now. If not, opens the window for the next message."""
         stream, connection = self._stream, self._connection
         size, received = stream.next_size, stream.received_bytes
+        # Checks the announced size, so that the window never opens for an oversized message.
         if size:
             self._check_size("Received", size - PREFIX_BYTES)
         if 0 < size <= received or stream.is_ended or stream.is_closed:
@@ -202,6 +210,7 @@ class Messages(DirectStream):
             if not connection.uploads.admit(self, size):
                 return False
             granted -= size  # an admitted message does not count against the window
+        # Window updates are batched, unless the next message cannot complete without one.
         if available >= 0 and (window - granted >= initial // 2 or received + available < size):
             window = self._window_bytes = connection.windows.resize(
                 stream, window, connection.round_trip_s, granted_bytes=granted
@@ -234,6 +243,7 @@ class Messages(DirectStream):
         return True
 
     def _queue(self, message: Any, encoding: bytes = compression.IDENTITY) -> None:
+        """Encodes a message, and schedules a flush. The caller applies backpressure with `_drain`."""
         data = message if self._encode is None else self._encode(message)
         try:
             self._check_size("Sent", len(data))
@@ -246,6 +256,7 @@ class Messages(DirectStream):
         self._connection.flush_soon()
 
     async def _drain(self) -> None:
+        """Waits while the stream has much unsent output, so that a slow reader slows down the writer."""
         while self._stream.unsent_bytes > SMALL_MESSAGE_BYTES:
             self._stream.reports_drain = True
             self._writers.append(self._connection.loop.create_future())

@@ -36,10 +36,12 @@ class RequestHead(grpc.HandlerCallDetails):
 
 
 def _refusal(found: dict[bytes, bytes], encoding: bytes) -> Fields | None:
+    """Returns the error response for headers that are not valid gRPC, or None."""
     if found.get(b":method") != b"POST":
         return _http_error(b"405", "this port serves gRPC, which requires the method POST")
     if not _GRPC_CONTENT_TYPE.fullmatch(found.get(b"content-type", b"")):
         return _http_error(b"415", "this port serves gRPC, which requires content-type application/grpc")
+    # The binding removes a valid timeout, which differs in each call and would defeat the cache.
     if b"grpc-timeout" in found:
         return fields.status_only(grpc.StatusCode.INTERNAL, "the grpc-timeout header is malformed")
     if encoding != compression.IDENTITY and encoding not in compression.WINDOW_BITS:
@@ -48,6 +50,7 @@ def _refusal(found: dict[bytes, bytes], encoding: bytes) -> Fields | None:
 
 
 def _http_error(status: bytes, details: str) -> Fields:
+    """Returns an HTTP error, because a client that does not speak gRPC would take status 200 for success."""
     return Fields(
         ((b":status", status), fields.CONTENT_TYPE, *fields.encode_status(grpc.StatusCode.INTERNAL, details))
     )

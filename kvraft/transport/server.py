@@ -32,7 +32,10 @@ _log = structlog.get_logger(__name__)
 
 
 class Server(BatchingServer):
-    """Serves the handlers that generated code adds to it."""
+    """Serves the handlers that generated code adds to it.
+
+    Invariant: `held_bytes` is the sum of its connections' `held_bytes`.
+    """
 
     def __init__(self, limits: Limits) -> None:
         self.limits = limits
@@ -46,7 +49,7 @@ class Server(BatchingServer):
         self._connections: set[ServerConnection] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._lost: list[Stream] = []
-        """The streams of closed connections, until their calls are told."""
+        """The streams of closed connections whose calls have not been notified yet."""
         self._has_no_connections = asyncio.Event()
         self._has_no_connections.set()
         self._is_stopping = False
@@ -61,6 +64,7 @@ class Server(BatchingServer):
 
     def add_unary_handlers(self, handlers: Mapping[str, UnaryHandler]) -> None:
         self._unary_handlers.update(handlers)
+        # Cached heads include their handler.
         self.heads.clear()
 
     def add_insecure_port(self, address: str) -> int:
@@ -69,7 +73,7 @@ class Server(BatchingServer):
 
     def add_port(self, address: str, tls: PemSource | None) -> int:
         bound = listeners.bind(address)
-        self._bound += [(each, tls) for each in bound]
+        self._bound += [(listener, tls) for listener in bound]
         if address.startswith(listeners.LOCAL):
             self._socket_files.append(address.removeprefix(listeners.LOCAL))
             return 0
@@ -104,10 +108,12 @@ class Server(BatchingServer):
             connection.flush()
             connection.abort("the server is stopping")
         await self._has_no_connections.wait()
+        # Cancelled handlers must finish their cleanup before the caller closes the resources that they use.
         if self._tasks:
             await asyncio.wait(self._tasks)
 
     def _accept(self, tls: PemSource | None) -> asyncio.Protocol:
+        """Returns the protocol for a new socket. A refused one costs no TLS or HTTP/2 state."""
         if self._is_stopping or len(self._connections) >= self.limits.connections_max:
             return _Refused()
         return ServerConnection(self, None if tls is None else Tls(tls()))
@@ -130,6 +136,7 @@ class Server(BatchingServer):
         return True
 
     def forget(self, connection: ServerConnection) -> None:
+        """Releases a closed connection's share of the limits, and reports an expired client certificate."""
         if self.on_expired_certificate and connection.close_reason == _CERTIFICATE_EXPIRED:
             self.on_expired_certificate(connection.peer)
         self._connections.discard(connection)
@@ -139,6 +146,7 @@ class Server(BatchingServer):
             self._has_no_connections.set()
 
     def track(self, task: asyncio.Task[None]) -> None:
+        """Keeps a handler's task until it ends, so that `stop` can wait for it."""
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         # No limit counts the lost calls, so a client that reconnects must not add them faster than they end.
@@ -152,6 +160,7 @@ class Server(BatchingServer):
         self._lost += streams
 
     def _end_some_calls(self) -> None:
+        """Notifies one turn's share of the lost calls (`ENDED_CALLS_PER_TURN`)."""
         streams, self._lost = self._lost[:ENDED_CALLS_PER_TURN], self._lost[ENDED_CALLS_PER_TURN:]
         if self._lost:
             asyncio.get_running_loop().call_soon(self._end_some_calls)
@@ -169,6 +178,7 @@ class Server(BatchingServer):
                 client=largest.peer,
                 bytes=largest.held_bytes,
             )
+            # Deducted now, because `forget` runs only in a later turn of the event loop.
             self.held_bytes -= largest.held_bytes
             largest.held_bytes = 0
             largest.abort("the server's buffers are full")

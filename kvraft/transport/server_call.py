@@ -69,6 +69,7 @@ class ServerCall(Messages):
         return task
 
     async def _run(self, handler: Any) -> None:
+        """Runs the handler and sends its status. An unexpected exception becomes UNKNOWN."""
         try:
             await self._serve(handler)
         except grpc.aio.AbortError:
@@ -83,6 +84,7 @@ class ServerCall(Messages):
         await self._drain()
 
     async def _serve(self, handler: Any) -> None:
+        """Calls a handler of any of the four kinds, and sends the responses that it yields or returns."""
         request = self if handler.request_streaming else await self.read()
         if request is EOF:
             await self.abort(grpc.StatusCode.UNIMPLEMENTED, "the call has no request message")
@@ -100,12 +102,15 @@ class ServerCall(Messages):
             self._send(response)
 
     def _on_done(self, task: asyncio.Task[None]) -> None:
+        """Cleans up after the task. It is a callback, because a task that is cancelled before its first step
+        runs no `finally`."""
         self._task = None
         self._end_upload()
         if task.cancelled():
             self.terminate(grpc.StatusCode.CANCELLED, "the handler was cancelled")
 
     def on_change(self) -> None:
+        # Before the reader wakes, so that the handler sees a cancellation and not the end of its input.
         if self._stream.is_closed and not self._has_status:
             self._cancel_handler()
         super().on_change()
@@ -142,6 +147,7 @@ class ServerCall(Messages):
     def _send_headers(self, metadata: Metadata) -> None:
         if self._has_headers:
             return
+        # First, so that invalid metadata raises while a Trailers-Only response is still possible.
         extra = list(fields.encode_metadata(metadata))
         self._has_headers = True
         if self._response_encoding != compression.IDENTITY:
@@ -150,6 +156,8 @@ class ServerCall(Messages):
         self._stream.send_headers(headers)
 
     def _finish(self) -> None:
+        """Queues the status after the messages, once. Without earlier headers, the response is
+        Trailers-Only."""
         if self._stream.is_finished:
             return
         if self._has_headers and self._code is grpc.StatusCode.OK and not self._trailers:
@@ -180,6 +188,7 @@ class ServerCall(Messages):
 
     async def write(self, response: Any) -> None:
         self._send(response)
+        # The stream has the encoded copy, and a slow reader may keep this frame alive for long.
         del response
         await self._drain()
 

@@ -97,6 +97,8 @@ class ServerConnection(Connection):
     # --- new calls ----------------------------------------------------------------------------
 
     def _dispatch(self, streams: Sequence[Stream]) -> None:
+        """Notifies running calls, and starts new ones. Small, complete unary calls with equal headers go to
+        their handler as one batch, which saves a task for each."""
         if self.close_reason:
             self._port.end_calls(streams)
             return
@@ -127,6 +129,8 @@ class ServerConnection(Connection):
             head.unary_handler(UnaryGroup(self, head, requests))
 
     def _await_body(self, stream: Stream, head: RequestHead) -> None:
+        """Keeps a call batchable for up to `BODY_WAIT_S`, because its headers and body may arrive
+        separately."""
         self._incomplete[stream] = head
         if self._body_timer is None:
             self._body_timer = self.loop.call_later(BODY_WAIT_S, self._start_incomplete)
@@ -174,6 +178,7 @@ class ServerConnection(Connection):
             if isinstance(stream.owner, ServerCall):
                 stream.owner.terminate(*_EXPIRED)
             elif stream.is_finished:
+                # Its response is still queued, and another status cannot overtake it.
                 stream.reset(fields.CANCEL)
             else:
                 stream.finish(fields.status_only(*_EXPIRED))
@@ -186,6 +191,7 @@ class ServerConnection(Connection):
     # --- limits -------------------------------------------------------------------------------
 
     def _on_flushed(self) -> None:
+        """Reports the size of the buffers to the server, which limits their total."""
         held_bytes = self.session.held_bytes
         if self._is_paused and not self.close_reason:
             held_bytes += self._socket.get_write_buffer_size()
@@ -197,6 +203,8 @@ class ServerConnection(Connection):
         _log.warning("closing a connection that exceeds a protocol limit", client=self.peer, cause=reason)
 
     def _on_interval(self) -> None:
+        """Closes an idle connection. `opened_streams` reveals calls that began and ended between two
+        checks."""
         session = self.session
         if session.stream_count or session.opened_streams != self._opened_streams:
             self._opened_streams, self._active_s = session.opened_streams, monotonic()
@@ -206,7 +214,11 @@ class ServerConnection(Connection):
     # --- graceful close -----------------------------------------------------------------------
 
     def shut_down(self) -> None:
-        """Asks the client to use another connection, and closes this one after its calls (RFC 9113, 6.8)."""
+        """Asks the client to use another connection, and closes this one after its calls (RFC 9113, 6.8).
+
+        A single GOAWAY would refuse the calls that are already in transit. So the first only announces the
+        shutdown, and the second follows once a ping's response shows that those calls have arrived.
+        """
         if self.close_reason or self._goaway_timer is not None:
             return
         if not self.session.has_settings:
@@ -221,6 +233,7 @@ class ServerConnection(Connection):
             self.flush()
 
     def _refuse_new_calls(self) -> None:
+        """Sends the second GOAWAY of `shut_down`, once."""
         if self._goaway_acks < inf and not self.close_reason:
             self._goaway_acks = inf
             self.session.go_away(fields.NO_ERROR, b"")

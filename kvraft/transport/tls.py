@@ -21,6 +21,8 @@ _TLS12_CIPHERS = "@SECLEVEL=2:ECDHE+AESGCM:ECDHE+CHACHA20"
 
 @lru_cache(maxsize=8)
 def _context(pem: Pem, *, is_server: bool) -> ssl.SSLContext:
+    """Returns the context for these files. It is cached, because loading certificates is slow. Session
+    tickets are off, so each connection verifies the peer's certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
@@ -105,6 +107,7 @@ class Tls:
 
 
 def _canonical(name: str) -> str:
+    """Normalizes an IP address, so that names can be compared as text. A DNS name is unchanged."""
     try:
         return str(ipaddress.ip_address(name.strip()))
     except ValueError:

@@ -68,6 +68,8 @@ class UnaryGroup:
 
 
 class _UntilSent:
+    """Owns a stream without a task, and calls back once its response has been sent or discarded."""
+
     __slots__ = ("_callback", "_stream")
 
     def __init__(self, stream: Stream, callback: Callable[[], None]) -> None:

@@ -16,7 +16,10 @@ class Reader(Protocol):
 
 
 class Uploads:
-    """The large messages that one connection is receiving."""
+    """The large messages that one connection is receiving.
+
+    Invariant: the admitted messages fit the limit, unless there is only one.
+    """
 
     __slots__ = ("_admitted", "_free_bytes", "_is_admitting", "_waiting")
 
@@ -30,6 +33,7 @@ class Uploads:
         """Returns whether the message may be received. If not, `reader.on_change` is called when it may."""
         if reader in self._admitted:
             return True
+        # First come, first served, or smaller messages could starve a large one.
         if self._waiting or not self._fits(size_bytes):
             self._waiting[reader] = size_bytes
             return False
@@ -41,6 +45,7 @@ class Uploads:
         """Notes that the reader has its message, or no longer waits for it."""
         self._waiting.pop(reader, None)
         self._free_bytes += self._admitted.pop(reader, 0)
+        # A newly admitted reader may be closed too. Recursing for each would overflow the stack.
         if self._is_admitting:
             return
         self._is_admitting = True
@@ -59,4 +64,5 @@ class Uploads:
             first.on_change()
 
     def _fits(self, size_bytes: int) -> bool:
+        """A message beyond the limit is admitted alone, because it would otherwise wait forever."""
         return size_bytes <= self._free_bytes or not self._admitted

@@ -19,7 +19,10 @@ ROUND_TRIP_S_MAX = 1.0
 
 
 class Windows:
-    """The budget for window growth that the streams of a server or channel share."""
+    """The budget for window growth that the streams of a server or channel share.
+
+    Invariant: `free_bytes` and the growth of all open streams add up to `Limits.window_growth_bytes_max`.
+    """
 
     __slots__ = ("_initial_bytes", "free_bytes")
 
