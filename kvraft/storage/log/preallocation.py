@@ -153,8 +153,7 @@ class Spares:
             segment = self._retired[0]
             # It is already gone if only the fsync failed in the last attempt.
             exists = segment.path.exists()
-            recyclable = exists and segment.size_bytes == self._segment_bytes and not spare.exists()
-            if recyclable:
+            if exists and segment.size_bytes == self._segment_bytes and not spare.exists():
                 os.rename(segment.path, spare)
                 self._has_old_bytes = True
             else:
@@ -164,7 +163,7 @@ class Spares:
             fsync_directory(self._directory)
             with self._lock:
                 self._retired.popleft()
-            if recyclable:
+            if self._has_old_bytes:
                 self._fill()
 
     def _fill(self) -> None:

@@ -512,3 +512,23 @@ def test_failed_segment_deletion_is_retried_later(
     assert log.spare_failure is None
     assert not [path for path in retired if path.exists()]
     log.close()
+
+
+def test_idle_log_zeros_a_recycled_segment_after_a_failed_directory_sync(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    log = create(tmp_path)
+    log.append(write(1, 1, data=b"erased user"))
+
+    def fail(_: Path) -> None:
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    with monkeypatch.context() as patch:
+        patch.setattr("kvraft.storage.log.preallocation.fsync_directory", fail)
+        log.rebase(snapshot(1, 1))
+        log._spares.wait()
+        assert not log.is_tidy
+    log._spares._schedule()  # as the retry timer does
+    log.close()
+    assert [path.name for path in tmp_path.iterdir() if b"erased user" in path.read_bytes()] == []
+    assert log.is_tidy
