@@ -45,7 +45,8 @@ def open_state(directory: Path, generation: int, *, configuration: Configuration
     with _errors_of(directory):
         create_directory(directory)
         for other in _generations(directory):
-            if other != generation:
+            # If the start is about to fail, another generation may be the only copy of the data.
+            if other != generation and (generation == FIRST_GENERATION or path.exists()):
                 shutil.rmtree(_path(directory, other))
         if generation == FIRST_GENERATION and not path.exists():
             _create_first(directory, configuration)

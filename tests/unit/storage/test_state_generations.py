@@ -297,3 +297,13 @@ def test_views_of_a_replaced_state_stay_valid(tmp_path: Path) -> None:
     state.close()
     view.close()
     assert names(tmp_path) == ["00000002"]
+
+
+def test_start_with_a_missing_generation_keeps_the_others(tmp_path: Path) -> None:
+    """As in a copy of a data directory whose log was taken before a rewrite, and its state after it."""
+    replaced = receive(tmp_path, ROWS)
+    receive(tmp_path, ROWS)
+    discard_state(tmp_path, replaced)
+    with pytest.raises(DataDirectoryError, match="is missing"):
+        open_state(tmp_path, replaced)
+    assert names(tmp_path) == ["00000003"]
