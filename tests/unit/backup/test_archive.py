@@ -14,7 +14,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from kvraft.backup.archive import catalog, files
+from kvraft.backup.archive import catalog, files, lineage
 from kvraft.backup.archive.histories import History, Record
 from kvraft.backup.archive.lineage import Choice
 from kvraft.backup.archive.names import File, Kind
@@ -253,3 +253,21 @@ def test_the_archive_counts_for_the_time_until_which_backups_hold_an_erased_user
         "backup_key_file": __file__,
     }
     assert load_config(file=None, environment={}, flags=NODE | flags)[0].backups_kept == timedelta(days=4)
+
+
+def test_documented_lineage_example():
+    def history(number, began, ended, site="east", **origin):
+        origin = {"deployment_id": 1, "parent_id": 1, **origin}
+        record = Record(origin=Origin(history_id=number, number=number, **origin), peer_addresses=(site,))
+        own = [start(began, number, number), base(began, 5, number), log(ended, 6, 9, number)]
+        return History(cell_id=0, files=own, record=record)
+
+    def replaced(site, **origin_of_c):
+        return Choice([a, r, b, history(4, 7, 8, **origin_of_c)], 0, peer_addresses=[site]).replaced_id
+
+    a, r = history(1, 1, 4, parent_id=0), history(2, 2, 9, "west", deployment_id=2)
+    b, c = history(3, 5, 6), history(4, 7, 8)
+    lineages = [lineage.of(head, [a, r, b, c]) for head in (c, b, r)]
+    assert lineages == [([a, b, c], []), ([a, b], [c]), ([a, r], [])]
+    assert replaced("east") == replaced("east", parent_end_index=9, chosen_id=1) == 4
+    assert replaced("west") == replaced("west", chosen_id=1) == replaced("east", parent_end_index=9) == 0
