@@ -24,13 +24,14 @@ class RecentEntries:
     def __init__(self) -> None:
         self._batches = deque[tuple[float, int, Sequence[Entry]]]()
         """The monotonic time, the size and the entries of each `add`."""
-        self._size_bytes = 0
+        self._size_bytes = self._next_index = 0
 
     def add(self, entries: Sequence[Entry]) -> None:
         """Takes the next committed entries, of which there is at least one."""
-        if self._batches and self._batches[-1][2][-1].index + 1 != entries[0].index:  # after a snapshot
+        if entries[0].index != self._next_index:  # after a snapshot
             self._batches.clear()
             self._size_bytes = 0
+        self._next_index = entries[-1].index + 1
         size_bytes = sum(len(entry.data) + _ENTRY_OVERHEAD_BYTES for entry in entries)
         self._batches.append((time.monotonic(), size_bytes, entries))
         self._size_bytes += size_bytes

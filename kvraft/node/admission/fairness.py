@@ -5,6 +5,8 @@ later log entry waits for it. While anyone else writes to their cell, a user's e
 take only `SHARE` of the time, so that most other writes find the cell free. No write is refused, and none
 waits long enough to time out, so a user with very many in flight does exceed that share.
 
+Each user has a token bucket, stored as the time at which it is full again (`_Lane.earned_s`).
+
 A write is charged by its estimated work, and refunded if it takes less time, so an election or a distant cell
 costs the user nothing. Only the result of a send reveals the size of a group in another cell. It is charged
 afterwards, and the user's next sends to groups are assumed to cost as much.
@@ -19,7 +21,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Generic, Protocol, TypeVar
+from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.caller import Caller
@@ -51,12 +53,20 @@ class Write(Protocol):
 W = TypeVar("W", bound=Write)
 
 
+class _Held(NamedTuple, Generic[W]):
+    """A write that waits for its user's share, or behind another of its stream."""
+
+    write: W
+    work: int
+    """The work to charge; 0 for a cheap write."""
+    deadline_s: float
+
+
 @dataclass(slots=True)
 class _Lane(Generic[W]):
     """The writes of one user."""
 
-    held: deque[tuple[W, int, float]] = field(default_factory=deque)
-    """The held writes, each with its work to charge (0 for a cheap one) and its deadline."""
+    held: deque[_Held[W]] = field(default_factory=deque)
     charged: dict[W, tuple[int, float]] = field(default_factory=dict)
     """The expensive writes in flight, each with its charged work and when it was proposed."""
     earned_s: float = 0.0
@@ -86,11 +96,11 @@ class Lanes(Generic[W]):
         if not work and lane.remote_work and _sends_to_group(write.command):
             work = lane.remote_work
         is_behind = stream is not None and any(
-            each.options.order is stream for each, _, _ in reversed(lane.held)
+            held.write.options.order is stream for held in reversed(lane.held)
         )
         is_held = is_behind or (work > 0 and (bool(lane.held) or lane.earned_s - BURST_S > now_s))
         if is_held:
-            lane.held.append((write, work, now_s + HOLD_S_MAX))
+            lane.held.append(_Held(write, work, now_s + HOLD_S_MAX))
         elif work:
             _charge(lane, write, work, now_s)
         if work:
@@ -127,12 +137,9 @@ class Lanes(Generic[W]):
         if stream is None or lane is None or not lane.held:
             return []
         owners = _owners(failed.command)
-        followers = [
-            each
-            for each, _, _ in lane.held
-            if each.options.order is stream and owners & _owners(each.command)
-        ]
-        lane.held = deque(each for each in lane.held if each[0] not in followers)
+        of_stream = (held.write for held in lane.held if held.write.options.order is stream)
+        followers = [write for write in of_stream if owners & _owners(write.command)]
+        lane.held = deque(held for held in lane.held if held.write not in followers)
         return followers
 
     def _schedule(self, user: str, lane: _Lane[W]) -> None:
@@ -142,14 +149,15 @@ class Lanes(Generic[W]):
         if lane.timer is not None:
             lane.timer.cancel()
         if lane.held:
-            lane.timer = loop.call_at(min(lane.earned_s - BURST_S, lane.held[0][2]), self._resume, user, lane)
+            due_s = min(lane.earned_s - BURST_S, lane.held[0].deadline_s)
+            lane.timer = loop.call_at(due_s, self._resume, user, lane)
         elif not lane.charged:
             lane.timer = loop.call_at(max(lane.earned_s, loop.time()) + SHARED_S, self.by_user.pop, user)
 
     def _resume(self, user: str, lane: _Lane[W]) -> None:
         """Proposes the next expensive write, and the cheap ones behind it."""
         is_first = True
-        while lane.held and (is_first or not lane.held[0][1]):
+        while lane.held and (is_first or not lane.held[0].work):
             (write, work, _), is_first = lane.held.popleft(), False
             if work:
                 _charge(lane, write, work, asyncio.get_running_loop().time())
@@ -168,11 +176,11 @@ def _charge(lane: _Lane[W], write: W, work: int, now_s: float) -> None:
 def _requests(data: bytes) -> list[UserDataCommand]:
     """Returns the user data commands of an encoded command or list."""
     command = Command.FromString(data)
-    return [each.user_data for each in (command, *command.list.commands) if each.user_data.ListFields()]
+    return [part.user_data for part in (command, *command.list.commands) if part.user_data.ListFields()]
 
 
 def _sends_to_group(data: bytes) -> bool:
-    return any(each.send_message.message.group_id for each in _requests(data))
+    return any(request.send_message.message.group_id for request in _requests(data))
 
 
 def _owners(data: bytes) -> set[str]:

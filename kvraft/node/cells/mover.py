@@ -361,7 +361,7 @@ class _Copy:
         seal.revision, seal.clock_ms = read_memory(host.state)
         seal.lead_ms = calendar_time.read(host.state).lead_ms
         # No erasure has followed the clean snapshot, so the destination needs no rewrite for these rows.
-        if self._clean_at > rewrites.latest(host.state)[0]:
+        if self._clean_at > rewrites.latest(host.state).revision:
             seal.clean_notice_revision = erasure_notices.notice(host.state).revision
         seal.rows += tracker.digest.rows
         seal.digest = (seal.digest + tracker.digest.total(self._body_hashes.__getitem__)) & MASK

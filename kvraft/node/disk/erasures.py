@@ -87,14 +87,14 @@ class Erasures:
         self._first_ms: int | None = None
         """The replicated time of the oldest pending erasure; None: there is none."""
         self._first_revision = self._last_revision = 0
-        self._swept: tuple[int, int] | None = None
+        self._swept: rewrites.Stamp | None = None
         """The last `erased_answers.erased_before` that this node has seen, and since when."""
 
     def begin(self, state: StateStore) -> None:
         """Finds the erasures and other deletions (`rewrites`) that have followed the last rewrite of the
         files."""
         cleaned = state.cleaned.revision
-        own = ((each.revision, each.time.ToMilliseconds()) for each in audit.erasures_after(state, cleaned))
+        own = ((row.revision, row.time.ToMilliseconds()) for row in audit.erasures_after(state, cleaned))
         self._first_ms = None
         for revision, clock_ms in sorted((*own, *rewrites.after(state, cleaned))):
             self.applied(revision, clock_ms)
@@ -107,9 +107,10 @@ class Erasures:
 
     def sweep_revision(self, state: StateReader, time_ms: int) -> int:
         """Returns the revision before which the stored responses about users must be removed now, or 0."""
-        swept, wanted = erased_answers.erased_before(state), rewrites.forced(state)[0]
-        if self._swept is None or self._swept[0] != swept:
-            self._swept = swept, 0 if self._swept is None else time_ms
+        swept, wanted = erased_answers.erased_before(state), rewrites.forced(state).revision
+        if self._swept is None or self._swept.revision != swept:
+            # The time of a sweep from before this process began is unknown, and must not delay the next.
+            self._swept = rewrites.Stamp(swept, 0 if self._swept is None else time_ms)
         if self._first_ms is not None and time_ms >= self._sweep_ms(self._first_ms):
             wanted = max(wanted, self._last_revision)
         return 0 if swept >= wanted or erased_answers.is_paused(state) else wanted
@@ -117,7 +118,7 @@ class Erasures:
     def _sweep_ms(self, first_ms: int) -> int:
         """Returns when the stored responses are next removed: once in each delay while a rewrite is
         postponed. The leader cannot wait for the rewrite, because each member has its own schedule."""
-        swept_ms = self._swept[1] if self._swept is not None and self._is_budgeted else 0
+        swept_ms = self._swept.time_ms if self._swept is not None and self._is_budgeted else 0
         return max(first_ms, swept_ms) + self._delay_ms
 
     def are_due(self, state: StateReader, time_ms: int, pace: Pace = _UNPACED) -> bool:
@@ -125,7 +126,8 @@ class Erasures:
         if self._first_ms is None or time_ms < self._start_ms(state, self._first_ms, pace):
             return False
         # The stored responses must be removed first, or the copy would still contain erased data.
-        return erased_answers.erased_before(state) >= max(self._first_revision, rewrites.forced(state)[0])
+        needed = max(self._first_revision, rewrites.forced(state).revision)
+        return erased_answers.erased_before(state) >= needed
 
     def _start_ms(self, state: StateReader, first_ms: int, pace: Pace) -> int:
         """Returns the planned start of the next rewrite, or an earlier one if a pending erasure was
@@ -186,4 +188,4 @@ def cleanable_revision(state: StateReader, revision: int) -> int:
     responses from before a later erasure may still contain what it erased."""
     erased_before = erased_answers.erased_before(state)
     has_later = next(audit.erasures_after(state, erased_before), None) is not None
-    return erased_before if has_later or rewrites.latest(state)[0] > erased_before else revision
+    return erased_before if has_later or rewrites.latest(state).revision > erased_before else revision

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from kvraft.api.limits import DAY_MS
 from kvraft.machine import features, shards
@@ -25,6 +26,13 @@ _EARLIER, _FORCED = b"\x1c\x02", b"\x1c\x03"
 _MINUTE_MS = 60_000
 KEPT_MS = 32 * DAY_MS
 """Exceeds the longest deadline."""
+
+
+class Stamp(NamedTuple):
+    """A revision, and a replicated time."""
+
+    revision: int
+    time_ms: int
 
 
 def note(space: UserSpace) -> None:
@@ -49,7 +57,7 @@ def note_user(space: UserSpace, user: bytes) -> None:
         note(space)
 
 
-def latest(state: StateReader) -> tuple[int, int]:
+def latest(state: StateReader) -> Stamp:
     """Returns the revision and replicated time of the latest deletion, or zeros."""
     return _read(state, shards.LAST_DELETION)
 
@@ -58,7 +66,7 @@ def after(state: StateReader, revision: int) -> Iterator[tuple[int, int]]:
     """Yields the revision and time of the first and the latest recorded deletion after a revision."""
     if (first := next(state.scan(_EARLIER + (revision + 1).to_bytes(8), _FORCED), None)) is not None:
         yield int.from_bytes(first[0][len(_EARLIER) :]), int.from_bytes(first[1])
-    if (last := latest(state))[0] > revision:
+    if (last := latest(state)).revision > revision:
         yield last
 
 
@@ -69,11 +77,10 @@ def force(space: UserSpace, _: user_data_pb2.ForceRewriteCommand) -> admin_pb2.F
     return admin_pb2.ForceRewriteResponse()
 
 
-def forced(state: StateReader) -> tuple[int, int]:
+def forced(state: StateReader) -> Stamp:
     """Returns the revision and replicated time of the last `force`, or zeros."""
     return _read(state, _FORCED)
 
 
-def _read(state: StateReader, row_key: bytes) -> tuple[int, int]:
-    revision, clock_ms = _ROW.unpack(state.get(row_key) or bytes(_ROW.size))
-    return revision, clock_ms
+def _read(state: StateReader, row_key: bytes) -> Stamp:
+    return Stamp(*_ROW.unpack(state.get(row_key) or bytes(_ROW.size)))

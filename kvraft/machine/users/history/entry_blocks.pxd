@@ -28,6 +28,12 @@ cdef class Block:
     cpdef Entry entry(self, Py_ssize_t index)
 
 @cython.final
+cdef class _Parts:
+    cdef uint64_t id_form, last_bytes
+    cdef bytes body
+    cdef tuple shared
+
+@cython.final
 cdef class Builder:
     cdef Place _log
     cdef readonly Py_ssize_t count
@@ -36,9 +42,8 @@ cdef class Builder:
     cdef dict _shared
     cdef Py_ssize_t _pairs
 
-    @cython.locals(message=bytes, body=bytes, addition=bytes, size_bytes=Py_ssize_t, flags=uint64_t)
+    @cython.locals(message=bytes, parts=_Parts, addition=bytes, size_bytes=Py_ssize_t, flags=uint64_t)
     cpdef bint add(self, Entry entry) except -1
 
-cdef tuple _split(bytes message)
 cdef bytes _uuid_bytes(bytes text)
 cdef bytes _uuid_text(bytes value)

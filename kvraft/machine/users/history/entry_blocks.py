@@ -74,7 +74,7 @@ class Block:
         self.table_at = _HEADER_BYTES + _RECORD_BYTES * self.count
         self.bodies_at = self.table_at + table_bytes
         self.shared = _expanded(log, row[self.table_at : self.bodies_at]).split(_SEPARATOR)
-        sizes = [each >> _SIZE_BITS & _SIZE_MASK for each in self._positions]
+        sizes = [position >> _SIZE_BITS & _SIZE_MASK for position in self._positions]
         self._starts = list(accumulate(sizes, initial=self.bodies_at))
         if not self.count or self._starts[-1] != len(row):
             raise ValueError("the entries of a block do not add up to its size")
@@ -126,7 +126,7 @@ class Block:
 
     def without(self, index: int) -> bytes | None:
         """Returns the row without an entry, or None if that would change its key or its table."""
-        shared = [each & 0xFF for each in self._details]
+        shared = [details & 0xFF for details in self._details]
         if index == self.count - 1 or shared.count(shared[index]) == 1:
             return None
         row, record_at = self.row, _HEADER_BYTES + _RECORD_BYTES * index
@@ -166,24 +166,24 @@ class Builder:
         is_in_range = revision < _OFFSET_END and 0 <= time < _OFFSET_END and 0 <= number <= 0xFF
         if not is_in_range or self.count >= ENTRIES_MAX or len(message) > ROW_BYTES_MAX:
             return False
-        flags, body, pair, last_bytes = _split(message)
-        shared_at, addition = self._shared.get(pair, self._pairs), b""
+        parts = _Parts(message)
+        shared_at, addition = self._shared.get(parts.shared, self._pairs), b""
         if shared_at == self._pairs:
-            addition = _SEPARATOR * (shared_at > 0) + _abbreviated(self._log, _SEPARATOR.join(pair))
+            addition = _SEPARATOR * (shared_at > 0) + _abbreviated(self._log, _SEPARATOR.join(parts.shared))
         size_bytes = _HEADER_BYTES + len(self._records) + len(self._table) + len(self._bodies)
-        if size_bytes + _RECORD_BYTES + len(addition) + len(body) > ROW_BYTES_MAX:
+        if size_bytes + _RECORD_BYTES + len(addition) + len(parts.body) > ROW_BYTES_MAX:
             return False
         if addition:
-            self._shared[pair] = shared_at
+            self._shared[parts.shared] = shared_at
             self._pairs += 1
             self._table += addition
-        flags |= entry.kind | (0 if entry.is_numbered else _UNNUMBERED)
+        flags = parts.id_form | entry.kind | (0 if entry.is_numbered else _UNNUMBERED)
         flags |= _HAS_VERSIONS if entry.has_versions else 0
         self._records += _RECORD.pack(
-            revision << _OFFSET_SHIFT | len(body) << _SIZE_BITS | last_bytes,
+            revision << _OFFSET_SHIFT | len(parts.body) << _SIZE_BITS | parts.last_bytes,
             time << _OFFSET_SHIFT | number << 16 | flags << 8 | shared_at,
         )
-        self._bodies += body
+        self._bodies += parts.body
         self.count += 1
         return True
 
@@ -212,36 +212,39 @@ def rows(log: Place, entries: Iterable[Entry]) -> Iterator[tuple[int, bytes]]:
         yield last.revision, builder.row()
 
 
-def _split(message: bytes) -> tuple[int, bytes, tuple[bytes, bytes], int]:
-    """Returns the form of the ID, the body, the shared parts and the size of the last part. Whatever is not
-    canonically encoded stays in the body."""
-    reader = Reader(message)
-    message_id = reader.data(fields.Message_message_id)
-    shared_at = reader.at
-    reader.data(fields.Message_sender_id)
-    reader.data(fields.Message_sender_device_id)
-    reader.data(fields.Message_user_id)
-    reader.data(fields.Message_group_id)
-    reader.integer(fields.Message_content_type)
-    content_at = reader.at
-    reader.data(fields.Message_payload)
-    reader.data(fields.Message_media)
-    content_end = reader.at
-    reader.data(fields.Message_conversation_id)
-    first, second = message[shared_at:content_at], message[content_end : reader.at]
-    # The ID's size must fit one byte, and a mark in the shared parts would be taken for an abbreviation.
-    if shared_at > 0xFF or _ANY_MARK.search(first + second):
-        return _VERBATIM, b"\0" + message, (b"", b""), 0
-    if _UUID.fullmatch(message_id):
-        form, id_bytes = _LOWER_UUID, _uuid_bytes(message_id)
-    elif _UUID_IN_UPPER_CASE.fullmatch(message_id):
-        form, id_bytes = _UPPER_UUID, _uuid_bytes(message_id)
-    elif _HEX_ID.fullmatch(message_id):
-        form, id_bytes = _HEX, b"%c%b" % (len(message_id) // 2, bytes.fromhex(message_id.decode()))
-    else:
-        form, id_bytes = _VERBATIM, b"%c%b" % (shared_at, message[:shared_at])
-    body = id_bytes + message[content_at:content_end] + message[reader.at :]
-    return form, body, (first, second), len(message) - reader.at
+class _Parts:
+    """A message, split as in the module's docstring. `shared` goes into the table, and `last_bytes` is the
+    size of the last part of `body`. Whatever is not canonically encoded stays in the body."""
+
+    def __init__(self, message: bytes) -> None:
+        reader = Reader(message)
+        message_id = reader.data(fields.Message_message_id)
+        shared_at = reader.at
+        reader.data(fields.Message_sender_id)
+        reader.data(fields.Message_sender_device_id)
+        reader.data(fields.Message_user_id)
+        reader.data(fields.Message_group_id)
+        reader.integer(fields.Message_content_type)
+        content_at = reader.at
+        reader.data(fields.Message_payload)
+        reader.data(fields.Message_media)
+        content_end = reader.at
+        reader.data(fields.Message_conversation_id)
+        first, second = message[shared_at:content_at], message[content_end : reader.at]
+        # The ID's size must fit one byte, and a mark in the shared parts would be taken for an abbreviation.
+        if shared_at > 0xFF or _ANY_MARK.search(first + second):
+            self.id_form, self.body, self.shared, self.last_bytes = _VERBATIM, b"\0" + message, (b"", b""), 0
+            return
+        if _UUID.fullmatch(message_id):
+            form, id_bytes = _LOWER_UUID, _uuid_bytes(message_id)
+        elif _UUID_IN_UPPER_CASE.fullmatch(message_id):
+            form, id_bytes = _UPPER_UUID, _uuid_bytes(message_id)
+        elif _HEX_ID.fullmatch(message_id):
+            form, id_bytes = _HEX, b"%c%b" % (len(message_id) // 2, bytes.fromhex(message_id.decode()))
+        else:
+            form, id_bytes = _VERBATIM, b"%c%b" % (shared_at, message[:shared_at])
+        self.body = id_bytes + message[content_at:content_end] + message[reader.at :]
+        self.id_form, self.shared, self.last_bytes = form, (first, second), len(message) - reader.at
 
 
 def _uuid_bytes(text: bytes) -> bytes:

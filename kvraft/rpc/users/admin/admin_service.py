@@ -140,7 +140,7 @@ class AdminServicer(UserService):
             raise invalid("remote_erase_time", "must not be set on an unsharded cluster")
         state, rewrite_id = node.state, request.erasure_id
         is_settled = bool(rewrite_id) or erasure_notices.is_settled(state, erase_ms)
-        rewrite_id = rewrite_id or rewrites.latest(state)[0]
+        rewrite_id = rewrite_id or rewrites.latest(state).revision
         progress = node.erasure(rewrite_id, erase_ms)
         response = admin_pb2.GetErasureResponse(
             header=self._header(),
