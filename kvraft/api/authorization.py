@@ -37,6 +37,12 @@ def new_token() -> str:
     return _MARK + secrets.token_urlsafe(32)
 
 
+def is_jwt(token: str) -> bool:
+    """Returns whether a token can authenticate only an end user. Any other can authenticate only a service.
+    Gateways rely on nodes to apply the same rule."""
+    return token.count(".") == 2
+
+
 def header_of(token: str) -> str:
     """Returns the `authorization` header value for a token."""
     return _SCHEME + token

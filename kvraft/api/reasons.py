@@ -415,6 +415,14 @@ class Reason(ReasonRow):
         "check its roles with `kvctl auth whoami`",
         number=83,
     )
+    HOOK_REFUSED = _row("PERMISSION_DENIED", "the application does not allow this request")
+    HOOK_UNAVAILABLE = _row(
+        "UNAVAILABLE",
+        "the gateway's authorization hook returned no decision",
+        "retry",
+        action="repeat",
+        retry_after_ms=1_000,
+    )
     RIGHTS_CHANGED = _row(
         "UNAVAILABLE",
         "the caller's permissions have changed since the stream was opened",

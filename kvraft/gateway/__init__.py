@@ -24,6 +24,7 @@ It is stateless and has no permissions of its own: each client's credentials are
     media_headers    digests, ranges and security headers for media
     tickets          credentials for EventSource
     identity         the subject of a token and the origin of a page
+    hook             lets the application's back end allow or refuse end users' writes
     auth_check       warns or refuses requests while the cluster's auth is disabled
     open_streams     tracks open streams for graceful shutdown
     unary            unary gRPC calls

@@ -7,6 +7,7 @@ import socket
 import time
 from collections.abc import Callable, Collection
 from contextlib import suppress
+from dataclasses import replace
 
 import structlog
 from starlette.requests import ClientDisconnect
@@ -23,6 +24,7 @@ from kvraft.gateway.devices import endpoints
 from kvraft.gateway.devices.connection import Devices
 from kvraft.gateway.devices.outbox import Total
 from kvraft.gateway.grpc_frames import is_grpc
+from kvraft.gateway.hook.authorizer import Authorizer
 from kvraft.gateway.identity import origin_refusal
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.rest import Rest, let_in
@@ -45,12 +47,15 @@ class Gateway:
         """Listens for Prometheus. Set it before the application starts."""
         self.on_started: Callable[[], None] = lambda: None
         """Runs on the event loop when the application starts."""
+        self._hook = Authorizer(settings) if settings.has_hook else None
+        if self._hook is not None:  # without auth, every caller would be an exempt service
+            settings = replace(settings, require_auth=True)
         self._backend = backend
         self._settings = settings
         backend.awaits_auth = settings.require_auth
         self._streams = OpenStreams()
         self._meters = metrics.Meters()
-        self._shared = Shared(backend, self._streams)
+        self._shared = Shared(backend, self._streams, hook=self._hook)
         self._devices = Devices(self._shared, self._meters, Total())
         routes = Rest(self._shared, settings.origins, sse_online=settings.sse_online)
         rest = Tickets(self._shared, settings.origins, routes)
@@ -89,7 +94,9 @@ class Gateway:
                 await self._streams.end_kinds("devices", "sockets")
 
     def reload(self) -> None:
-        """Reads the policy again. If anything is wrong with it, all stays as it is."""
+        """Reads the policy and the hook's secrets again. An invalid file changes nothing."""
+        if self._hook is not None:
+            self._hook.reload()
         try:
             self._backend.follow(_policy_of(self._settings))
         except ValueError as error:
@@ -148,6 +155,7 @@ class Gateway:
                     self._shared.slots,
                     links_of(self._settings),
                     self._shared.cells,
+                    self._hook,
                 )
                 tasks.create_task(metrics.serve(self.metrics_socket, seen, ended))
             checking = await self._check_auth(tasks)
@@ -158,6 +166,8 @@ class Gateway:
                 checking.cancel()
         await self._shared.cells.close()
         await self._backend.close()
+        if self._hook is not None:
+            await self._hook.webhook.close()
         await send({"type": "lifespan.shutdown.complete"})
 
     async def _check_auth(self, tasks: asyncio.TaskGroup) -> asyncio.Task[None] | None:

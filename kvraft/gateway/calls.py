@@ -5,6 +5,7 @@ errors."""
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Hashable, Mapping
 from dataclasses import dataclass, field
 from functools import cache
@@ -14,11 +15,16 @@ from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 
-from kvraft.api.authorization import PROBE_LEASE_ID
+from kvraft.api.authorization import PROBE_LEASE_ID, is_jwt
+from kvraft.api.errors import RequestError
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX
 from kvraft.api.operations import Operation, operations
-from kvraft.client.errors import Unauthenticated
+from kvraft.api.reasons import Reason
+from kvraft.client.errors import KvraftError, Unauthenticated
 from kvraft.gateway import grpc_frames, reader_epochs
+from kvraft.gateway.hook import refused_sends
+from kvraft.gateway.hook.actions import CHECKED
+from kvraft.gateway.hook.authorizer import Authorizer
 from kvraft.gateway.multiplexing.multiplexer import Multiplexer
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.slots import Slot, Slots, kind_of
@@ -51,10 +57,15 @@ class Shared:
     streams: OpenStreams = field(default_factory=OpenStreams)
     budget: Budget = field(default_factory=Budget)
     slots: Slots = field(default_factory=Slots)
+    hook: Authorizer | None = None
     cells: Multiplexer = field(init=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "cells", Multiplexer(self.backend, self.streams, self.slots))
+
+    def hook_for(self, token: str) -> Authorizer | None:
+        """Returns the authorization hook, unless there is none or the caller is a service."""
+        return self.hook if self.hook is not None and is_jwt(token) else None
 
 
 class GatewayCall:
@@ -143,7 +154,30 @@ class GatewayCall:
             return self._long_poll(request)
         if type(request) is message_pb2.AcknowledgeMessagesRequest and not request.epoch:
             return reader_epochs.acknowledge(self.caller, request, self._timeout_s)
+        if type(request) in CHECKED and (hook := self._shared.hook_for(self.token)) is not None:
+            return self._call_if_allowed(hook, request)
         return self.caller.call(method or self._method, request, self._timeout_s)
+
+    async def _call_if_allowed(self, hook: Authorizer, request: Message) -> Message:
+        began_s, timeout_s = time.monotonic(), self._timeout_s
+        user_id = await hook.user_of(self.caller, self.token)
+        if hook.is_approved(user_id, request):
+            return await self.caller.call(self._method, request, timeout_s)
+        # A slow decision must hold nothing for which other users wait.
+        self._slot.release()
+        had_turn = self._upload.end_turn()
+        refusals = await hook.authorize(user_id, request)
+        if timeout_s is not None and (timeout_s := began_s + timeout_s - time.monotonic()) <= 0:
+            raise RequestError.of(Reason.HOOK_UNAVAILABLE, "the call timed out during its authorization")
+        if had_turn:
+            await self._upload.wait_for_turn(timeout_s or _QUEUE_TIMEOUT_S)
+        timeout_s = await self._slot.acquire(self.token, None, kind_of(self._method.name), timeout_s)
+        try:
+            response = await self.caller.call(self._method, request, timeout_s)
+        except KvraftError as error:
+            raise refused_sends.error_for(refusals.get(0), error) from None
+        refused_sends.report_in_batch(refusals, response)
+        return response
 
     async def _long_poll(self, request: Message) -> Message:
         """Waits for messages or the entries of a feed. A gateway that stops cuts the wait short."""

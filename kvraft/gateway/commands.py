@@ -16,7 +16,7 @@ from kvraft.api.addresses import AddressError, listen
 from kvraft.gateway.config_file import config_option
 from kvraft.process import exit_codes, signals
 from kvraft.process.usage import EXISTING_FILE, refuse, refuse_missing_extra
-from kvraft.proxy.web import begin, web_flags
+from kvraft.proxy.web import Seconds, begin, web_flags
 from kvraft.tls.files import TlsError, WatchedFiles
 
 
@@ -55,6 +55,32 @@ def allowed_origins(texts: Sequence[str]) -> tuple[str, ...]:
     type=EXISTING_FILE,
     help="TOML file that limits methods, request rate, streams and request size (see "
     "docs/clients/rest.md). Reloaded on SIGHUP. Default: no policy.",
+)
+@click.option(
+    "--hook-url",
+    metavar="URL",
+    help="Endpoint of your back end that allows or refuses end users' messages, reactions and invitations "
+    "(see docs/guides/authorization-hook.md). Implies --require-auth. Default: no hook.",
+)
+@click.option(
+    "--hook-secret-file",
+    type=EXISTING_FILE,
+    help="File with the secrets that sign the hook's requests, one per line. Reloaded automatically.",
+)
+@click.option(
+    "--hook-timeout",
+    "hook_timeout_s",
+    type=Seconds(0.01, 30),
+    default=2.0,
+    show_default=True,
+    metavar="DURATION",
+    help="Timeout of a request to the hook.",
+)
+@click.option("--hook-content", is_flag=True, help="Also send each request's content to the hook.")
+@click.option(
+    "--hook-fail-open",
+    is_flag=True,
+    help="Allow a request if the hook fails or times out. Default: return a retryable error.",
 )
 @click.option(
     "--cache",
@@ -116,6 +142,8 @@ def gateway(*, workers: int, stop_at_eof: bool, **flags: Any) -> None:
         sockets = inherited or Sockets(listen(settings.listen), None if address is None else listen(address))
     except (ValueError, TlsError) as error:
         refuse(str(error))
+    except ModuleNotFoundError as error:  # the hook's HTTP library
+        refuse_missing_extra(error, "gateway")
     except AddressError as error:
         refuse(str(error), exit_codes.ADDRESS_IN_USE)
     if workers > 1 and inherited is None:

@@ -15,6 +15,7 @@ import grpc
 from prometheus_client.metrics_core import Metric as Family
 from starlette.types import Message, Send
 
+from kvraft.gateway.hook.authorizer import Authorizer
 from kvraft.gateway.multiplexing.multiplexer import Multiplexer
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.slots import Slots
@@ -84,6 +85,7 @@ class GatewaySample:
     slots: Slots
     links: expiry.Links
     devices: Multiplexer
+    hook: Authorizer | None
 
 
 METRICS: tuple[Metric[GatewaySample], ...] = (
@@ -170,6 +172,26 @@ METRICS: tuple[Metric[GatewaySample], ...] = (
         "kvraft_gateway_cache_bytes",
         "Approximate memory used by the read cache, in bytes.",
         lambda seen: seen.backend.cached.size_bytes,
+    ),
+    Metric(
+        Kind.COUNTER,
+        "kvraft_gateway_hook_decisions_total",
+        "Decisions of the authorization hook: `allowed`, `cached`, `refused`, `failed` (also with "
+        "`--hook-fail-open`), or `throttled` because the user has too many pending.",
+        lambda seen: {(result,): count for result, count in seen.hook.results.items()} if seen.hook else {},
+        ("result",),
+    ),
+    Metric(
+        Kind.HISTOGRAM,
+        "kvraft_gateway_hook_seconds",
+        "Latency of the authorization hook in seconds, including failed requests.",
+        lambda seen: {(): seen.hook.seconds} if seen.hook else {},
+    ),
+    Metric(
+        Kind.GAUGE,
+        "kvraft_gateway_hook_pending",
+        "Requests in flight to the authorization hook.",
+        lambda seen: seen.hook.pending if seen.hook else 0,
     ),
     *expiry.metrics("kvraft_gateway", attrgetter("links")),
 )

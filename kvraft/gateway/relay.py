@@ -1,4 +1,4 @@
-"""gRPC streams, passed to a node and back unchanged, except for batches that the policy refuses.
+"""gRPC streams, passed to a node and back unchanged, except for batches that the policy or the hook refuses.
 
 It handles all that `unary` does not: the API's streams, reflection, health checks and unknown methods. A
 stream is opened at an available node, and does not fail over: if that node exits or loses leadership, the
@@ -22,7 +22,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.api.operations import names_of_rpcs, of_rpc
 from kvraft.api.reasons import UNREAD, Reason
-from kvraft.client.errors import Unavailable
+from kvraft.client.errors import KvraftError, Unavailable
 from kvraft.client.wire.attempts import Attempts, Route
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.pacing import Pacing
@@ -38,6 +38,7 @@ from kvraft.gateway.grpc_frames import (
     trailers,
     trailers_of,
 )
+from kvraft.gateway.hook import streams
 from kvraft.gateway.metrics import METHOD
 from kvraft.gateway.slots import Slot
 from kvraft.proxy.admission import Kind
@@ -47,7 +48,7 @@ from kvraft.proxy.parsing import decode
 from kvraft.proxy.problems import as_node, stopping
 from kvraft.proxy.routing import LeaderRoute
 from kvraft.v1.message_pb2 import ReceiveMessagesRequest
-from kvraft.v1.pipeline_pb2 import PipelineResponse
+from kvraft.v1.pipeline_pb2 import PipelineRequest, PipelineResponse
 
 _FOR_LEADER = {"/kvraft.v1.MessageService/ReceiveMessages"}
 _UPLOAD = "/kvraft.v1.MediaService/UploadMedia"
@@ -86,6 +87,8 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
             raise RequestError(Reason.UNIMPLEMENTED, "only nodes serve Multiplex; devices use ConnectDevice")
         token, timeout_s = token_of(headers), timeout_of(headers)
         caller = await shared.backend.caller(token, scope[METHOD])
+        if (hook := shared.hook_for(token)) is not None:
+            streams.check_path(path)
         with (
             caller.waiting(path=path) as node,
             shared.streams.open("grpc") as end,
@@ -100,6 +103,8 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
                 (name.decode(), headers[name].decode("latin-1")) for name in _PASSED_ON & headers.keys()
             ]
             relay = _Relay(path, caller, endpoint.relay(path, passed, timeout_s), receive, send)
+            if hook is not None and path == _PIPELINE:
+                relay.authorize = partial(streams.first_refusal, hook, caller, token)
             end.add_done_callback(partial(_stop, relay))
             leaving = asyncio.create_task(_leave(leader, endpoint, relay)) if leader else None
             monitor = node.on_stall(endpoint.address, relay.abandon) if path in _MONITORED else nullcontext()
@@ -176,6 +181,8 @@ class _Relay:
         self._send = send
         self._refusal: RequestError | None = None
         """The error to return if the gateway, not the node, ends the call."""
+        self.authorize: Callable[[PipelineRequest], Awaitable[tuple[Exception, str] | None]] | None = None
+        """Set for a Pipeline to which the authorization hook applies."""
         self.is_lost = False
         """Whether the node did not serve to the end: it died, stops, or knows no leader."""
 
@@ -248,6 +255,17 @@ class _Relay:
             if refusal is not None:
                 await self._emit(refusal)
                 return
+        if self.authorize is not None:
+            batch = await decode(PipelineRequest, message)
+            try:
+                refused = await self.authorize(batch)
+            except (KvraftError, RequestError) as error:
+                await self._emit(pipeline_policy.error_response(batch.tag, error))
+                raise  # ends the stream, so that no later batch overtakes the retry
+            if refused is not None:
+                await self._emit(pipeline_policy.error_response(batch.tag, *refused))
+                return
+            message = batch.SerializeToString()  # the node gets exactly what was authorized
         # gRPC replaces a refusal that crosses a write with an internal error, so the content has to wait.
         if self._is_upload and self._unanswered and not await accepts_upload(self._call):
             return

@@ -24,3 +24,15 @@ class GatewaySettings(WebSettings):
     """Whether devices that read over SSE get a session by default."""
     cached: tuple[str, ...]
     """Prefixes of keys that are kept in memory."""
+    hook_url: str | None = None
+    hook_secret_file: Path | None = None
+    hook_timeout_s: float = 2.0
+    hook_content: bool = False
+    hook_fail_open: bool = False
+
+    @property
+    def has_hook(self) -> bool:
+        """Whether any flag asks for the authorization hook. An incomplete set of them is an error."""
+        return self.hook_url is not None or any(
+            (self.hook_secret_file, self.hook_content, self.hook_fail_open)
+        )

@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 
 import grpc.aio
 
-from kvraft.api.authorization import LEADER_PROBE_KEY
+from kvraft.api.authorization import LEADER_PROBE_KEY, is_jwt
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import Unauthenticated, Unavailable
 from kvraft.client.wire.cell_map import PROBE_TIMEOUT_S
@@ -80,7 +80,7 @@ class Backend:
         caller: Caller | None = self._services.get(token)
         if caller is not None:
             self._services.move_to_end(token)
-        elif token.count(".") == 2:  # a JWT
+        elif is_jwt(token):
             caller = self._end_user(token)
         else:
             caller = await self._add_service(token)

@@ -73,8 +73,15 @@ class Upload:
     def __exit__(self, *_: object) -> None:
         self._discard()
         if self._lane is not None:
-            lane, size_bytes = self._lane
-            lane.release(size_bytes)
+            self.end_turn()
+
+    def end_turn(self) -> bool:
+        """Undoes `wait_for_turn`, and returns whether there was a turn. The body stays charged."""
+        if self._lane is None:
+            return False
+        (lane, size_bytes), self._lane = self._lane, None
+        lane.release(size_bytes)
+        return True
 
     async def read_all(self, size_bytes_max: int, overhead_bytes: int = 0) -> bytes:
         """Returns the whole body, of which `overhead_bytes` are framing. Raises as `fill` does."""

@@ -28,7 +28,7 @@ STOP_GRACE_S = 5
 """The shutdown timeout for responses in flight."""
 
 
-class _Seconds(click.FloatRange):
+class Seconds(click.FloatRange):
     """A number of seconds, or a duration with units."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
@@ -76,7 +76,7 @@ _FLAGS = (
     click.option(
         "--timeout",
         "timeout_s",
-        type=_Seconds(0.1, 600),
+        type=Seconds(0.1, 600),
         metavar="DURATION",
         default=5.0,
         show_default=True,

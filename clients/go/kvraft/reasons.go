@@ -248,6 +248,12 @@ const AuthDisabled Reason = "AUTH_DISABLED"
 // Forbidden: the caller lacks the required permission.
 const Forbidden Reason = "FORBIDDEN"
 
+// HookRefused: the application does not allow this request.
+const HookRefused Reason = "HOOK_REFUSED"
+
+// HookUnavailable: the gateway's authorization hook returned no decision.
+const HookUnavailable Reason = "HOOK_UNAVAILABLE"
+
 // RightsChanged: the caller's permissions have changed since the stream was opened.
 const RightsChanged Reason = "RIGHTS_CHANGED"
 
@@ -329,7 +335,7 @@ const MessageTooLarge Reason = "MESSAGE_TOO_LARGE"
 // repeats tells whether a call that failed so may succeed if it is made again.
 func (reason Reason) repeats() bool {
 	switch reason {
-	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, MediaStoreUnavailable, JwksUnavailable, AuthDisabled, RightsChanged, CallerChanged, ShardMoved, ShardMoving, ConnectFailed, ConnectionLost:
+	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, MediaStoreUnavailable, JwksUnavailable, AuthDisabled, HookUnavailable, RightsChanged, CallerChanged, ShardMoved, ShardMoving, ConnectFailed, ConnectionLost:
 		return true
 	}
 	return false

@@ -23,6 +23,9 @@ from kvraft.api.receipts import request_to_synchronize
 from kvraft.client.errors import KvraftError, PermissionDenied
 from kvraft.gateway.calls import Shared
 from kvraft.gateway.devices.outbox import Outbox, Sink, Total
+from kvraft.gateway.hook import refused_sends
+from kvraft.gateway.hook.actions import CHECKED
+from kvraft.gateway.hook.device_writes import DeviceWrites, with_refusals
 from kvraft.gateway.metrics import Meters
 from kvraft.gateway.multiplexing import failures
 from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
@@ -107,6 +110,7 @@ class Connection(Handle):
         "_waiting",
         "_waiting_bytes",
         "_watched",
+        "_writes",
     )
 
     _caller: Caller
@@ -134,6 +138,8 @@ class Connection(Handle):
         self._reads: list[PendingCall] = []
         """Those that wait for their turn."""
         self._running_reads = 0
+        self._writes: DeviceWrites | None = None
+        """Set if the authorization hook applies. The first token decides that, not an unverified refresh."""
         self._waiting: deque[tuple[int, str, bytes]] | None = None
         """The ID, method and request of the calls that wait for room, while there are any."""
         self._waiting_bytes = 0
@@ -173,6 +179,8 @@ class Connection(Handle):
         self.token = first[0].hello.token or self._transport.token()
         self._caller = await self._shared.backend.caller(self.token, METHOD)
         self._shared.backend.headers(self.token)  # refuses to forward it in plaintext
+        if (hook := self._shared.hook_for(self.token)) is not None:
+            self._writes = DeviceWrites(hook, self._start, lambda: self._last_call_id)
         held.enter_context(self._caller.connected((first[0].hello.user_id, first[0].hello.device_id)))
         if not self.has_ended:
             self._reading.reschedule(None)
@@ -301,8 +309,13 @@ class Connection(Handle):
             self._caller.allowance.take(name := method.name)
             if fault is not None:
                 raise fault
+            checked = None
+            if self._writes is not None and method.request in CHECKED:
+                while self.is_new and not self.has_ended:  # until a node has verified `user_id`
+                    await self._until_progress()
+                checked = await decode(method.request, request)
             # Decoding a large request bounds what it will cost the node.
-            is_decoded = len(request) > TRIVIAL_BYTES_MAX or method.can_wait
+            is_decoded = checked is None and (len(request) > TRIVIAL_BYTES_MAX or method.can_wait)
             if is_decoded and is_long_poll(await decode(method.request, request)):
                 raise invalid("`wait` is not supported on a device's connection")
         except KvraftError as error:
@@ -311,7 +324,9 @@ class Connection(Handle):
             return
         if not self.has_ended:
             pending = self.calls[call_id] = PendingCall(self, call_id, method, request, self._fail)
-            if method.operation.changes_state:
+            if self._writes is not None and method.operation.changes_state:
+                self._writes.submit(pending, checked)
+            elif method.operation.changes_state:
                 self._start(pending)
             else:
                 pending.is_held = True
@@ -423,7 +438,7 @@ class Connection(Handle):
             if (call := self.calls.get(event.responded_id)) is not None:
                 self._transport.expect(call.call_id, call.method)
                 self._meters.note(call.method.name, "OK", time.monotonic() - call.began_s)
-                self._relay(event.frame)
+                self._relay(with_refusals(call, event.frame) if call.refusals else event.frame)
                 self._forget(call)
         elif kind == "delivered_through_seq":
             self._delivered_seq = event.delivered_through_seq
@@ -448,6 +463,12 @@ class Connection(Handle):
             error = failures.from_node(failure.status, method.name, writes=method.operation.changes_state)
             if failure.is_interrupted:
                 call.is_in_doubt |= error.applied != "no"
+            elif (
+                call.refusals
+                and (refusal := refused_sends.error_for(call.refusals.get(0), error)) is not error
+            ):
+                call.is_in_doubt = False  # every attempt was undeliverable
+                self._fail(call, refusal)
             else:
                 self._fail(call, error)
 
@@ -462,7 +483,8 @@ class Connection(Handle):
         self._emit_error(call.call_id, call.method.name, result)
 
     def _forget(self, call: PendingCall) -> None:
-        del self.calls[call.call_id], self._cells.calls[call]
+        del self.calls[call.call_id]
+        self._cells.calls.pop(call, None)
         if call.slot is not None and self.cell is not None:
             self.cell.release(call)
         if not call.method.operation.changes_state:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import secrets
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Protocol
 
 from google.protobuf.message import DecodeError
 
+from kvraft.api.errors import RequestError
 from kvraft.gateway.multiplexing.methods import Method
 from kvraft.v1.device_pb2 import ConnectDeviceResponse
 from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
@@ -42,6 +43,7 @@ class PendingCall:
         "is_sent",
         "method",
         "on_failure",
+        "refusals",
         "request",
         "slot",
     )
@@ -65,9 +67,11 @@ class PendingCall:
         self.is_in_doubt = False
         """Whether an earlier attempt may have been applied."""
         self.is_held = False
-        """Whether it must not be sent: it is a read that waits for its turn, or its refusal is delayed."""
+        """Whether it must not be sent: it waits for its turn or a decision, or its refusal is delayed."""
         self.slot: object = None
         """Its place in the admission control of its cell, while it has one."""
+        self.refusals: Mapping[int, RequestError] | None = None
+        """The sends in it that the authorization hook has refused, by position."""
 
     def fail(self, error: Exception) -> None:
         """Makes an error its result, unless it has one."""

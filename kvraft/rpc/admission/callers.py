@@ -8,7 +8,7 @@ from typing import NamedTuple, Protocol
 
 from google.protobuf.message import Message
 
-from kvraft.api.authorization import ANONYMOUS, token_in
+from kvraft.api.authorization import ANONYMOUS, is_jwt, token_in
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
 from kvraft.api.reasons import Reason
@@ -124,7 +124,7 @@ def credentials_of(context: CallerContext) -> Credentials:
 def credentials_of_token(token: str) -> Credentials:
     """Returns the credentials of a caller who presents a token."""
     # One character more than the limit bounds the memory, and still fails verification as too long.
-    return Credentials(token[: TOKEN_CHARACTERS_MAX + 1], is_signed=token.count(".") == 2)
+    return Credentials(token[: TOKEN_CHARACTERS_MAX + 1], is_signed=is_jwt(token))
 
 
 def header_of(context: CallerContext, wanted: str) -> str | None:

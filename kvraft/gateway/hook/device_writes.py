@@ -1,0 +1,91 @@
+"""Authorizes the writes of one device's connection.
+
+Decisions run concurrently, but all writes start in the order of their calls, so that a deletion cannot
+overtake its message either. If a call gets no decision, the calls for its conversation that have arrived by
+then fail with it. Otherwise they would overtake its retry.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Hashable
+
+from google.protobuf.message import Message
+
+from kvraft.api.errors import RequestError
+from kvraft.gateway.hook import refused_sends
+from kvraft.gateway.hook.actions import action_of, parts_of
+from kvraft.gateway.hook.authorizer import Authorizer
+from kvraft.gateway.multiplexing.handle import PendingCall
+from kvraft.v1.device_pb2 import ConnectDeviceResponse
+
+
+class DeviceWrites:
+    """The writes that wait for a decision, or behind one."""
+
+    __slots__ = ("_failed", "_hook", "_last", "_last_call_id", "_start")
+
+    def __init__(
+        self, hook: Authorizer, start: Callable[[PendingCall], None], last_call_id: Callable[[], int]
+    ) -> None:
+        self._hook = hook
+        self._start = start
+        self._last_call_id = last_call_id
+        self._last: asyncio.Task[None] | None = None
+        """The task of the last waiting write. Each waits for its predecessor."""
+        self._failed: dict[Hashable, tuple[int, Exception]] = {}
+        """By conversation: the ID of the last call that must fail, and the error."""
+
+    def submit(self, call: PendingCall, request: Message | None) -> None:
+        """Starts or fails a write in its turn. `request` is None if its method is exempt."""
+        is_next = self._last is None and not self._failed
+        if is_next and (request is None or self._hook.is_approved(call.connection.user_id, request)):
+            self._start(call)
+        else:
+            call.is_held = True
+            self._last = asyncio.create_task(self._run(call, request, self._last))
+
+    async def _run(
+        self, call: PendingCall, request: Message | None, previous: asyncio.Task[None] | None
+    ) -> None:
+        error = None
+        try:
+            if request is not None:
+                call.refusals = await self._hook.authorize(call.connection.user_id, request)
+                if call.refusals:
+                    call.request = request.SerializeToString()
+        except Exception as failure:  # noqa: BLE001 - becomes the result of the call
+            error = failure
+        if previous is not None:
+            await previous
+        if self._last is asyncio.current_task():
+            self._last = None
+        if request is not None and (error is not None or self._failed):
+            error = self._share_failure(call, request, error)
+        if error is None:
+            self._start(call)
+        else:
+            call.fail(error)
+
+    def _share_failure(self, call: PendingCall, request: Message, own: Exception | None) -> Exception | None:
+        """Returns the error of a call, which may be that of an earlier one, and records a retryable one."""
+        self._failed = {
+            key: (last, error) for key, (last, error) in self._failed.items() if last >= call.call_id
+        }
+        actions = filter(None, (action_of(call.connection.user_id, part) for part in parts_of(request)))
+        conversations = {action.group_id or action.recipient_ids for action in actions}
+        result = next((error for key, (_, error) in self._failed.items() if key in conversations), own)
+        if isinstance(result, RequestError) and result.retry_after_ms:
+            for key in conversations:
+                self._failed.setdefault(key, (self._last_call_id(), result))
+        return result
+
+
+def with_refusals(call: PendingCall, encoded_frame: bytes) -> bytes:
+    """Returns the frame of a call's response, with the refusals among the results of a batch."""
+    frame = ConnectDeviceResponse.FromString(encoded_frame)
+    (result,) = frame.results
+    response = call.method.response.FromString(result.response)
+    refused_sends.report_in_batch(call.refusals or {}, response)
+    result.response = response.SerializeToString()
+    return frame.SerializeToString()
