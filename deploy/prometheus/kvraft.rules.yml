@@ -352,3 +352,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: no leader serves some of the gateway's devices."
           runbook: docs/operating/monitoring.md#kvraftdevicesdetached
+
+      # End users cannot send or, with `--hook-fail-open`, send unchecked. The gateway logs the cause as `authorization hook failed`.
+      # Check the back end, its secret and `kvraft_gateway_hook_seconds`.
+      - alert: KvraftHookFailing
+        expr: sum by (job, instance) (rate(kvraft_gateway_hook_decisions_total{result="failed"}[5m])) > 0.05 * sum by (job, instance) (rate(kvraft_gateway_hook_decisions_total{result=~"allowed|refused|failed"}[5m]))
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: over 5% of the requests to the authorization hook fail."
+          runbook: docs/operating/monitoring.md#kvrafthookfailing

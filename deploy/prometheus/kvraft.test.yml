@@ -512,6 +512,22 @@ tests:
               summary: "g: no leader serves some of the gateway's devices."
               runbook: docs/operating/monitoring.md#kvraftdevicesdetached
 
+  - name: one gateway's hook fails behind cached approvals, and another's mostly refuses
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_gateway_hook_decisions_total{job="j", instance="g", result="failed"}', values: 0+10x10}
+      - {series: 'kvraft_gateway_hook_decisions_total{job="j", instance="g", result="cached"}', values: 0+9000x10}
+      - {series: 'kvraft_gateway_hook_decisions_total{job="j", instance="h", result="failed"}', values: 0+1x10}
+      - {series: 'kvraft_gateway_hook_decisions_total{job="j", instance="h", result="refused"}', values: 0+100x10}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: KvraftHookFailing
+        exp_alerts:
+          - exp_labels: {severity: critical, job: j, instance: g}
+            exp_annotations:
+              summary: "g: over 5% of the requests to the authorization hook fail."
+              runbook: docs/operating/monitoring.md#kvrafthookfailing
+
   - name: the certificate of a gateway has expired
     interval: 1m
     input_series:

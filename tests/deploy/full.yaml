@@ -289,7 +289,8 @@ spec:
               cpu: 500m
               memory: 512Mi
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          volumeMounts: [{name: clients, mountPath: /etc/kvraft/clients, readOnly: true}]
+          volumeMounts:
+            - {name: clients, mountPath: /etc/kvraft/clients, readOnly: true}
       volumes:
         - name: clients
           secret: {secretName: chat-clients-tls, defaultMode: 0440, items: [{key: ca.crt, path: ca.crt}]}
@@ -828,6 +829,16 @@ spec:
       expr: max by (job, instance) (kvraft_gateway_detached_devices > 0 or increase(kvraft_gateway_device_timeouts_total[1m])
         > 0)
       for: 1m
+      labels:
+        severity: critical
+    - alert: KvraftHookFailing
+      annotations:
+        runbook: docs/operating/monitoring.md#kvrafthookfailing
+        summary: '{{ $labels.instance }}: over 5% of the requests to the authorization
+          hook fail.'
+      expr: sum by (job, instance) (rate(kvraft_gateway_hook_decisions_total{result="failed"}[5m]))
+        > 0.05 * sum by (job, instance) (rate(kvraft_gateway_hook_decisions_total{result=~"allowed|refused|failed"}[5m]))
+      for: 5m
       labels:
         severity: critical
 

@@ -227,6 +227,28 @@ def test_the_gateway_gets_a_client_certificate() -> None:
 
 
 @pytest.mark.needs("helm")
+@pytest.mark.parametrize("tls", ["false", "true,tls.clients.issuer.name=a,tls.peers.issuer.name=b"])
+def test_gateway_gets_the_hook_flags_and_secret(tls: str) -> None:
+    values = f"tls.enabled={tls},gateway.replicas=1,gateway.hook.url=https://app.test/hook"
+    assert "needs both url and secret" in template("--set", values).stderr
+    found = rendered_with(
+        values, "gateway.hook.secret=signing,gateway.hook.content=true,gateway.hook.failOpen=true"
+    )
+    pod = found["Deployment/chat-gateway"]["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+    secrets = {volume["name"]: volume["secret"]["secretName"] for volume in pod["volumes"]}
+    assert (secrets.keys(), secrets["hook"]) == (mounts.keys(), "signing")
+    assert [flag for flag in container["args"] if flag.startswith("--hook")] == [
+        "--hook-url=https://app.test/hook",
+        f"--hook-secret-file={mounts['hook']}/secret",
+        "--hook-timeout=2s",
+        "--hook-content",
+        "--hook-fail-open",
+    ]
+
+
+@pytest.mark.needs("helm")
 def test_a_push_worker_finds_its_files_and_reaches_the_nodes(tmp_path: Path) -> None:
     assert "needs push.providers and push.keysSecret" in template("--set", "push.replicas=1").stderr
     found = rendered_with(

@@ -118,6 +118,13 @@ gateway:
   workers: 1 # processes per pod; each uses up to one core and 80 MiB more, so raise `resources` with it
   connectionsMax: 0 # per pod; 0: 12,000, or more if the autoscaler's targets need it
   origins: [] # allowed CORS origins, such as https://chat.example.org
+  # Lets your back end allow or refuse end users' messages (docs/guides/authorization-hook.md). Needs RBAC.
+  hook:
+    url: ""
+    secret: "" # a Secret whose `secret` entry has the signing secrets, one per line
+    timeout: 2s
+    content: false # whether the back end also receives the content
+    failOpen: false # whether to allow requests while the back end fails
   # For 10,000 streams: 80 MiB, plus 60 KiB per SSE stream or 80 KiB per WebSocket, plus buffered request bodies.
   resources: {requests: {cpu: 500m, memory: 512Mi}, limits: {memory: 1Gi}}
   podAnnotations: {}

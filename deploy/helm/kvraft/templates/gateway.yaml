@@ -1,6 +1,10 @@
 {{- if .Values.gateway.replicas }}
 {{- $mutual := and .Values.tls.enabled .Values.tls.clients.callersNeedCertificate }}
 {{- $name := include "kvraft.name" . }}
+{{- $hook := .Values.gateway.hook | default dict }}
+{{- if ne (empty $hook.url) (empty $hook.secret) }}
+{{- fail "gateway.hook needs both url and secret" }}
+{{- end }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -53,6 +57,17 @@ spec:
             {{- range .Values.gateway.origins }}
             - --allow-origin={{ . }}
             {{- end }}
+            {{- if $hook.url }}
+            - {{ print "--hook-url=" $hook.url | quote }}
+            - --hook-secret-file=/etc/kvraft/hook/secret
+            - --hook-timeout={{ $hook.timeout | default "2s" }}
+            {{- if $hook.content }}
+            - --hook-content
+            {{- end }}
+            {{- if $hook.failOpen }}
+            - --hook-fail-open
+            {{- end }}
+            {{- end }}
           env:
             - name: KVRAFT_ENDPOINTS
               value: {{ include "kvraft.endpoints" . | quote }}
@@ -64,9 +79,21 @@ spec:
           lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
           resources: {{- toYaml .Values.gateway.resources | nindent 12 }}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          {{- if .Values.tls.enabled }}
-          volumeMounts: [{name: clients, mountPath: /etc/kvraft/clients, readOnly: true}]
+          {{- if or .Values.tls.enabled $hook.url }}
+          volumeMounts:
+            {{- if $hook.url }}
+            - {name: hook, mountPath: /etc/kvraft/hook, readOnly: true}
+            {{- end }}
+            {{- if .Values.tls.enabled }}
+            - {name: clients, mountPath: /etc/kvraft/clients, readOnly: true}
+            {{- end }}
       volumes:
+          {{- end }}
+          {{- if $hook.url }}
+        - name: hook
+          secret: {secretName: {{ $hook.secret | quote }}, defaultMode: 0440}
+          {{- end }}
+          {{- if .Values.tls.enabled }}
         - name: clients
           {{- if $mutual }}
           secret: {secretName: {{ $name }}-gateway-tls, defaultMode: 0440}
