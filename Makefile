@@ -397,6 +397,7 @@ $(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go $(GENERATOR
 
 # `python -m bench.chat --help` describes the options. The peers are installed only if they take part. Examples:
 #   make bench-chat SCENARIOS="reconnect overload"
+#   make bench-chat SCENARIOS=saturation CONTENDERS="device cached-hook hook" OPTIONS=--in-flight=300
 #   make bench-chat SCENARIOS=saturation CONTENDERS=device OPTIONS="--rounds=1 --seconds=30 --pids"
 .PHONY: bench-chat
 bench-chat: install $(PEERS)/chat $(if $(filter centrifugo jetstream,$(or $(CONTENDERS),centrifugo)),$(PEERS)/.installed-chat) ## Compare chat through a gateway with Centrifugo and JetStream (SCENARIOS="saturation fan-out idle" CONTENDERS="device rest centrifugo jetstream" OPTIONS=--help)

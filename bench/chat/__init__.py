@@ -4,6 +4,7 @@
     contenders  the systems and routes that are compared
     servers     the running processes of a contender, and their CPU time
     kvraft      starts a secured cluster and its gateways
+    hook        a back end for the authorization hook
     generator   controls the simulated users (`bench/generator/chat`)
     report      medians, ratios and tables
 

@@ -70,10 +70,11 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     "--contender",
     "keys",
     multiple=True,
-    default=[each.key for each in CONTENDERS if each.key not in ("subscribed", "archived")],
+    default=[each.key for each in CONTENDERS if each.is_peer or each.key in ("device", "rest")],
     type=click.Choice([each.key for each in CONTENDERS]),
-    help="Contender to measure. kvraft has four: its device protocol, the same with a subscription to the "
-    "change feed or with the log archive, and REST with /v1/socket.",
+    help="Contender to measure. kvraft has six: its device protocol, the same with a subscription to the "
+    "change feed, with the log archive, or with a 20 ms authorization hook without or with cached "
+    "approvals, and REST with /v1/socket.",
 )
 @click.option(
     "--before",

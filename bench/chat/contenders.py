@@ -98,6 +98,8 @@ CONTENDERS = (
     Contender(key="device", adapter="kvraft-device", servers=kvraft.servers),
     Contender(key="subscribed", adapter="kvraft-device", servers=kvraft.subscribed_servers),
     Contender(key="archived", adapter="kvraft-device", servers=kvraft.archiving_servers),
+    Contender(key="hook", adapter="kvraft-device", servers=kvraft.hooked_servers),
+    Contender(key="cached-hook", adapter="kvraft-device", servers=partial(kvraft.hooked_servers, cache_s=60)),
     Contender(key="rest", adapter="kvraft-rest", servers=kvraft.servers),
     Contender(
         key="centrifugo", adapter="centrifugo", servers=_centrifugo, programs=("centrifugo", "redis-server")

@@ -12,6 +12,7 @@ from pathlib import Path
 from threading import Event
 
 from bench import kvraft_cluster
+from bench.chat import hook
 from bench.chat.generator import GeneratorError
 from bench.chat.servers import Servers
 from bench.kvraft_cluster import DEVICE
@@ -53,11 +54,14 @@ class Cluster:
         self._auth.provision(endpoints_of(nodes.cells[0]), timeout_s=START_S)
 
     @contextmanager
-    def gateway(self, users: int, workers: int, port: int | None = None) -> Iterator[Servers]:
+    def gateway(
+        self, users: int, workers: int, port: int | None = None, extra_flags: Sequence[str] = ()
+    ) -> Iterator[Servers]:
         """Runs a gateway for this number of users."""
         files = {"ca": self._tls.ca_file, "cert": self._tls.cert_file, "key": self._tls.key_file}
         flags = [f"--{name}-file={path}" for name, path in files.items()]
         flags.append(f"--connections-max={max(12_000, users + _HTTP_CONNECTIONS_MAX + 100)}")
+        flags += extra_flags
         if workers > 1:
             flags.append(f"--workers={workers}")
         endpoints, pids = endpoints_of(self._nodes.cells[0]).split(","), iter(self._nodes.pids)
@@ -168,6 +172,17 @@ def servers(directory: Path, users: int, workers: int, program: Sequence[str] = 
 def subscribed_servers(directory: Path, users: int, workers: int) -> Iterator[Servers]:
     """Like `servers`, with a subscription to the change feed and its worker."""
     with cluster(directory) as nodes, nodes.subscribed(), nodes.gateway(users, workers) as gateway:
+        yield gateway
+
+
+@contextmanager
+def hooked_servers(directory: Path, users: int, workers: int, cache_s: int = 0) -> Iterator[Servers]:
+    """Like `servers`, with an authorization hook that takes 20 ms."""
+    with (
+        hook.back_end(directory, cache_s) as flags,
+        cluster(directory) as nodes,
+        nodes.gateway(users, workers, extra_flags=flags) as gateway,
+    ):
         yield gateway
 
 
