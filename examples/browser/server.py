@@ -149,11 +149,14 @@ class Server(ThreadingHTTPServer):
 
 
 @contextmanager
-def dev_cluster(data_dir: Path, base_port: int, origin: str, server: Server) -> Iterator[str]:
+def dev_cluster(
+    data_dir: Path, base_port: int, origin: str, server: Server, gateway_config: str | None
+) -> Iterator[str]:
     """Runs `kvraft dev --auth` and yields its gateway's origin. If the cluster exits, so does `server`."""
     port = base_port + 2 * NODES
     command = [sys.executable, "-m", "kvraft", "dev", "--auth", f"--nodes={NODES}", f"--data-dir={data_dir}"]
     command += [f"--base-port={base_port}", f"--allow-origin={origin}"]
+    command += [f"--gateway-config={gateway_config}"] if gateway_config else []
     with subprocess.Popen(command) as cluster:  # noqa: S603 - this interpreter, with the user's own flags
         try:
             while not (_is_listening(port) and LocalIssuer.exists(data_dir)):
@@ -210,6 +213,11 @@ def _is_listening(port: int) -> bool:
     help="Use this running gateway instead of starting a cluster; '' if it is on the page's origin. "
     "--data-dir must then be that of its `kvraft dev --auth`, unless auth is disabled.",
 )
+@click.option(
+    "--gateway-config",
+    type=click.Path(exists=True, dir_okay=False),
+    help="TOML file with further settings of the cluster's gateway, such as an authorization hook.",
+)
 @click.option("--lifetime-s", type=click.IntRange(4, 86_400), default=300, help="Token lifetime in seconds.")
 @click.option(
     "--push",
@@ -224,6 +232,7 @@ def main(
     port: int,
     base_port: int,
     gateway: str | None,
+    gateway_config: str | None,
     lifetime_s: int,
     push: str | None,
     encrypted: bool,
@@ -231,6 +240,8 @@ def main(
     """Run the example messenger until Ctrl-C."""
     if push is not None and not push.startswith(("mailto:", "https://")):
         raise click.BadParameter("it must be a mailto: or https: URL", param_hint="--push")
+    if gateway is not None and gateway_config:
+        raise click.UsageError("--gateway-config cannot configure the running gateway of --gateway")
     if encrypted and not ENCRYPTED_SDK.exists():
         raise click.ClickException("build examples/encrypted first; see docs/clients/encryption.md")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -241,7 +252,7 @@ def main(
         except OSError as error:
             raise click.ClickException(f"cannot listen on port {port}: {error}; use --port") from None
         if gateway is None:
-            gateway = stack.enter_context(dev_cluster(data_dir, base_port, origin, server))
+            gateway = stack.enter_context(dev_cluster(data_dir, base_port, origin, server, gateway_config))
         issuer = LocalIssuer(data_dir) if LocalIssuer.exists(data_dir) else None
         nodes = ",".join(f"127.0.0.1:{base_port + 2 * each}" for each in range(NODES))
         key = (

@@ -66,12 +66,13 @@ def run(
     etcd_address: str | None,
     auth: bool,
     origins: Sequence[str],
+    gateway_config: Path | None = None,
 ) -> int:
     """Runs the cluster until a signal; the exit code. With `secure` links are encrypted, with certificates
     that lie beside the data. With `gateway` there is one, at the port behind those of the nodes. With
     `etcd_address` etcd's clients are served there. `auth` implies `secure` and `gateway`, and enables
     RBAC."""
-    secure, gateway = secure or auth, gateway or auth or bool(origins)
+    secure, gateway = secure or auth, gateway or auth or bool(origins or gateway_config)
     layout = loopback_cells(cells, nodes, base_port)
     members = {node_id: each for cell in layout for node_id, each in cell.items()}
     gateway_address = f"127.0.0.1:{base_port + 2 * len(members)}" if gateway else None
@@ -105,6 +106,7 @@ def run(
             gateway_address=gateway_address,
             etcd_address=etcd_address,
             origins=origins,
+            gateway_config=gateway_config,
         )
     )
 
@@ -198,6 +200,7 @@ async def _run(
     gateway_address: str | None,
     etcd_address: str | None,
     origins: Sequence[str],
+    gateway_config: Path | None,
 ) -> int:
     stopping = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -218,7 +221,12 @@ async def _run(
             await _join_cells(layout, observer_tls, data_directory, nodes, stopping)
         if gateway_address is not None and not stopping.is_set():
             process = start_gateway(
-                directory=data_directory, members=layout[0], address=gateway_address, tls=tls, origins=origins
+                directory=data_directory,
+                members=layout[0],
+                address=gateway_address,
+                tls=tls,
+                origins=origins,
+                config=gateway_config,
             )
             gateway = _Child("gateway", gateway_address, gateway_log_path(data_directory), process)
         async with AsyncExitStack() as stack:

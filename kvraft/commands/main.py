@@ -210,6 +210,12 @@ def show_config(**flags: Any) -> None:
     "implies --gateway.",
 )
 @click.option(
+    "--gateway-config",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="TOML file with further settings of the gateway, as for `kvraft gateway --config`. Implies "
+    "--gateway.",
+)
+@click.option(
     "--etcd",
     "etcd_address",
     is_flag=False,

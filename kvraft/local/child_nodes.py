@@ -116,6 +116,7 @@ def start_gateway(
     address: str,
     tls: TlsFiles | None,
     origins: Iterable[str] = (),
+    config: Path | None = None,
 ) -> subprocess.Popen[bytes]:
     """Starts a gateway at `address`, with its log appended to `directory`/gateway.log. `tls` is for its
     connections to the nodes."""
@@ -125,6 +126,7 @@ def start_gateway(
         f"--endpoints={','.join(member.client_address for member in members.values())}",
         *(f"--{name}-file={path}" for name, path in files.items()),
         *(f"--allow-origin={origin}" for origin in origins),
+        *([] if config is None else [f"--config={config}"]),
     ]
     with gateway_log_path(directory).open("ab") as log:
         return _start(command, log, environment())

@@ -41,6 +41,7 @@ def test_only_the_listed_code_blocks_are_skipped() -> None:
 
 NOT_RUN = {
     "media.md: tests/clients/test_uploads.py does",
+    "authorization-hook.md: tests/docs/test_authorization_hook.py does",
     "chat.md: needs an app",
     "python.md: it installs, as make install does",
     "recovery.md: needs a cluster",
