@@ -43,7 +43,7 @@ def pytest_in(
     shutil.copy(suites.__file__, directory)
     shutil.copy(slowest.__file__, directory)
     for name, text in {"conftest.py": CONFTEST, **files}.items():
-        (directory / name).parent.mkdir(exist_ok=True)
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
         (directory / name).write_text(text)
     return subprocess.run(
         [sys.executable, "-m", "pytest", mode, "--quiet", f"--suite={suite}", *options],

@@ -74,6 +74,14 @@ OF_INTERNALS: dict[str, str] = {
 """Tests that cannot run, as "cli/test_file.py::test_x" or a library's file, each with the private name that
 is gone."""
 
+MOVED: dict[str, str] = {
+    "kvctl.files": "kvctl.process.files",
+    "kvctl.moving": "kvctl.sharding.moving",
+    "kvctl.sources": "kvctl.import_export.sources",
+    "from kvctl import deferred": "from kvctl.process import deferred",
+}
+"""Replacements in the release's Python tests, for private modules that they name in strings."""
+
 
 def problems(found: Mapping[str, str], listed: Mapping[str, Correction], version: str) -> list[str]:
     """Returns the differences that are not listed, and the entries that are obsolete or incomplete."""
