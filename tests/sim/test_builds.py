@@ -13,6 +13,7 @@ from kvraft import compiled
 from tests.sim import digests
 
 
+@pytest.mark.acceptance
 def test_the_other_build_has_the_same_digests() -> None:
     """The other process also has another hash seed."""
     environment = os.environ | {"KVRAFT_PURE_PYTHON": str(int(compiled.in_use())), "PYTHONHASHSEED": "1"}

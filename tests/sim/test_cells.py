@@ -196,6 +196,7 @@ async def until(condition: Callable[[], bool]) -> None:
     raise AssertionError("the condition was not met in 5 simulated seconds")
 
 
+@pytest.mark.acceptance
 @pytest.mark.parametrize(
     "mutant",
     [

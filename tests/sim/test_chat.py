@@ -60,6 +60,7 @@ def test_chat_matches_the_model_with_more_seeds(seed: int) -> None:
     assert run(seed, 1_500)
 
 
+@pytest.mark.acceptance
 @pytest.mark.parametrize("name", MUTANTS)
 def test_chat_mutant_is_caught(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     MUTANTS[name](monkeypatch)

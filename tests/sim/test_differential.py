@@ -29,7 +29,11 @@ SEEDS = sorted({46, 215, 7733017, 81204490, 320274346, *FAULTS_OF_LEVEL_2})
 
 @pytest.mark.parametrize(
     "seed",
-    [*SEEDS, *(pytest.param(each, marks=pytest.mark.nightly) for each in range(1, 13) if each not in SEEDS)],
+    [
+        SEEDS[0],
+        *(pytest.param(each, marks=pytest.mark.acceptance) for each in SEEDS[1:]),
+        *(pytest.param(each, marks=pytest.mark.nightly) for each in range(1, 13) if each not in SEEDS),
+    ],
 )
 def test_three_cells_behave_like_one(seed: int) -> None:
     result = run(seed)

@@ -31,6 +31,7 @@ QUICK = {
 LONG = ("group given to a leader twice", "of many keys of a lease some are left")
 
 
+@pytest.mark.acceptance
 @pytest.mark.parametrize(
     "name", [pytest.param(each, marks=pytest.mark.nightly) if each in LONG else each for each in QUICK]
 )
