@@ -129,11 +129,30 @@ def test_a_server_module_names_the_complete_distribution(installed: Path, argume
     assert "is not part of kvraft-client; install the complete kvraft" in output.splitlines()[-1]
 
 
-def test_the_complete_distribution_shares_no_file_and_takes_precedence(installed: Path) -> None:
+@pytest.mark.parametrize("setup", ["pass", "import site; site.addsitedir('.')"])
+def test_the_complete_distribution_shares_no_file_and_takes_precedence(installed: Path, setup: str) -> None:
     assert not {"kvraft", "kvctl"} & set(os.listdir(installed))
-    program = "import kvctl, kvraft.testing; print(*kvraft.__path__, *kvctl.__path__)"
+    program = f"{setup}; import kvctl, kvraft.testing; print(*kvraft.__path__, *kvctl.__path__)"
     path = (installed / "_kvraft_client", ROOT, ROOT / "cli")
     assert python(installed, "-c", program, path=path) == (0, f"{ROOT}/kvraft {ROOT}/cli/kvctl\n")
+
+
+def test_a_submodule_can_be_imported_while_another_thread_loads_the_package(installed: Path) -> None:
+    program = """
+import site, sys, threading
+site.addsitedir(".")
+thread = threading.Thread(target=__import__, args=["kvraft.version"])
+
+def import_before_the_package_runs(event, _):
+    if event == "exec" and "kvraft" in sys.modules and thread.ident is None:
+        thread.start()
+        thread.join(1)
+
+sys.addaudithook(import_before_the_package_runs)
+import kvraft
+thread.join()
+"""
+    assert python(installed, "-c", program) == (0, "")
 
 
 def test_the_source_distribution_builds_the_same_wheel(wheel: Path, tmp_path: Path) -> None:

@@ -4,8 +4,9 @@ Installers let two distributions overwrite and delete each other's files. So tha
 upgraded and removed beside this one, the two share no module path:
 
     _kvraft_client/       the packages `kvraft` and `kvctl`, with `server_only.py` for each omitted module
-    kvraft.py, kvctl.py   copies of `loader.py`, which imports them
-    kvraft_client.pth     their location, for type checkers and editors
+    _kvraft_finder.py     a copy of `finder.py`, the import hook that locates them
+    kvraft_client.pth     installs the hook, and has their location for type checkers and editors
+    kvraft.py, kvctl.py   copies of `loader.py`, which imports them without the .pth file
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 PACKAGES = {"kvraft": "kvraft", "kvctl": "cli/kvctl"}
 PRIVATE = "_kvraft_client"
+FINDER = "_kvraft_finder"
 
 
 class BuildHook(BuildHookInterface[Any]):
@@ -45,7 +47,8 @@ class BuildHook(BuildHookInterface[Any]):
         for name, path in PACKAGES.items():
             self._copy_package(name, repository / path, target / PRIVATE / name)
             shutil.copyfile(Path(self.root, "loader.py"), target / f"{name}.py")
-        (target / "kvraft_client.pth").write_text(f"{PRIVATE}\n")
+        shutil.copyfile(Path(self.root, "finder.py"), target / f"{FINDER}.py")
+        (target / "kvraft_client.pth").write_text(f"{PRIVATE}\nimport {FINDER}; {FINDER}.install()\n")
         shutil.copyfile(repository / "LICENSE", target / PRIVATE / "LICENSE")
         server_hook = runpy.run_path(str(repository / "tools" / "packaging" / "build_hook.py"))
         if commit := server_hook["commit_of"](repository):
