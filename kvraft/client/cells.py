@@ -173,6 +173,7 @@ class Cells:
                     await asyncio.sleep(_POLL_S)
         except TimeoutError:
             raise DeadlineExceeded(
-                f"Shard moves did not finish within {timeout_s:g} s ({state}). See `kvctl shard status`.",
+                f"Shard moves did not finish within {timeout_s:g} s ({state}) [DEADLINE_EXCEEDED]. "
+                "See `kvctl shard status`.",
                 reason="DEADLINE_EXCEEDED",
             ) from None

@@ -484,5 +484,6 @@ async def require_level(failover: Failover, level: int, subject: str) -> None:
     """Guards request fields that a node of an earlier release would ignore. Raises FailedPrecondition."""
     if (await Cluster(failover).status()).feature_level < level:
         raise FailedPrecondition(
-            f"{subject} feature level {level}; see 'kvctl upgrade status'", reason="FEATURE_LEVEL"
+            f"{subject} feature level {level}; see 'kvctl upgrade status' [FEATURE_LEVEL].",
+            reason="FEATURE_LEVEL",
         )

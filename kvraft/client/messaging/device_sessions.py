@@ -97,6 +97,7 @@ class OwnSession:
 
 def _expired(why: KvraftError) -> Unavailable:
     return Unavailable(
-        f"The receiver's session was not renewed in time and may have expired: call `receive` again. {why}",
+        f"{why} The receiver's session was not renewed in time and may have expired: "
+        "call `receive` again [SESSION_EXPIRED].",
         reason="SESSION_EXPIRED",
     )

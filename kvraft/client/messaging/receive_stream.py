@@ -150,7 +150,9 @@ class ReceiveStream:
     async def detach_all(self) -> None:
         """Ends the current attachments as `close` does, but allows new ones."""
         runner, devices = self._runner, list(self._devices.values())
-        closed = Unavailable("The client was closed while receiving messages.", reason="CANCELLED")
+        closed = Unavailable(
+            "The client was closed while receiving messages [CANCELLED].", reason="CANCELLED"
+        )
         if devices:
             patience_s = min(DETACH_S, self._failover.timeout_s)
             await asyncio.wait([each.leave(closed) for each in devices], timeout=patience_s)

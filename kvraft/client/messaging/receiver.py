@@ -176,8 +176,8 @@ class _Acks:
         for seq, waiter in self.confirming.items():
             if not waiter.done():
                 text = (
-                    f"The receiver stopped before the acknowledgement of message {seq} was confirmed. "
-                    f"{UNCONFIRMED_ACK}{why}"
+                    f"The receiver stopped before the acknowledgement of message {seq} was confirmed "
+                    f"[{reason}]. {UNCONFIRMED_ACK}{why}"
                 )
                 failure: KvraftError
                 if isinstance(error, RefusedError):
@@ -304,7 +304,7 @@ class Reception:
     async def _end(self) -> None:
         """Sends the pending acknowledgements, and detaches."""
         ended = Unavailable(
-            "The receiver has stopped; the message was not acknowledged and will be redelivered.",
+            "The receiver has stopped; the message was not acknowledged and will be redelivered [CANCELLED].",
             reason="CANCELLED",
         )
         try:

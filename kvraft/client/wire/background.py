@@ -55,7 +55,7 @@ class BackgroundTask:
 def broken(call: str, failure: BaseException | None, *, writes: bool) -> InternalError:
     """Returns the error for a call whose background task failed because of a bug."""
     error = InternalError(
-        f"{call} failed because of a bug in the client library: {failure!r}. Please report it.",
+        f"{call} failed because of a bug in the client library: {failure!r} [INTERNAL]. Please report it.",
         reason="INTERNAL",
         applied="unknown" if writes else "no",
     )

@@ -176,20 +176,21 @@ class BatchStream:
     def _timeout_error(self, call: WriteCall | ReadCall, *, maybe_applied: bool) -> KvraftError:
         writes = isinstance(call, WriteCall)
         failure = None if self._failure is None else self._failure(call.name, writes)
-        waited = f"{call.name} timed out after {call.timeout_s:g} s."
+        waited = f"{call.name} timed out after {call.timeout_s:g} s"
         if maybe_applied:
             if isinstance(failure, OutcomeUnknown):
                 return failure
             if failure is not None and not (self._registers or self._keyed):
                 return _in_doubt(failure, maybe_applied=True)
             return OutcomeUnknown(
-                f"{waited} It may have been applied: read before writing again.", reason="DEADLINE_EXCEEDED"
+                f"{waited} [DEADLINE_EXCEEDED]. It may have been applied: read before writing again.",
+                reason="DEADLINE_EXCEEDED",
             )
         if failure is not None and failure.applied == "no":
             failure.add_note(f"Retried for {call.timeout_s:g} s.")
             return failure
         outcome = " It was not applied." if writes else ""
-        return DeadlineExceeded(f"{waited}{outcome}", reason="DEADLINE_EXCEEDED")
+        return DeadlineExceeded(f"{waited} [DEADLINE_EXCEEDED].{outcome}", reason="DEADLINE_EXCEEDED")
 
     # --- batches ------------------------------------------------------------------------------
 
@@ -448,8 +449,8 @@ class BatchStream:
         for call in batch.calls:
             call.fail(
                 OutcomeUnknown(
-                    f"The response to {call.name} was lost, and the client's registration has expired. "
-                    "It may have been applied: read before writing again.",
+                    f"The response to {call.name} was lost, and the client's registration has expired "
+                    "[UNKNOWN_CLIENT]. It may have been applied: read before writing again.",
                     reason="UNKNOWN_CLIENT",
                 )
             )
@@ -492,10 +493,12 @@ def _in_doubt(error: KvraftError, *, maybe_applied: bool) -> KvraftError:
 def _closed(call: WriteCall | ReadCall) -> KvraftError:
     if isinstance(call, WriteCall) and call.batch is not None and call.batch.maybe_applied:
         return OutcomeUnknown(
-            f"{call.name} was in flight when the client was closed. It may have been applied.",
+            f"{call.name} was in flight when the client was closed [CANCELLED]. It may have been applied.",
             reason="CANCELLED",
         )
-    return Unavailable(f"{call.name} was not sent before the client was closed.", reason="CANCELLED")
+    return Unavailable(
+        f"{call.name} was not sent before the client was closed [CANCELLED].", reason="CANCELLED"
+    )
 
 
 def _of_connecting(error: Unavailable, name: str, _writes: bool) -> KvraftError:

@@ -35,7 +35,9 @@ async def fetch_map(endpoint: Endpoint) -> cell_pb2.GetShardMapResponse | Kvraft
     except grpc.aio.AioRpcError as status:
         return error_of_attempt(status, SHARD_MAP, endpoint.address)
     if len(response.shard_map.owners) not in (0, SHARDS):
-        return InternalError(f"{endpoint.address} sent an invalid shard map", reason="INTERNAL", applied="no")
+        return InternalError(
+            f"{endpoint.address} sent an invalid shard map [INTERNAL].", reason="INTERNAL", applied="no"
+        )
     return response
 
 

@@ -103,7 +103,8 @@ class Pipeline:
 
 def _too_large(name: str, size_bytes: int, outcome: str) -> ResourceExhausted:
     return ResourceExhausted(
-        f"{name} has {size_bytes:,} bytes; at most {REQUEST_BYTES_MAX:,} are allowed.{outcome}",
+        f"{name} has {size_bytes:,} bytes; at most {REQUEST_BYTES_MAX:,} are allowed "
+        f"[MESSAGE_TOO_LARGE].{outcome}",
         reason="MESSAGE_TOO_LARGE",
         retry_after_s=None,
     )
