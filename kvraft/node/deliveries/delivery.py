@@ -37,6 +37,7 @@ from kvraft.machine.shards import SERVED
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.core.rows import find_device, find_user
 from kvraft.machine.users.core.space import SessionEnd, Touched
+from kvraft.machine.users.messages.acknowledgements import NO_EPOCH
 from kvraft.machine.users.queues import queues
 from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.node.core import Proposer
@@ -77,6 +78,9 @@ _ENDS = {
     SessionEnd.REMOVED: (Reason.DEVICE_NOT_FOUND, "the device was removed"),
 }
 _SUPERSEDED = "another session of the device took over; open a new session to receive here"
+_WRONG_EPOCH = (
+    "the epoch does not match the device's session, which ended or was taken over; open a new session"
+)
 _ATTACHED_AGAIN = "a newer attachment of the device, on this or another stream, replaced this one"
 _NOT_LEADER = "this node is not the leader; attach at the leader"
 INTERRUPTED = "the leader that serves a device of this stream has changed; attach again"
@@ -406,13 +410,10 @@ class DeliveryHub:
         device = order.user_id, order.device_id
         if not self._registered(device):
             return Closed(attachment_id, Reason.DEVICE_NOT_FOUND, "the user has no such device")
-        if self._epoch(device) != order.epoch:
-            return Closed(
-                attachment_id,
-                Reason.SESSION_SUPERSEDED,
-                "the epoch does not match the device's session, which ended or was taken over; open a new "
-                "session",
-            )
+        epoch = self._epoch(device)
+        if epoch != order.epoch:
+            message = NO_EPOCH if epoch and not order.epoch else _WRONG_EPOCH
+            return Closed(attachment_id, Reason.SESSION_SUPERSEDED, message)
         if device not in self._by_device and not self.limit.has_room(stream.connection):
             message = self.limit.refusal(stream.connection, "attached devices")
             return Closed(attachment_id, Reason.OVERLOADED, message)

@@ -29,7 +29,7 @@ _UNPAUSED_MAX = 16
 """Each message may cause a receipt to another user, whose rows may be uncached."""
 STEP_MESSAGES_MAX = 500
 """A command that acknowledges more goes in steps of this size."""
-_NO_EPOCH = "the device has an open session, so `epoch` is required; GetSession returns it"
+NO_EPOCH = "the device has an open session, so `epoch` is required; GetSession returns it"
 _EPOCHS: dict[bytes, int] = {}
 """A cache. Every acknowledgement reads its session, which rarely changes."""
 
@@ -96,7 +96,7 @@ def _refusal(space: UserSpace, user_id: str, device_id: str, epoch: int) -> Fail
     session = space.get(keys.session_key(user_id, device_id))
     if session is not None:
         if _epoch_of(session) != epoch:
-            return Failed(Reason.SESSION_SUPERSEDED, metadata=() if epoch else (("cause", _NO_EPOCH),))
+            return Failed(Reason.SESSION_SUPERSEDED, metadata=() if epoch else (("cause", NO_EPOCH),))
     elif epoch:
         return Failed(Reason.SESSION_SUPERSEDED)
     elif not has_device(space.state, user_id, device_id):

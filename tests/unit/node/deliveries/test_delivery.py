@@ -515,6 +515,14 @@ def test_a_take_over_ends_the_attachment_before_anybody_attaches(world: World) -
     assert bob.ends() == ["SESSION_SUPERSEDED"]
 
 
+def test_attaching_without_an_epoch_asks_for_that_of_the_open_session(world: World) -> None:
+    world.open_session()
+    bob = Receiver(world)
+    bob.attach(epoch=0)
+    (closed,) = bob.take()
+    assert closed.message == "the device has an open session, so `epoch` is required; GetSession returns it"
+
+
 def test_each_end_of_a_session_has_its_reason(world: World) -> None:
     def close(epoch: int) -> None:
         request = session_pb2.CloseSessionRequest(user_id="bob", device_id="phone", epoch=epoch)
