@@ -33,18 +33,13 @@ async def refusal(allowance: Allowance, batch: bytes) -> bytes | None:
         field = ""
         allowance.count(max(1, len(methods)))
     except KvraftError as error:
-        return error_response(tag, error, field)
+        failure, response = as_node(error), PipelineResponse(tag=tag)
+        response.error.code = code_number(failure.reason)
+        response.error.reason = failure.reason.name
+        response.error.retry_after_ms = failure.retry_after_ms or 0
+        response.error.message, response.error.field = str(failure), field
+        return response.SerializeToString()
     return None
-
-
-def error_response(tag: int, error: Exception, field: str = "") -> bytes:
-    """Returns the encoded response for a batch that was not forwarded."""
-    failure, response = as_node(error), PipelineResponse(tag=tag)
-    response.error.code = code_number(failure.reason)
-    response.error.reason = failure.reason.name
-    response.error.retry_after_ms = failure.retry_after_ms or 0
-    response.error.message, response.error.field = str(failure), field
-    return response.SerializeToString()
 
 
 def _scan(batch: bytes) -> tuple[int, list[tuple[str, str]]]:

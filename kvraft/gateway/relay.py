@@ -21,8 +21,8 @@ from kvraft.api import media_uris
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.api.operations import names_of_rpcs, of_rpc
-from kvraft.api.reasons import UNREAD, Reason
-from kvraft.client.errors import KvraftError, Unavailable
+from kvraft.api.reasons import LAST_TAG, UNREAD, Reason
+from kvraft.client.errors import Unavailable
 from kvraft.client.wire.attempts import Attempts, Route
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.pacing import Pacing
@@ -48,7 +48,7 @@ from kvraft.proxy.parsing import decode
 from kvraft.proxy.problems import as_node, stopping
 from kvraft.proxy.routing import LeaderRoute
 from kvraft.v1.message_pb2 import ReceiveMessagesRequest
-from kvraft.v1.pipeline_pb2 import PipelineRequest, PipelineResponse
+from kvraft.v1.pipeline_pb2 import PipelineResponse
 
 _FOR_LEADER = {"/kvraft.v1.MessageService/ReceiveMessages"}
 _UPLOAD = "/kvraft.v1.MediaService/UploadMedia"
@@ -104,7 +104,7 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
             ]
             relay = _Relay(path, caller, endpoint.relay(path, passed, timeout_s), receive, send)
             if hook is not None and path == _PIPELINE:
-                relay.authorize = partial(streams.first_refusal, hook, caller, token)
+                relay.hook = streams.PipelineWrites(hook, caller, token)
             end.add_done_callback(partial(_stop, relay))
             leaving = asyncio.create_task(_leave(leader, endpoint, relay)) if leader else None
             monitor = node.on_stall(endpoint.address, relay.abandon) if path in _MONITORED else nullcontext()
@@ -181,7 +181,7 @@ class _Relay:
         self._send = send
         self._refusal: RequestError | None = None
         """The error to return if the gateway, not the node, ends the call."""
-        self.authorize: Callable[[PipelineRequest], Awaitable[tuple[Exception, str] | None]] | None = None
+        self.hook: streams.PipelineWrites | None = None
         """Set for a Pipeline to which the authorization hook applies."""
         self.is_lost = False
         """Whether the node did not serve to the end: it died, stops, or knows no leader."""
@@ -189,6 +189,8 @@ class _Relay:
     def end(self, error: Exception) -> None:
         """Ends the call with this error."""
         self._refusal = as_node(error, in_flight=self._writes and self._unanswered > 0)
+        if self.hook is not None:
+            self._refusal.metadata[LAST_TAG] = str(self.hook.last_tag)
         self._call.cancel()
 
     def abandon(self) -> None:
@@ -218,7 +220,7 @@ class _Relay:
         """Relays the node's responses. Returns the final status, or None if the caller has disconnected."""
         try:
             while isinstance(message := await self._call.read(), bytes):
-                await self._emit(message)
+                await self._emit(message if self.hook is None else self.hook.with_refusals(message))
                 self._unanswered -= self._is_pipeline and not message.startswith(_INTERIM)
         except grpc.aio.AioRpcError as status:
             self.is_lost = status.code() in _LOST
@@ -255,17 +257,8 @@ class _Relay:
             if refusal is not None:
                 await self._emit(refusal)
                 return
-        if self.authorize is not None:
-            batch = await decode(PipelineRequest, message)
-            try:
-                refused = await self.authorize(batch)
-            except (KvraftError, RequestError) as error:
-                await self._emit(pipeline_policy.error_response(batch.tag, error))
-                raise  # ends the stream, so that no later batch overtakes the retry
-            if refused is not None:
-                await self._emit(pipeline_policy.error_response(batch.tag, *refused))
-                return
-            message = batch.SerializeToString()  # the node gets exactly what was authorized
+        if self.hook is not None:
+            message = await self.hook.authorize(message)
         # gRPC replaces a refusal that crosses a write with an internal error, so the content has to wait.
         if self._is_upload and self._unanswered and not await accepts_upload(self._call):
             return

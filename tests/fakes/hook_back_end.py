@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import secrets
+import ssl
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -58,12 +59,14 @@ class _Handler(BaseHTTPRequestHandler):
 class BackEnd(ThreadingHTTPServer):
     request_queue_size = 128
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, tls: ssl.SSLContext | None) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
+        if tls is not None:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
         self.secret, self.secret_file = new_secret(), directory / "hook.secret"
         self.secret_file.write_text(self.secret + "\n")
         self.flags = [
-            f"--hook-url=http://127.0.0.1:{self.server_port}/",
+            f"--hook-url={'https' if tls else 'http'}://127.0.0.1:{self.server_port}/",
             f"--hook-secret-file={self.secret_file}",
             "--hook-timeout=30s",
         ]
@@ -86,8 +89,8 @@ class BackEnd(ThreadingHTTPServer):
 
 
 @contextmanager
-def running_back_end(directory: Path) -> Iterator[BackEnd]:
-    with BackEnd(directory) as server:
+def running_back_end(directory: Path, tls: ssl.SSLContext | None = None) -> Iterator[BackEnd]:
+    with BackEnd(directory, tls) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
             yield server

@@ -110,7 +110,9 @@ class Authorizer:
         refusals = await self.decide_all(user_id, parts)
         for position, refusal in refusals.items():
             if not refused_sends.expire(parts[position]):
-                raise refusal
+                if parts[position] is request:
+                    raise refusal
+                parts[position].CopyFrom(refused_sends.placeholder(user_id))
             request.ClearField("request_id")  # it stands for the unchanged request; message IDs suffice
         return refusals
 
@@ -135,6 +137,7 @@ class Authorizer:
         if self._pending_by_user[user_id] >= PENDING_PER_USER_MAX:
             self.results["throttled"] += 1
             raise overloaded("too many of the user's requests await authorization")
+        approvals = self._approvals  # a reload also discards the approvals that are pending
         try:
             decision = await self._ask(user_id, action, request)
         except NoDecision as error:
@@ -150,7 +153,7 @@ class Authorizer:
             return RequestError(Reason.HOOK_REFUSED, decision.reason or Reason.HOOK_REFUSED.what)
         # No node has validated the IDs yet, so their size must be bounded here.
         if decision.cache_s and len(",".join((action.group_id, *action.recipient_ids))) <= _KEY_LENGTH_MAX:
-            self._approvals.put((user_id, action), True, decision.cache_s)
+            approvals.put((user_id, action), True, decision.cache_s)
         return None
 
     async def _ask(self, user_id: str, action: Action, request: Message) -> Decision:

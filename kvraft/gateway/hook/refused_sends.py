@@ -9,6 +9,7 @@ the expiry, and the gateway reports the refusal instead. Such a send can never d
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
 from google.protobuf.message import Message
 
@@ -32,6 +33,13 @@ def expire(request: Message) -> bool:
     return True
 
 
+def placeholder(user_id: str) -> SendMessageRequest:
+    """Returns an undeliverable send. In a batch, it replaces a refused request that `expire` does not
+    support, so that the others keep their positions."""
+    message = {"message_id": "kvraft-hook-refused", "user_id": user_id, "content_type": "CONTENT_TYPE_TEXT"}
+    return SendMessageRequest(message=message, expire_time={"seconds": 1})
+
+
 def error_for(refusal: RequestError | None, error: Exception) -> Exception:
     """Returns the refusal if the cluster's error shows that the send was not a retry, or else that error."""
     is_new = isinstance(error, KvraftError) and error.reason in _NO_DUPLICATE
@@ -42,6 +50,11 @@ def report_in_batch(refusals: Refusals, response: Message) -> None:
     """Like `error_for`, for the results of a batch. Any other response stays unchanged."""
     if type(response) is BatchSendMessagesResponse:
         for position, refusal in refusals.items():
-            if (error := response.results[position].error).reason in _NO_DUPLICATE:
-                error.code, error.reason = code_number(refusal.reason), refusal.reason.name
-                error.message = str(refusal)
+            report(refusal, response.results[position].error)
+
+
+def report(refusal: RequestError, error: Any) -> None:
+    """Like `error_for`, for the `error` field of one result, which it changes in place."""
+    if error.reason in _NO_DUPLICATE:
+        error.code, error.reason = code_number(refusal.reason), refusal.reason.name
+        error.message = str(refusal)

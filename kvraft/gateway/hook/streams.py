@@ -7,15 +7,13 @@ from typing import Any
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import names_of_rpcs
 from kvraft.api.reasons import Reason
-from kvraft.client.errors import KvraftError
-from kvraft.client.wire.attempts import is_retried
 from kvraft.gateway.hook import refused_sends
 from kvraft.gateway.hook.authorizer import Authorizer
+from kvraft.gateway.hook.refused_sends import Refusals
 from kvraft.proxy.backend import Caller
-from kvraft.v1 import message_pb2
-from kvraft.v1.pipeline_pb2 import PipelineRequest, WriteCommand
-
-_SEND = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["SendMessage"]
+from kvraft.proxy.parsing import decode
+from kvraft.v1.message_pb2 import SendMessageRequest
+from kvraft.v1.pipeline_pb2 import PipelineRequest, PipelineResponse, WriteCommand
 
 
 def check_path(path: str) -> None:
@@ -28,29 +26,51 @@ def check_path(path: str) -> None:
         raise RequestError.of(Reason.UNIMPLEMENTED)
 
 
-async def first_refusal(
-    hook: Authorizer, caller: Caller, token: str, batch: PipelineRequest
-) -> tuple[Exception, str] | None:
-    """Returns the error and field path of a Pipeline batch's first refused command. Clients resend the other
-    commands. Returns None if the batch, which this may change, can be forwarded. Raises RequestError or
-    KvraftError if there is no decision."""
-    batch.DiscardUnknownFields()  # a newer node might execute them
-    parts = [_request_of(command) for command in batch.writes.commands]
-    refusals = await hook.decide_all(await hook.user_of(caller, token), parts)
-    for position, refusal in refusals.items():
-        field = f"writes.commands[{position}]"
-        if not refused_sends.expire(parts[position]):
-            return refusal, field
-        try:
-            await caller.call(_SEND, parts[position])
-        except KvraftError as error:
-            if is_retried(error):
-                raise
-            return refused_sends.error_for(refusal, error), field
-    # The request ID stands for the unchanged batch. Only sends are deduplicated without it.
-    if refusals and all(type(part) is message_pb2.SendMessageRequest for part in parts):
-        batch.writes.ClearField("request_id")
-    return None
+class PipelineWrites:
+    """Authorizes the batches of one Pipeline, one at a time.
+
+    It never fails a single batch, because the client's next batch would overtake the commands that it
+    resends. A refusal is the result of its command, and a missing decision ends the stream.
+    """
+
+    def __init__(self, hook: Authorizer, caller: Caller, token: str) -> None:
+        self._hook, self._caller, self._token = hook, caller, token
+        self.last_tag = 0
+        """The tag of the last authorized batch. No later one has been forwarded."""
+        self._refusals: dict[int, Refusals] = {}
+        """By the tag of a batch in flight."""
+
+    async def authorize(self, encoded_batch: bytes) -> bytes:
+        """Returns the batch to forward. Raises RequestError or KvraftError if the stream must end."""
+        batch = await decode(PipelineRequest, encoded_batch)
+        batch.DiscardUnknownFields()  # a newer node might execute them
+        parts = [_request_of(command) for command in batch.writes.commands]
+        user_id = await self._hook.user_of(self._caller, self._token)
+        if refusals := await self._hook.decide_all(user_id, parts):
+            self._refusals[batch.tag] = refusals
+            # A retry may be decided differently, and would then conflict with its request ID. Only sends
+            # are deduplicated without one.
+            if all(type(part) is SendMessageRequest for part in parts):
+                batch.writes.ClearField("request_id")
+        for position in refusals:
+            if not refused_sends.expire(parts[position]):
+                command = batch.writes.commands[position].user_data
+                command.send_message.CopyFrom(refused_sends.placeholder(user_id))
+        self.last_tag = batch.tag
+        return batch.SerializeToString()
+
+    def with_refusals(self, encoded_response: bytes) -> bytes:
+        """Returns a node's response with the refusals among its results."""
+        if not self._refusals:
+            return encoded_response
+        response = PipelineResponse.FromString(encoded_response)
+        refusals = self._refusals.get(response.tag, {})
+        if not response.interim:
+            self._refusals.pop(response.tag, None)
+        for index, result in enumerate(response.results):
+            if refusal := refusals.get(response.positions[index] if response.interim else index):
+                refused_sends.report(refusal, result.error)
+        return response.SerializeToString()
 
 
 def _request_of(command: WriteCommand) -> Any:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -11,12 +12,15 @@ from typing import Any
 from urllib.request import urlopen
 from uuid import uuid4
 
+import grpc
 import pytest
+from google.rpc import error_details_pb2
+from grpc_status import rpc_status
 
 from kvraft.client import Client, SyncClient
 from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
-from kvraft.v1 import group_pb2, message_pb2
+from kvraft.v1 import group_pb2, message_pb2, pipeline_pb2, pipeline_pb2_grpc
 from tests.cluster.support.devices import Device, text
 from tests.cluster.support.fronts import Front, secured_front
 from tests.cluster.support.harness import PATIENCE_S, until
@@ -170,6 +174,79 @@ def test_library_retries_in_order_and_fails_only_the_refused_call(site: Site) ->
 
     assert [getattr(result, "reason", "") for result in asyncio.run(story())] == ["", "", "HOOK_REFUSED", ""]
     assert site.inbox(bob) == ["0", "1", "3"]
+
+
+@pytest.mark.parametrize(("refused", "failing"), [("1", ""), ("", "1"), ("4", "1")])
+def test_second_pipeline_batch_does_not_overtake_the_first(site: Site, refused: str, failing: str) -> None:
+    (ann, bob), failures, released = site.users(2), {failing: 500}, threading.Event()
+    site.back_end.decide = lambda event: (
+        released.wait(PATIENCE_S)
+        and failures.pop(event["messageId"], REFUSE if event["messageId"] == refused else ALLOW)
+    )
+
+    async def story() -> list[Any]:
+        async with Client(site.gateway.address, token=site.token(ann), timeout_s=PATIENCE_S) as client:
+            sends = [client.messages.send(ann, to=bob, text=name, message_id=name) for name in "012345"]
+            first = asyncio.gather(*sends[:3], return_exceptions=True)
+            await asyncio.to_thread(until, lambda: bool(site.back_end.events), "the first batch")
+            second = asyncio.gather(*sends[3:], return_exceptions=True)
+            await asyncio.sleep(0.05)  # lets the client send it
+            released.set()
+            return await first + await second
+
+    reasons = [getattr(result, "reason", "") for result in asyncio.run(story())]
+    assert reasons == ["HOOK_REFUSED" if name == refused else "" for name in "012345"]
+    assert site.inbox(bob) == [name for name in "012345" if name != refused]
+
+
+def test_pipeline_without_a_decision_names_its_last_forwarded_batch(site: Site) -> None:
+    ann, bob = site.users(2)
+    site.back_end.decide = lambda event: ALLOW if event["messageId"] == "1" else 500
+    batches = (
+        pipeline_pb2.PipelineRequest(
+            tag=tag, writes={"commands": [{"user_data": {"send_message": text(bob, str(tag))}}]}
+        )
+        for tag in (1, 2)
+    )
+    with grpc.insecure_channel(site.gateway.address) as channel:
+        stub = pipeline_pb2_grpc.PipelineServiceStub(channel)
+        with pytest.raises(grpc.RpcError) as raised:
+            list(stub.Pipeline(batches, metadata=[("authorization", site.token(ann))]))
+    status: Any = rpc_status.from_call(raised.value)
+    info = error_details_pb2.ErrorInfo.FromString(status.details[0].value)
+    assert (info.reason, info.metadata["last_tag"]) == ("HOOK_UNAVAILABLE", "1")
+
+
+def test_commands_of_a_mixed_pipeline_batch_get_their_own_results(site: Site) -> None:
+    ann, bob = site.users(2)
+    edit = {"message_id": "0", "user_id": bob, "payload": b"edited"}
+    commands: list[Any] = [{"send_message": text(bob, name)} for name in "012"] + [{"edit_message": edit}]
+    writes = {
+        "request_id": {"idempotency_key": uuid4().bytes},
+        "commands": [{"user_data": command} for command in commands],
+    }
+    site.back_end.decide = lambda event: (
+        REFUSE if event["type"] == "message.edit" or event["messageId"] == "1" else ALLOW
+    )
+    with grpc.insecure_channel(site.gateway.address) as channel:
+        for _ in range(2):
+            (response,) = pipeline_pb2_grpc.PipelineServiceStub(channel).Pipeline(
+                iter([pipeline_pb2.PipelineRequest(tag=1, writes=writes)]),
+                metadata=[("authorization", site.token(ann))],
+            )
+            errors = [(result.error.reason, result.error.message) for result in response.results]
+            assert errors == [("", ""), ("HOOK_REFUSED", REASON)] * 2
+    assert (site.inbox(bob), site.inbox(ann)) == (["0", "2"], [])
+
+
+def test_refused_ephemeral_message_does_not_fail_its_batch(site: Site) -> None:
+    ann, bob = site.users(2)
+    site.back_end.decide = lambda event: REFUSE if event["ephemeral"] else ALLOW
+    sends = [text(bob, "typing", ephemeral=True), text(bob, "hello")]
+    with site.connect("unary", ann) as connection:
+        outcome = connection.call(message_pb2.BatchSendMessagesRequest(requests=sends))
+    assert outcome.verdict == OK
+    assert [result.error.reason for result in outcome.result.results] == ["HOOK_REFUSED", ""]
 
 
 def test_services_are_exempt_and_unverified_users_do_not_reach_the_hook(site: Site) -> None:

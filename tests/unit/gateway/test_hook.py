@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -10,6 +11,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from bench.http2_server import certify
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import carried, operations
 from kvraft.client.errors import InvalidArgument
@@ -142,6 +144,27 @@ def test_cached_approval_covers_one_sender_destination_and_type(back_end: BackEn
     assert decide(hook) == "HOOK_REFUSED"
 
 
+def test_approval_that_was_pending_at_a_reload_is_not_cached(back_end: BackEnd) -> None:
+    async def story() -> None:
+        hook = Authorizer(settings(*back_end.flags))
+        with back_end.stalling("userId", "ann", ALLOW | {"cacheSeconds": 600}):
+            pending = asyncio.create_task(outcome(hook))
+            await asyncio.sleep(0)
+            hook.reload()
+        assert (await pending, hook.is_approved("ann", send())) == ("OK", False)
+
+    asyncio.run(story())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems have their own store of CAs")
+def test_https_needs_a_trusted_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tls, trusted), (_, other) = certify(tmp_path / "trusted"), certify(tmp_path / "other")
+    with running_back_end(tmp_path, tls) as back_end:
+        for ca_file, expected in ((other, "HOOK_UNAVAILABLE"), (trusted, "OK")):
+            monkeypatch.setenv("SSL_CERT_FILE", str(ca_file))
+            assert decide(Authorizer(settings(*back_end.flags))) == expected
+
+
 def test_full_cache_evicts_its_oldest_approval(back_end: BackEnd, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(authorizer, "CACHE_ENTRIES_MAX", 2)
     back_end.always(ALLOW | {"cacheSeconds": 600})
@@ -158,6 +181,7 @@ def test_pending_decisions_are_bounded_per_user_and_in_total(
         hook = Authorizer(settings(*back_end.flags, *flags))
         with back_end.stalling("userId", "eve", REFUSE):
             flood = asyncio.gather(*(outcome(hook, user="eve") for _ in range(40)))
+            await asyncio.sleep(0)  # starts them; a fast decision can finish without yielding
             assert (await outcome(hook), hook.pending) == ("OK", 32)
             monkeypatch.setattr(authorizer, "PENDING_MAX", 32)
             assert (await outcome(hook), hook.results["failed"]) == (if_full, 1)
@@ -174,7 +198,8 @@ def test_waiting_call_frees_its_slot_and_is_dropped_after_its_timeout(back_end: 
         shared = Shared(Mock(), budget=Budget(160), hook=Authorizer(settings(*back_end.flags)))
         headers = {b"authorization": b"a.b.c", b"connect-timeout-ms": b"1"}
         with Upload(shared.budget, Mock()) as upload, Slot(shared.slots) as slot:
-            call = GatewayCall(shared, streams._SEND, headers, upload, slot)
+            method = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["SendMessage"]
+            call = GatewayCall(shared, method, headers, upload, slot)
             call.caller = Mock(call=AsyncMock(return_value=auth_pb2.WhoAmIResponse(user_id="ann")))
             assert slot.try_acquire(call.token)
             upload.charge(100)
