@@ -30,10 +30,9 @@ from kvraft.api.limits import LEASE_TTL_MS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.backup import cell_set
 from kvraft.backup.archive.names import time_of
-from kvraft.backup.directory import Shelf, deployment_of, is_foreign
+from kvraft.backup.directory import Shelf, is_foreign
 from kvraft.backup.erasures import ErasureList
 from kvraft.backup.errors import BackupError
-from kvraft.backup.origin import Origin
 from kvraft.backup.parts import Backup
 from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import AT_WORK, DONE, LOADED
@@ -292,10 +291,15 @@ class ScheduledBackups:
             return  # the cluster has just begun, and knows none
         backups = await asyncio.to_thread(self._shelf.backups)
         now, done, retention = time_of(self._node.time_ms()), self.done, self._settings.retention
+        # Those of another deployment, such as the original of a rehearsal, go only when they are overdue.
         origin, key = await self._own.origin(), await self._readable_key()
-        own, expiring = await asyncio.to_thread(_prunable, backups, origin, key)
+        own = await asyncio.to_thread(
+            lambda: [
+                t for t, path in backups.items() if origin and not is_foreign(path, key, origin.deployment_id)
+            ]
+        )
         gone = retention.outdated(own, now=now, done=done)
-        overdue = retention.overdue(expiring - set(gone), now=now, interval=self._settings.interval)
+        overdue = retention.overdue(backups.keys() - gone, now=now, interval=self._settings.interval)
         if overdue is not None and done is not None and self._last not in (None, done):
             gone.append(overdue)
         self._last = done
@@ -365,21 +369,6 @@ class ScheduledBackups:
 
     async def _write(self, command: command_pb2.Command) -> None:
         await self._node.write(command.SerializeToString(), grows_state=False)
-
-
-def _prunable(
-    backups: Mapping[datetime, Path], origin: Origin | None, key: bytes | None
-) -> tuple[set[datetime], set[datetime]]:
-    """Returns the times of this deployment's backups, and of all that may be deleted once they are overdue.
-
-    A backup under an earlier key, or of a deployment that this one has replaced, holds users who have been
-    erased since. Any other may be the only copy of another cluster's data."""
-    own = {t for t, path in backups.items() if origin and not is_foreign(path, key, origin.deployment_id)}
-    others = {t: found for t in backups.keys() - own if (found := deployment_of(backups[t], key)) is not None}
-    # Only a restored cluster has replaced a deployment, and not one that has gone on making backups.
-    since = min(own, default=max(backups, default=None)) if origin and origin.parent_id else None
-    spared = {deployment_id for t, deployment_id in others.items() if since is None or t > since}
-    return own, {t for t in backups if others.get(t) not in spared}
 
 
 async def _run(command: list[str]) -> None:

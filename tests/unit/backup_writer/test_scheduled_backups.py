@@ -120,13 +120,15 @@ def test_the_backups_of_another_deployment_stay(tmp_path: Path, has_other_key: b
 
 
 @pytest.mark.parametrize(
-    ("parent_id", "other_days", "stays"),
-    [(0, [-9], True), (1, [-9, 0.5], True), (1, [-9], False)],
-    ids=["nodes started empty", "a rehearsal beside its original", "a successor"],
+    ("parent_id", "other_days"),
+    [(0, [-9]), (1, [-9, 0.5]), (1, [-9])],
+    ids=["an original after a rehearsal", "a successor that overlapped", "a successor"],
 )
-def test_only_a_successor_deletes_overdue_backups_of_another_deployment(
-    tmp_path: Path, parent_id: int, other_days: list[float], stays: bool
+def test_overdue_backups_of_another_deployment_are_deleted(
+    tmp_path: Path, parent_id: int, other_days: list[float]
 ) -> None:
+    """They may hold users who have been erased since."""
+
     async def story() -> None:
         (tmp_path / "other").mkdir()
         own, other = Story(tmp_path, keep=replace(LAST, last=3)), Story(tmp_path / "other")
@@ -137,7 +139,7 @@ def test_only_a_successor_deletes_overdue_backups_of_another_deployment(
                 await site.backups.run_once()
                 for name in other.files:
                     (other.folder / name).rename(own.folder / name)
-        assert ("chat-20261211T000000Z.kvraft" in own.files) == stays
+        assert "chat-20261211T000000Z.kvraft" not in own.files
 
     asyncio.run(story())
 
