@@ -39,17 +39,17 @@ _numbering_lock = threading.Lock()
 
 
 def open_state(directory: Path, generation: int, *, configuration: Configuration = NOBODY) -> LayeredState:
-    """Opens the generation that the log names at startup, and deletes the others. A missing first generation
+    """Opens the generation that the log names at startup, and deletes the others. If there is none, the first
     is created with `configuration`. Raises DataDirectoryError, StorageError, CorruptionError."""
     path = _path(directory, generation)
     with _errors_of(directory):
         create_directory(directory)
+        if generation == FIRST_GENERATION and not _generations(directory):
+            _create_first(directory, configuration)
         for other in _generations(directory):
             # If the start is about to fail, another generation may be the only copy of the data.
-            if other != generation and (generation == FIRST_GENERATION or path.exists()):
+            if other != generation and path.exists():
                 shutil.rmtree(_path(directory, other))
-        if generation == FIRST_GENERATION and not path.exists():
-            _create_first(directory, configuration)
     return _open(path)
 
 

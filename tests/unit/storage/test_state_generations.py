@@ -299,6 +299,13 @@ def test_views_of_a_replaced_state_stay_valid(tmp_path: Path) -> None:
     assert names(tmp_path) == ["00000002"]
 
 
+def test_a_missing_first_generation_is_not_created_beside_another(tmp_path: Path) -> None:
+    receive(tmp_path, ROWS)
+    with pytest.raises(DataDirectoryError, match="is missing"):
+        open_first(tmp_path).close()
+    assert names(tmp_path) == ["00000002"]
+
+
 def test_start_with_a_missing_generation_keeps_the_others(tmp_path: Path) -> None:
     """As in a copy of a data directory whose log was taken before a rewrite, and its state after it."""
     replaced = receive(tmp_path, ROWS)
