@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
 
 import click
+import structlog
 
 from kvraft.api.addresses import is_loopback, parse_address
 from kvraft.api.origins import is_among
@@ -21,6 +22,8 @@ from kvraft.tls.files import TlsError, TlsFiles
 
 if TYPE_CHECKING:
     from starlette.requests import Request
+
+logger = structlog.get_logger(__name__)
 
 Command = Callable[..., Any]
 
@@ -200,6 +203,10 @@ def begin(settings: WebSettings) -> None:
             "proxy"
         )
     configure_logs(level=settings.log_level, log_format=settings.log_format)
+    if settings.ca_file is None and (settings.cert_file or settings.key_file):
+        logger.warning(
+            "--cert-file and --key-file are ignored without --ca-file, so nodes are called in plaintext"
+        )
     with suppress(TlsError):  # the command reports it
         expiry.log_warnings(links_of(settings))
 

@@ -12,6 +12,7 @@ from structlog.testing import capture_logs
 from kvraft.commands.main import main
 from kvraft.gateway.commands import allowed_origins
 from kvraft.process import exit_codes
+from kvraft.proxy import web
 from kvraft.proxy.web import web_flags
 
 
@@ -43,6 +44,23 @@ def test_the_tls_variables_belong_to_the_endpoints_variable(words: list[str], ex
     assert (
         CliRunner().invoke(command, words, env={"KVRAFT_ENDPOINTS": "a:1", **files}).output == f"{expected}\n"
     )
+
+
+@pytest.mark.parametrize(
+    ("names", "warns"),
+    [("cert key", True), ("cert", True), ("key", True), ("ca cert key", False), ("", False)],
+)
+def test_a_client_certificate_without_a_ca_causes_a_warning(
+    monkeypatch: pytest.MonkeyPatch, names: str, warns: bool
+) -> None:
+    monkeypatch.setattr(web, "configure_logs", lambda **_: None)
+    command = click.command("proxy")(
+        web_flags("127.0.0.1:1")(lambda **flags: web.begin(web.WebSettings(**flags)))
+    )
+    words = [f"--{name}-file={__file__}" for name in names.split()]
+    with capture_logs() as lines:
+        assert CliRunner().invoke(command, ["--endpoints=127.0.0.1:1", *words]).exit_code == 0
+    assert any("without --ca-file" in line["event"] for line in lines) == warns
 
 
 def gateway_flags(path: Path, text: str, *words: str) -> dict[str, object]:
