@@ -25,6 +25,7 @@ from kvraft.backup import cell_set
 from kvraft.backup.errors import BackupError, WrongKeyError
 from kvraft.backup.parts import Backup, read_manifest, verify
 from kvraft.process.directories import fsync_directory
+from kvraft.v1.backup_pb2 import BackupManifest
 
 _TIME = "%Y%m%dT%H%M%SZ"
 
@@ -133,21 +134,29 @@ class Shelf:
 def deployment_of(backup: Path, key: bytes | None) -> int | None:
     """Returns the deployment of a backup file or directory, or None if cell 0's file cannot be read."""
     with contextlib.suppress(BackupError, OSError):
-        return _deployment_of(backup, key)
+        return _manifest(backup, key).deployment_id
     return None
 
 
 def is_foreign(backup: Path, key: bytes | None, deployment_id: int) -> bool:
     """Returns whether a backup is of another deployment, or needs another key."""
     try:
-        return _deployment_of(backup, key) != deployment_id
+        return _manifest(backup, key).deployment_id != deployment_id
     except (BackupError, OSError) as error:
         return isinstance(error, WrongKeyError)
 
 
-def _deployment_of(backup: Path, key: bytes | None) -> int:
-    with (backup / cell_set.file_name(0) if backup.is_dir() else backup).open("rb") as opened:
-        return read_manifest(opened, key).deployment_id
+def history_of(backup: Path, key: bytes | None, cell_id: int) -> int | None:
+    """Returns the history of a cell in a backup, or None if that cell's file is missing or unreadable."""
+    with contextlib.suppress(BackupError, OSError):
+        manifest = _manifest(backup, key, cell_id)
+        return manifest.history_id or manifest.cluster_id
+    return None
+
+
+def _manifest(backup: Path, key: bytes | None, cell_id: int = 0) -> BackupManifest:
+    with (backup / cell_set.file_name(cell_id) if backup.is_dir() else backup).open("rb") as opened:
+        return read_manifest(opened, key)
 
 
 def create(path: Path) -> IO[bytes]:

@@ -8,15 +8,17 @@ backup directory.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 
 import structlog
 
 from kvraft.backup.cell_set import CellSet
-from kvraft.backup.directory import Shelf
+from kvraft.backup.directory import Shelf, history_of
 from kvraft.backup.errors import BackupError
+from kvraft.backup.origin import Origin
 from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import DONE
 from kvraft.backup_writer import backup_files
@@ -45,10 +47,12 @@ class PartialBackups:
         interval: timedelta,
         retention: Retention,
         retry_s: float,
+        read_key: Callable[[], Awaitable[bytes | None]],
     ) -> None:
         self._node = node
         self._identity = identity
         self._shelf = shelf
+        self._read_key = read_key
         self._interval = interval
         self._retention = retention
         self._retry = timedelta(seconds=retry_s)
@@ -83,18 +87,30 @@ class PartialBackups:
         return path
 
     async def prune(self) -> None:
-        """Deletes the partial backups that the retention policy no longer needs."""
+        """Deletes the partial backups that the retention policy no longer needs. Those that may be another
+        cluster's displace none of this one's, and are deleted only when they are overdue."""
         paths = await asyncio.to_thread(self._shelf.partial_backups)
         self.latest = max(paths, default=None)
         if not paths or not self._node.cells.is_sharded:
             return
         held = {time: await asyncio.to_thread(_cells_in, path) for time, path in paths.items()}
-        complete = await self._complete()
-        for time in self._retention.outdated_partial(
-            held, complete, now=self._now(), interval=self._interval
-        ):
+        own = {time: held[time] for time in await self._own(paths)}
+        complete, now = await self._complete(), self._now()
+        outdated = partial(
+            self._retention.outdated_partial, complete=complete, now=now, interval=self._interval
+        )
+        oldest_kept = now - self._retention.longest(self._interval)
+        overdue = [time for time in outdated(held) if time not in own and time < oldest_kept]
+        for time in (*outdated(own), *overdue):
             await asyncio.to_thread(self._shelf.delete, paths[time])
             logger.info("old backup deleted", file=str(paths[time]))
+
+    async def _own(self, paths: Mapping[datetime, Path]) -> list[datetime]:
+        """Returns the times of the backups that hold this cell's current history. The deployment cannot
+        identify them, because only the file of cell 0 records it."""
+        own_id = Origin.of(self._node.members.origin, self._identity.cluster_id).history_id
+        history = partial(history_of, key=await self._read_key(), cell_id=self._node.cells.cell_id)
+        return await asyncio.to_thread(lambda: [time for time in paths if history(paths[time]) == own_id])
 
     async def _may_be_due(self) -> bool:
         node, now = self._node, self._now()
@@ -102,7 +118,8 @@ class PartialBackups:
             return False
         if self._not_before is not None and now < self._not_before:
             return False
-        times = [*await asyncio.to_thread(self._shelf.partial_backups), *await self._complete()]
+        paths = await asyncio.to_thread(self._shelf.partial_backups)
+        times = [*await self._own(paths), *await self._complete()]
         return not any(now - self._interval < time <= now for time in times)
 
     async def _missing(self) -> list[int]:
@@ -116,8 +133,8 @@ class PartialBackups:
         return [] if cells.cell_id in missing else missing
 
     async def _complete(self) -> list[datetime]:
-        """Returns the times of the complete backups here, and of the last one if it is elsewhere."""
-        cells, times = self._node.cells, list(await asyncio.to_thread(self._shelf.backups))
+        """Returns the times of its own complete backups here, and of the last one if it is elsewhere."""
+        cells, times = self._node.cells, await self._own(await asyncio.to_thread(self._shelf.backups))
         found = await cells.optional(
             0, lambda: cells.read_rows(0, ReadRowsRequest(keys=[keys.lease_key(DONE)]))
         )

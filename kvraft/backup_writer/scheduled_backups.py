@@ -134,6 +134,7 @@ class ScheduledBackups:
             interval=settings.interval,
             retention=settings.retention,
             retry_s=self._work_ttl_s,
+            read_key=self._readable_key,
         )
         self._partial_to_hand_on: Path | None = None
 
