@@ -73,12 +73,12 @@ class _KeyPair:
 
     def write(self, directory: Path, name: str) -> None:
         """Writes NAME.pem and NAME-key.pem. Raises TlsError."""
-        _replace(directory / f"{name}-key.pem", pem_of(self.key))
+        replace_file(directory / f"{name}-key.pem", pem_of(self.key))
         self.write_certificate(directory / f"{name}.pem")
 
     def write_certificate(self, path: Path) -> None:
         """Writes the certificate without its key. Raises TlsError."""
-        _replace(path, self.certificate.public_bytes(serialization.Encoding.PEM))
+        replace_file(path, self.certificate.public_bytes(serialization.Encoding.PEM))
 
 
 class Authorities:
@@ -163,7 +163,7 @@ class Authorities:
         results = {}
         for path, old in files.items():
             if (new := list(map(renewed, old))) != old:
-                _replace(path, b"".join(cert.public_bytes(serialization.Encoding.PEM) for cert in new))
+                replace_file(path, b"".join(cert.public_bytes(serialization.Encoding.PEM) for cert in new))
             if new != old or path.name in _LEAF_FILES:
                 results[path] = new != old
         self._callers, self._peers = authorities
@@ -346,7 +346,7 @@ def _make_directory(path: Path) -> None:
         raise TlsError(f"{path} cannot be created: {error.strerror}") from None
 
 
-def _replace(path: Path, data: bytes) -> None:
+def replace_file(path: Path, data: bytes) -> None:
     """Writes a file with mode 0600. The replacement is atomic, because a node may reload it at any time."""
     new = path.with_suffix(".new")
     try:

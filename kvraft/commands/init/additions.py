@@ -1,7 +1,7 @@
 """`kvraft init --add`: a further cell, node, gateway or push worker.
 
 The directory is the only record of a deployment. A new process gets the settings of an existing one, so that
-an operator's edits carry over. No existing file changes.
+an operator's edits carry over. Of the existing files, only the endpoints in the env files change.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import shlex
 import shutil
 import tomllib
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
@@ -36,7 +36,7 @@ from kvraft.commands.init.deployment import (
     endpoints_of,
 )
 from kvraft.config.values import FORMER_KEYS
-from kvraft.tls.authority import Authorities, hosts_of, node_directory
+from kvraft.tls.authority import Authorities, hosts_of, node_directory, replace_file
 from kvraft.tls.files import TlsFiles
 
 _TIMEOUT_S = 30.0
@@ -94,6 +94,20 @@ class Existing:
             raise ValueError(f"{self._directory} has no node of cell {cell}")
         (address,) = self._ports.for_nodes([host])
         return asyncio.run(self._invite(self._node(0, address, cell), members))
+
+    def update_endpoints(self, added: Node) -> Iterator[Path]:
+        """Adds a new node of cell 0 to the env files, drops the nodes that have no subdirectory, and yields
+        the changed files. It skips a file that omits a member, such as one that names a load balancer."""
+        for file in () if added.cell else (self._directory / role / "env" for role in ("admin", "service")):
+            with suppress(OSError, ValueError):  # the member exists now, so its instructions must be printed
+                text = text_files.read_text(file)
+                found = re.search(r"(?m)^export KVRAFT_ENDPOINTS=(\S+)", text)
+                listed = found[1].strip("'\"").split(",") if found else []
+                kept = [node for node in self.nodes if str(node.address) in listed]
+                if found and all(node in kept for node in self._of_cell(0)):
+                    endpoints = shlex.quote(endpoints_of([*kept, added]))
+                    replace_file(file, (text[: found.start(1)] + endpoints + text[found.end(1) :]).encode())
+                    yield file
 
     def add_gateway(self, host: Address) -> Gateway:
         """Writes a gateway."""

@@ -253,7 +253,8 @@ def _add(kind: str, shown: Path, hosts: list[Address], flags: dict[str, Any]) ->
     if kind == "cell":
         return instructions.for_cell(existing.add_cell(hosts, flags["cell"]))
     if kind == "node":
-        return instructions.for_node(existing.add_node(hosts[0], flags["cell"] or 0))
+        node = existing.add_node(hosts[0], flags["cell"] or 0)
+        return instructions.for_node(node, list(existing.update_endpoints(node)))
     if kind == "push":
         return instructions.for_push_worker(existing.add_push_worker(hosts[0], flags["token_days"]))
     return instructions.for_gateway(existing.add_gateway(hosts[0]))

@@ -92,6 +92,7 @@ def test_a_node_a_cell_and_a_gateway_are_added(tmp_path: Path, monkeypatch: pyte
         assert (refused.exit_code, len(admin.cluster.status().members)) == (2, 1), refused.output
         follow("--add=node", second)
         until(lambda: voters() == [1, 3], "the new member votes")
+        assert f"KVRAFT_ENDPOINTS={first},{second}\n" in (cluster.directory / "admin/env").read_text()
 
         follow("--add=cell", of_cell)
         follow("--add=gateway", gateway)

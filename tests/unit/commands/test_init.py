@@ -8,6 +8,7 @@ import shutil
 import stat
 import subprocess
 import tomllib
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -37,6 +38,32 @@ def init(directory: Path, *words: str) -> Result:
 
 def contents(directory: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+@pytest.mark.parametrize("service", ["generated", "load balancer", "deleted"])
+def test_adding_a_node_updates_the_generated_endpoints(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, service: str
+) -> None:
+    async def invite(_, node, members):
+        copy = shutil.copytree(members[0].directory, directory / "node4")
+        return replace(node, id=4, directory=copy)
+
+    monkeypatch.setattr(additions.Existing, "_invite", invite)
+    old, new = "localhost:7001,localhost:7003,localhost:7005", "localhost:7003,localhost:7005,localhost:7101"
+    directory = tmp_path / "chat"
+    assert init(directory, *LOCAL).exit_code == 0
+    shutil.rmtree(directory / "node1")  # its machine was lost
+    file = directory / "service/env"
+    if service == "load balancer":
+        file.write_text(file.read_text().replace(old, "localhost:7200"))
+    elif service == "deleted":
+        file.unlink()
+    expected = {path: path.read_text().replace(old, new) for path in directory.glob("*/env")}
+    result = init(directory, "--add=node", "localhost:7101")
+    assert result.exit_code == 0, result.output
+    assert {path: path.read_text() for path in directory.glob("*/env")} == expected
+    assert new in expected[directory / "admin/env"]
+    assert ("service/env" in result.output) == (service == "generated")
 
 
 def test_nodes_on_one_machine_have_a_valid_secured_configuration(tmp_path: Path) -> None:
