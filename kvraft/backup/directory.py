@@ -30,7 +30,7 @@ from kvraft.v1.backup_pb2 import BackupManifest
 _TIME = "%Y%m%dT%H%M%SZ"
 
 
-class Shelf:
+class BackupDirectory:
     """The backups of one cluster. All methods raise OSError."""
 
     def __init__(self, directory: Path, cluster_name: str) -> None:

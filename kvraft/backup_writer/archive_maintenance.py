@@ -53,7 +53,7 @@ _BASE_BYTES_PER_MS = 5_000
 _TEST = "the restore test of the log archive"
 
 
-class ArchiveUpkeep:
+class ArchiveMaintenance:
     """One node's care for the files of its cell."""
 
     def __init__(
@@ -128,7 +128,7 @@ class ArchiveUpkeep:
                 await self._maintain(may_change=not is_first and self._node.leader_id is not None)
             except StorageError as error:
                 self._node.fail(error)
-            except Exception as error:  # noqa: BLE001 - it ends neither the node nor the upkeep
+            except Exception as error:  # noqa: BLE001 - it ends neither the node nor the maintenance
                 logger.error(
                     "maintaining the log archive failed", kind=type(error).__name__, error=str(error)
                 )

@@ -29,7 +29,7 @@ from kvraft.backup.archive.names import RECORD, File, Kind, folder_of
 from kvraft.backup.archive.store import open_store
 from kvraft.backup.errors import BackupError
 from kvraft.backup.origin import Origin
-from kvraft.backup_writer.archive_maintenance import ArchiveUpkeep
+from kvraft.backup_writer.archive_maintenance import ArchiveMaintenance
 from kvraft.backup_writer.backup_files import new_id
 from kvraft.backup_writer.erasure_files import ErasureFiles
 from kvraft.backup_writer.own_history import OwnHistory
@@ -120,7 +120,7 @@ class Archiver:
             config.archive_location, identity.cluster_name, config.backup_s3_endpoint, config.backup_s3_region
         )
         self._threads = DaemonThreads(4, "archive")
-        self.upkeep = ArchiveUpkeep(
+        self.maintenance = ArchiveMaintenance(
             node, self._own, config, store=self._store, threads=self._threads, add_base=self._add_base
         )
         self._recent = RecentEntries()
@@ -144,7 +144,7 @@ class Archiver:
 
     def alarms(self) -> Iterator[cluster_pb2.Alarm]:
         """Yields the alarm while it is active."""
-        message = self.upkeep.problem
+        message = self.maintenance.problem
         if (lag_s := self.lag_s) is not None and (self._problem or lag_s > LAG_S_MAX):
             cause = "a base is being written" if self._basing else "the store does not respond"
             message = f"is at least {lag_s:,.0f} s behind: {self._problem or cause}"
@@ -159,7 +159,7 @@ class Archiver:
         """Runs until it is cancelled."""
         try:
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self.upkeep.run())
+                tasks.create_task(self.maintenance.run())
                 tasks.create_task(self._follow_role(tasks))
         finally:
             self._threads.close()
@@ -175,7 +175,7 @@ class Archiver:
         node, leading = self._node, None
         while True:
             self._recent.expire()
-            term = node.term if node.knows_all_committed and self.upkeep.is_sound else 0
+            term = node.term if node.knows_all_committed and self.maintenance.is_sound else 0
             if term != self._term:
                 if leading is not None:
                     leading.cancel()
@@ -218,7 +218,7 @@ class Archiver:
         if self._position is None or (not self._basing and began_s > self._survey_due_s):
             self._position = await self._threads.run(self._survey)
             # The first intervals are short: the previous leader's write may arrive late, with another key.
-            self._survey_due_s = began_s + min(self.upkeep.survey_s, URGENT_S + began_s - self._led_s)
+            self._survey_due_s = began_s + min(self.maintenance.survey_s, URGENT_S + began_s - self._led_s)
         at = self._position
         file, digest = await self._prepare(at)
         await self._write_log(at, file, digest)
@@ -231,7 +231,7 @@ class Archiver:
             self._basing = asyncio.create_task(self._attempt_base(at.key))
         if at.base is not None:
             while at.erasures.unreadable:
-                await self._threads.run(partial(self.upkeep.discard, at.erasures.unreadable.pop().name))
+                await self._threads.run(partial(self.maintenance.discard, at.erasures.unreadable.pop().name))
             self._problem = ""
 
     async def _prepare(self, at: _Position) -> tuple[File, int]:
@@ -253,7 +253,7 @@ class Archiver:
             await self._threads.run(partial(self._store.write, start.name, ()))
             at.new_number = 0
         # A restore to any time must know every erasure that the archive holds.
-        await self._threads.run(partial(at.erasures.add, file, erasures, self.upkeep.discard))
+        await self._threads.run(partial(at.erasures.add, file, erasures, self.maintenance.discard))
         at.erasures_revision = revision
         return file, applied.digest
 
@@ -360,7 +360,7 @@ class Archiver:
         if len(at.last_files) > _MARKERS_KEPT:
             old = at.last_files.pop(0)
             if old.is_marker and old.lead_ms == at.last_files[0].lead_ms:
-                await self._threads.run(partial(self.upkeep.discard, old.name))
+                await self._threads.run(partial(self.maintenance.discard, old.name))
 
     def _write(self, file: File, chunks: Iterator[bytes], expected_bytes: int = 0) -> int:
         """Stores a file, and returns its size."""

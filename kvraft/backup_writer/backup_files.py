@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import IO
 
 from kvraft.backup import cell_set
-from kvraft.backup.directory import Shelf, create
+from kvraft.backup.directory import BackupDirectory, create
 from kvraft.backup.errors import BackupError
 from kvraft.backup.frames import FrameWriter
 from kvraft.backup.parts import Backup
@@ -32,7 +32,9 @@ def new_id() -> int:
     return 1 + secrets.randbelow(2**63)
 
 
-async def save(shelf: Shelf, time: datetime, key: bytes | None, parts: Parts) -> tuple[Path, Backup]:
+async def save(
+    shelf: BackupDirectory, time: datetime, key: bytes | None, parts: Parts
+) -> tuple[Path, Backup]:
     """Backs up an unsharded cluster. Raises BackupError, OSError, RequestError, StorageError."""
     path, file = await asyncio.to_thread(shelf.begin, time)
     try:
@@ -45,7 +47,7 @@ async def save(shelf: Shelf, time: datetime, key: bytes | None, parts: Parts) ->
 
 
 async def save_cells(
-    shelf: Shelf, time: datetime, key: bytes | None, parts: Parts, cells: Cells
+    shelf: BackupDirectory, time: datetime, key: bytes | None, parts: Parts, cells: Cells
 ) -> tuple[Path, dict[int, Backup]]:
     """Backs up all cells from a node of cell 0, whose own `parts` have not begun. Raises like `save`."""
     path, unfinished = await asyncio.to_thread(shelf.begin_cells, time)
@@ -70,7 +72,7 @@ async def save_cells(
 
 
 async def save_partial(
-    shelf: Shelf,
+    shelf: BackupDirectory,
     time: datetime,
     key: bytes | None,
     *,

@@ -16,7 +16,7 @@ from pathlib import Path
 import structlog
 
 from kvraft.backup.cell_set import CellSet
-from kvraft.backup.directory import Shelf, history_of
+from kvraft.backup.directory import BackupDirectory, history_of
 from kvraft.backup.errors import BackupError
 from kvraft.backup.origin import Origin
 from kvraft.backup.retention import Retention
@@ -42,7 +42,7 @@ class PartialBackups:
         self,
         node: Serving,
         identity: Identity,
-        shelf: Shelf,
+        shelf: BackupDirectory,
         *,
         interval: timedelta,
         retention: Retention,

@@ -30,7 +30,7 @@ from kvraft.api.limits import LEASE_TTL_MS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.backup import cell_set
 from kvraft.backup.archive.names import time_of
-from kvraft.backup.directory import Shelf, is_foreign
+from kvraft.backup.directory import BackupDirectory, is_foreign
 from kvraft.backup.erasures import ErasureList
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup
@@ -111,8 +111,10 @@ class ScheduledBackups:
         self._own = OwnHistory(node, identity.cluster_id, settings.cell)
         self.interval = settings.interval
         # The cells of a cluster share its name. Only cell 0 has backups.
-        self._cell_shelf = Shelf(settings.directory, f"{identity.cluster_name}.cell{settings.cell}")
-        self._shelf = self._cell_shelf if settings.cell else Shelf(settings.directory, identity.cluster_name)
+        self._cell_shelf = BackupDirectory(settings.directory, f"{identity.cluster_name}.cell{settings.cell}")
+        self._shelf = (
+            self._cell_shelf if settings.cell else BackupDirectory(settings.directory, identity.cluster_name)
+        )
         self.makes_backups = not settings.cell
         interval_s = settings.interval.total_seconds()
         self._look_s, self._work_ttl_s = min(LOOK_S, interval_s / 10), min(WORK_TTL_S, interval_s)
@@ -130,7 +132,7 @@ class ScheduledBackups:
         self.partial = PartialBackups(
             node,
             identity,
-            Shelf(settings.directory, identity.cluster_name),
+            BackupDirectory(settings.directory, identity.cluster_name),
             interval=settings.interval,
             retention=settings.retention,
             retry_s=self._work_ttl_s,

@@ -132,7 +132,7 @@ class EtcdServer:
                     await _send_all(partial(serve, call, request), context)
                 else:
                     response = await serve(call, request)
-            except Exception as error:  # noqa: BLE001 - its text must reach neither caller nor log
+            except Exception as error:  # noqa: BLE001 - an unexpected one's text may hold keys or values
                 status = _status_of(error, method.name)
                 await context.abort(status.code, status.text)
             return response

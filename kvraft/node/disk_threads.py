@@ -115,7 +115,7 @@ class ThreadedDisk:
 
     def flush_state(self, state: StateStore) -> None:
         self._state_writer.run(
-            lambda: self._flush(state), self._callback(lambda replica: replica.upkeep.state_flushed())
+            lambda: self._flush(state), self._callback(lambda replica: replica.maintenance.state_flushed())
         )
 
     def _flush(self, state: StateStore) -> None:
@@ -130,7 +130,7 @@ class ThreadedDisk:
     def compact_log(self, base_index: Index) -> None:
         self._log_writer.tidy_up(
             lambda: self._log.compact(base_index),
-            self._callback(lambda replica: replica.upkeep.log_compacted()),
+            self._callback(lambda replica: replica.maintenance.log_compacted()),
         )
 
     @property
@@ -148,7 +148,8 @@ class ThreadedDisk:
 
     def rebase_log(self, snapshot: InstalledSnapshot) -> None:
         self._log_writer.run(
-            lambda: self._log.rebase(snapshot), self._callback(lambda replica: replica.upkeep.log_rebased())
+            lambda: self._log.rebase(snapshot),
+            self._callback(lambda replica: replica.maintenance.log_rebased()),
         )
 
     def exchange_state(self, generation: int, revision: int, time_ms: int) -> None:

@@ -95,7 +95,7 @@ class Node:
         self.deliveries = replica.deliveries
         self.queue_waiters = replica.queue_waiters
         replica.applying.timer = TurnTimer(time.perf_counter, count_page_faults)
-        self.jobs = replica.upkeep.jobs
+        self.jobs = replica.maintenance.jobs
         self.views = Views(lambda: replica.state.view())  # noqa: PLW0108 - the state is exchanged
         self._stopped: asyncio.Future[None] | None = None
         """Exists while `run` runs, and is done when turns must end."""
@@ -309,7 +309,7 @@ class Node:
         return self.replica.stopping
 
     def compact_state(self) -> None:
-        self.replica.upkeep.want_rewrite()
+        self.replica.maintenance.want_rewrite()
         self.wake()
 
     def status(self) -> cluster_pb2.StatusResponse:
@@ -328,7 +328,7 @@ class Node:
         return None if digest is None else digest & NUMBER_MAX
 
     def erasure(self, erasure_id: int, remote_ms: int = 0) -> ErasureProgress:
-        return self.replica.upkeep.erasure(erasure_id, remote_ms)
+        return self.replica.maintenance.erasure(erasure_id, remote_ms)
 
     # --- turns --------------------------------------------------------------------------------
 

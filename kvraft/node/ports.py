@@ -70,12 +70,12 @@ class Disk(Protocol):
         ...
 
     def flush_state(self, state: StateStore) -> None:
-        """Begins `state.flush()`; ends with `Upkeep.state_flushed`, also if it finds no room. One at a
+        """Begins `state.flush()`; ends with `Maintenance.state_flushed`, also if it finds no room. One at a
         time."""
         ...
 
     def compact_log(self, base_index: Index) -> None:
-        """Begins dropping old segments; ends with `Upkeep.log_compacted`. One at a time."""
+        """Begins dropping old segments; ends with `Maintenance.log_compacted`. One at a time."""
         ...
 
     def rewrite_state(self, cleaned: Cleaned) -> None:
@@ -87,7 +87,7 @@ class Disk(Protocol):
         ...
 
     def rebase_log(self, snapshot: InstalledSnapshot) -> None:
-        """Begins `LogStorage.rebase`; ends with `Upkeep.log_rebased`. One at a time."""
+        """Begins `LogStorage.rebase`; ends with `Maintenance.log_rebased`. One at a time."""
         ...
 
     def exchange_state(self, generation: int, revision: int, time_ms: int) -> None:

@@ -238,7 +238,7 @@ class PeerNetwork:
         match message:
             case AppendEntries():
                 frame = convert.streamed_to_proto(message)
-                for index, parent in self.node.replica.trail.among(message.entries):
+                for index, parent in self.node.replica.entry_traces.among(message.entries):
                     frame.append.traces.add(index=index, parent=parent)
                 self._append(message.target, frame)
             case Heartbeat() | TimeoutNow():
@@ -316,7 +316,7 @@ class PeerNetwork:
         else:
             message = convert.response_from_proto(response, sender=peer, target=self.node_id)
             if isinstance(message, AppendEntriesAccepted):
-                self.node.replica.trail.accepted(peer, message.match_index)
+                self.node.replica.entry_traces.accepted(peer, message.match_index)
             self.node.replica.receive(message)
         self.node.wake()
 

@@ -105,7 +105,7 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
             else:
                 replica.receive(convert.streamed_from_proto(frame, sender=sender, target=node_id))
                 for trace in frame.append.traces:
-                    replica.trail.follow(Index(trace.index), (trace.parent,))
+                    replica.entry_traces.follow(Index(trace.index), (trace.parent,))
             wake()
 
         try:

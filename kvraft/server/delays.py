@@ -10,7 +10,7 @@ import asyncio
 import time
 
 from kvraft.node.disk_threads import ThreadedDisk
-from kvraft.node.health.leader_transfers import Succession
+from kvraft.node.health.leader_transfers import LeaderTransfers
 
 SLEEPS_S = (0.23, 0.02)
 """A throttled process resumes when its quota is renewed. The short sleep ends after it has used the quota."""
@@ -28,7 +28,7 @@ def delays_ms(*, write_s: float, late_s: float, cpu_s: float) -> tuple[int, int]
     return round(1000 * disk_s), round(1000 * late_s) if is_starved else 0
 
 
-async def measure(disk: ThreadedDisk, succession: Succession) -> None:
+async def measure(disk: ThreadedDisk, leader_transfers: LeaderTransfers) -> None:
     """Takes samples until it is cancelled."""
     while True:
         began_s, cpu_before_s = time.monotonic(), time.process_time()
@@ -36,4 +36,4 @@ async def measure(disk: ThreadedDisk, succession: Succession) -> None:
             await asyncio.sleep(sleep_s)
         late_s = max(0.0, time.monotonic() - began_s - sum(SLEEPS_S))
         cpu_s = time.process_time() - cpu_before_s
-        succession.note_delays(*delays_ms(write_s=disk.last_write_s, late_s=late_s, cpu_s=cpu_s))
+        leader_transfers.note_delays(*delays_ms(write_s=disk.last_write_s, late_s=late_s, cpu_s=cpu_s))

@@ -284,7 +284,9 @@ class _Server:
         if (kept := self._config.backups_kept) is None:
             return None
         held_ms = (
-            self._archiver.upkeep.held_until_ms(round(erase_time.timestamp() * 1e3)) if self._archiver else 0
+            self._archiver.maintenance.held_until_ms(round(erase_time.timestamp() * 1e3))
+            if self._archiver
+            else 0
         )
         return max(erase_time + kept, datetime.fromtimestamp(held_ms / 1e3, UTC))
 
@@ -326,7 +328,7 @@ class _Server:
             on_role_change=self._on_role_change,
             rng=random.Random(),
             now_ms=now_ms,
-            trail=None if self._tracing is None else self._tracing.trail,
+            entry_traces=None if self._tracing is None else self._tracing.entry_traces,
         )
 
     def _peer_service(self) -> RaftServicer:
@@ -452,7 +454,7 @@ class _Server:
 
     async def _measure_delays(self) -> None:
         if self._config.avoid_slow_nodes:
-            await delays.measure(self._disk, self._node.replica.succession)
+            await delays.measure(self._disk, self._node.replica.leader_transfers)
 
     async def _archive(self) -> None:
         if self._archiver is not None:
@@ -527,7 +529,7 @@ class _Server:
             await until_set(self._role_changed, WATCH_INTERVAL_S)
 
     def _measure_space(self) -> None:
-        self._node.replica.upkeep.measured(
+        self._node.replica.maintenance.measured(
             self._directory.space(),
             reserve_bytes=self._config.disk_reserve_bytes,
             quota_bytes=self._config.state_quota_bytes,

@@ -174,11 +174,11 @@ class _Disk:
 
     def flush_state(self, state: StateStore) -> None:
         state.flush()
-        self._ended.append(lambda replica: replica.upkeep.state_flushed())
+        self._ended.append(lambda replica: replica.maintenance.state_flushed())
 
     def compact_log(self, base_index: Index) -> None:
         self._log.compact(base_index)
-        self._ended.append(lambda replica: replica.upkeep.log_compacted())
+        self._ended.append(lambda replica: replica.maintenance.log_compacted())
 
     def open_state(self, generation: int) -> StateStore:
         raise AssertionError(f"nobody sent snapshot {generation}")

@@ -214,10 +214,12 @@ class SimulatedDisk:
         self._run(self._log_queue, "log write", lambda: self.log.append(write), "log_written")
 
     def compact_log(self, base_index: Index) -> None:
-        self._run(self._log_queue, "compaction", lambda: self.log.compact(base_index), "upkeep.log_compacted")
+        self._run(
+            self._log_queue, "compaction", lambda: self.log.compact(base_index), "maintenance.log_compacted"
+        )
 
     def flush_state(self, state: StateStore) -> None:
-        self._run(self._state_queue, "flush", lambda: self._flush(state), "upkeep.state_flushed")
+        self._run(self._state_queue, "flush", lambda: self._flush(state), "maintenance.state_flushed")
 
     def _flush(self, state: StateStore) -> None:
         engine = self._engine(self.generation)
@@ -245,7 +247,7 @@ class SimulatedDisk:
             self._discard(rewrite.generation)
 
     def rebase_log(self, snapshot: InstalledSnapshot) -> None:
-        self._run(self._log_queue, "rebase", lambda: self.log.rebase(snapshot), "upkeep.log_rebased")
+        self._run(self._log_queue, "rebase", lambda: self.log.rebase(snapshot), "maintenance.log_rebased")
 
     def exchange_state(self, generation: int, revision: int, time_ms: int) -> None:
         assert self._state is not None

@@ -32,7 +32,7 @@ from kvraft.machine.compares import holds
 from kvraft.machine.results import Answer
 from kvraft.machine.space import KvSpace
 from kvraft.node.disk import pending_write
-from kvraft.node.disk.write_admission import Growth
+from kvraft.node.disk.write_admission import WriteAdmission
 from kvraft.node.reads import pending_reads
 from kvraft.node.replica.applying import Applying
 from kvraft.node.replica.leader_clock import LeaderClock
@@ -530,7 +530,7 @@ def _one_clock_decides(patch: Patch) -> None:
 
 
 def _leader_without_room_keeps_leading(patch: Patch) -> None:
-    patch.setattr(Growth, "_hand_over", lambda _: None)
+    patch.setattr(WriteAdmission, "_hand_over", lambda _: None)
 
 
 MUTANTS = (

@@ -73,7 +73,7 @@ class ProgressRun(Simulation):
         for host in self.hosts:
             write_s = host.disk.latency_us("log write") / SECOND_US
             sample = delays_ms(write_s=write_s, late_s=self.cpu_delay_s(host), cpu_s=0.01)
-            host.replica.succession.note_delays(*sample)
+            host.replica.leader_transfers.note_delays(*sample)
         self.timeline.after(250 * MS_US, self._sample_delays)
 
     @property

@@ -268,7 +268,7 @@ MUTANTS = {
 
 @pytest.mark.acceptance
 @pytest.mark.parametrize("name", MUTANTS)
-def test_a_mutant_of_health_or_succession_is_caught(name, monkeypatch) -> None:
+def test_a_mutant_of_health_or_leader_transfers_is_caught(name, monkeypatch) -> None:
     *patch, scenario = MUTANTS[name]
     monkeypatch.setattr(*patch)
     with pytest.raises((Violation, AssertionError)):

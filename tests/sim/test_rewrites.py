@@ -32,7 +32,7 @@ class Rewriting(Simulation):
             for host in self.world.hosts.values():
                 if host.replica is not None and not host.is_paused and chance.random() < 0.5:
                     with suppress(RequestError):
-                        host.replica.upkeep.want_rewrite()
+                        host.replica.maintenance.want_rewrite()
             self.timeline.after(chance.randrange(1_500) * MS_US, again)
 
         again()

@@ -139,7 +139,7 @@ class Endpoint:
         status.time.FromMilliseconds(node.time_ms())
         response.deployment_id = Origin.of(node.members.origin, 0).deployment_id
         response.lead_ms = calendar_time.read(state).lead_ms
-        if (room := node.replica.upkeep.room) is not None:
+        if (room := node.replica.maintenance.room) is not None:
             response.room_bytes = room.import_bytes(node.replica.store.usage)
         channels = (outbox.find(state, *each) for each in islice(outbox.waiting(state), CHANNELS_COUNTED_MAX))
         status.outbox_entries = sum(each.count() for each in channels)

@@ -24,7 +24,7 @@ class Usage:
         """Returns a response without a header. Raises RequestError."""
         await self._node.fresh()
         replica = self._node.replica
-        table, sizes, room = replica.machine.shards, replica.store.sizes, replica.upkeep.room
+        table, sizes, room = replica.machine.shards, replica.store.sizes, replica.maintenance.room
         if table is None:
             raise RequestError.of(Reason.CELL_CHANGE_REFUSED, "the cluster is not sharded; add a cell first")
         rates = replica.machine.load.rates(self._node.time_ms(), self._started_ms)

@@ -18,7 +18,7 @@ from kvraft.node.core import Core
 from kvraft.node.disk.erasures import DELAY_MS, ErasureProgress, Erasures, Pace, cleanable_revision
 from kvraft.node.disk.jobs import Job, Jobs
 from kvraft.node.disk.space import Room
-from kvraft.node.disk.write_admission import Growth
+from kvraft.node.disk.write_admission import WriteAdmission
 from kvraft.node.ports import Disk
 from kvraft.raft.events import Compacted, Event
 from kvraft.raft.messages import InstallSnapshot
@@ -62,11 +62,11 @@ ALLOWED_TRANSITIONS = {
 }
 
 
-class UpkeepReplica(Core, Protocol):
+class MaintenanceReplica(Core, Protocol):
     """The parts of a replica that this module uses."""
 
     now_ms: int
-    growth: Growth
+    growth: WriteAdmission
 
     @property
     def is_amid_entry(self) -> bool: ...
@@ -76,10 +76,10 @@ class UpkeepReplica(Core, Protocol):
     def enqueue_first(self, event: Event) -> None: ...
 
 
-class Upkeep:
+class Maintenance:
     """The files of one replica."""
 
-    def __init__(self, replica: UpkeepReplica, log: LogStorage, disk: Disk, now_ms: int) -> None:
+    def __init__(self, replica: MaintenanceReplica, log: LogStorage, disk: Disk, now_ms: int) -> None:
         self._replica = replica
         self._log = log
         self._disk = disk

@@ -26,7 +26,7 @@ _STALLED = Fullness.STALLED
 """An alias, because every write checks it and an enum attribute is slow to look up."""
 
 
-class GrowthReplica(Core, Protocol):
+class WriteAdmissionReplica(Core, Protocol):
     """The parts of a replica that this module uses."""
 
     proposals: Proposals
@@ -36,12 +36,12 @@ class GrowthReplica(Core, Protocol):
     def has_memory(self) -> bool: ...
 
 
-class Growth:
+class WriteAdmission:
     """How full one replica is and, while it leads, the other voters."""
 
     __slots__ = ("_blocked_since_ms", "_disk", "_others", "_replica", "measured")
 
-    def __init__(self, replica: GrowthReplica, disk: Disk) -> None:
+    def __init__(self, replica: WriteAdmissionReplica, disk: Disk) -> None:
         self._replica = replica
         self._disk = disk
         self.measured = Fullness.ROOMY

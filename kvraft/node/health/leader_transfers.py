@@ -41,17 +41,17 @@ STARVED_MEMORY_MS = 3_600_000
 limited nodes would otherwise take turns."""
 
 
-class SuccessionReplica(Core, Protocol):
+class LeaderTransfersReplica(Core, Protocol):
     """The parts of a replica that this module uses."""
 
     health: Health
     now_ms: int
 
 
-class Succession:
+class LeaderTransfers:
     """The leadership transfers that one replica starts."""
 
-    def __init__(self, replica: SuccessionReplica) -> None:
+    def __init__(self, replica: LeaderTransfersReplica) -> None:
         self._replica = replica
         self._steady_since_ms: dict[NodeId, int] = {}
         """Since when each voter has kept up without interruption."""

@@ -18,7 +18,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.node.core import Core
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
-from kvraft.node.disk.write_admission import Growth
+from kvraft.node.disk.write_admission import WriteAdmission
 from kvraft.node.health.fence import Fence
 from kvraft.node.reads.pending_reads import Reader, Reads
 from kvraft.node.watches.watching import WatchHub
@@ -49,7 +49,7 @@ class HealthReplica(Core, Protocol):
     watches: WatchHub
     queue_waiters: QueueWaiters
     fence: Fence
-    growth: Growth
+    growth: WriteAdmission
     stopping: bool
     now_ms: int
 

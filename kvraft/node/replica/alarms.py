@@ -119,7 +119,7 @@ class Alarms:
         """Yields an alarm for every condition that holds at this moment."""
         replica = self._replica
         own = replica.node_id
-        yield from self._space(own, replica.growth.own, replica.upkeep.shortage)
+        yield from self._space(own, replica.growth.own, replica.maintenance.shortage)
         for peer, refusal in replica.refusals.recent(now_ms).items():
             yield cluster_pb2.Alarm(
                 kind=cluster_pb2.ALARM_KIND_PEER_REFUSED,
@@ -132,7 +132,7 @@ class Alarms:
         for kind, problem in self._certificates.items():
             message = f"node {own}: {problem}; replace the files, which are reloaded without a restart"
             yield cluster_pb2.Alarm(kind=kind, member_id=own, message=message)
-        if overdue_ms := replica.upkeep.overdue_ms(replica.time_ms(now_ms)):
+        if overdue_ms := replica.maintenance.overdue_ms(replica.time_ms(now_ms)):
             yield cluster_pb2.Alarm(
                 kind=cluster_pb2.ALARM_KIND_ERASURE_OVERDUE,
                 member_id=own,
@@ -141,7 +141,7 @@ class Alarms:
                 "copy of the state; earlier backups and restore tests must end, and `replaced*` must be "
                 "deleted from its data directory",
             )
-        if failures := replica.upkeep.jobs.failures:
+        if failures := replica.maintenance.jobs.failures:
             message = f"on node {own}, {'; '.join(failures)}"
             yield cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_JOB_FAILED, member_id=own, message=message)
         if replica.fence.refusal is not None:

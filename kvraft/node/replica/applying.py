@@ -15,13 +15,13 @@ from kvraft.machine.users.core.space import Touched
 from kvraft.node.core import Core
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
-from kvraft.node.disk.maintenance import Upkeep
+from kvraft.node.disk.maintenance import Maintenance
 from kvraft.node.health.fence import Fence
 from kvraft.node.membership.pending_changes import MembershipRequests
 from kvraft.node.protocols import levels
 from kvraft.node.replica.turn_timer import TurnTimer
 from kvraft.node.watches.watching import WatchHub
-from kvraft.node.writes.entry_traces import Trail
+from kvraft.node.writes.entry_traces import EntryTraces
 from kvraft.node.writes.proposals import Proposals
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Entry, EntryKind
@@ -38,8 +38,8 @@ class ApplyingReplica(Core, Protocol):
     deliveries: DeliveryHub
     queue_waiters: QueueWaiters
     fence: Fence
-    upkeep: Upkeep
-    trail: Trail
+    maintenance: Maintenance
+    entry_traces: EntryTraces
 
 
 class Applying:
@@ -101,8 +101,8 @@ class Applying:
             self._apply(self._entries[0])
             if was_half_applied and not self.is_amid_entry:
                 # A flush needs an entry boundary, and under load every turn may end within an entry.
-                replica.upkeep.flush_if_due(now_ms)
-        replica.upkeep.replay_s += self.timer.elapsed_s
+                replica.maintenance.flush_if_due(now_ms)
+        replica.maintenance.replay_s += self.timer.elapsed_s
         if not self._entries:
             waiting, self._on_views = self._on_views, []
             for on_view, _ in waiting:
@@ -141,7 +141,7 @@ class Applying:
                 levels.check(members, replica.settings.build)
                 replica.machine.initialize(members.level, replica.store.applied.configuration.level)
             replica.store.mark_applied(entry.index, entry.term, members)
-            replica.trail.applied(entry.index)
+            replica.entry_traces.applied(entry.index)
             replica.membership.applied(entry, replica.store.applied.configuration)
             replica.fence.digests.remember(entry.index, replica.store.applied.digest)
         # Last, so that a caller who has a result also finds its changes published.
@@ -201,4 +201,4 @@ class Applying:
         ):
             self.on_cells_changed(machine.touched)
         if machine.touched.erased:
-            replica.upkeep.erasures.applied(machine.touched.erased, machine.clock_ms)
+            replica.maintenance.erasures.applied(machine.touched.erased, machine.clock_ms)

@@ -13,7 +13,7 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION
 from kvraft.node.core import Core
-from kvraft.node.disk.write_admission import Growth
+from kvraft.node.disk.write_admission import WriteAdmission
 from kvraft.node.membership.changes import Members
 from kvraft.node.ports import Peers
 from kvraft.node.protocols.forwarding import (
@@ -28,7 +28,7 @@ from kvraft.node.protocols.forwarding import (
     ReadRefused,
 )
 from kvraft.node.reads.pending_reads import Reads
-from kvraft.node.writes.entry_traces import Trail
+from kvraft.node.writes.entry_traces import EntryTraces
 from kvraft.node.writes.proposals import PendingGroup, Proposals
 from kvraft.raft.events import CommitWanted, Propose, RequestRead
 from kvraft.raft.ready import Ready, Refusal
@@ -41,8 +41,8 @@ class LeadingReplica(Core, Protocol):
     proposals: Proposals
     reads: Reads
     members: Members
-    growth: Growth
-    trail: Trail
+    growth: WriteAdmission
+    entry_traces: EntryTraces
 
 
 class Leading:
@@ -205,7 +205,7 @@ class Leading:
         them."""
         if self._traces:
             for proposed in ready.proposed:
-                self._replica.trail.follow(proposed.index, self._traces.pop(proposed.ticket, ()))
+                self._replica.entry_traces.follow(proposed.index, self._traces.pop(proposed.ticket, ()))
             for refused in ready.refused:
                 self._traces.pop(refused.ticket, None)
 

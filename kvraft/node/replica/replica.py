@@ -19,12 +19,12 @@ from kvraft.machine import features
 from kvraft.machine.machine import Machine
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
-from kvraft.node.disk.maintenance import OnInstalled, Upkeep
+from kvraft.node.disk.maintenance import Maintenance, OnInstalled
 from kvraft.node.disk.pending_write import PendingWrite
 from kvraft.node.disk.recovery import recover
-from kvraft.node.disk.write_admission import Growth
+from kvraft.node.disk.write_admission import WriteAdmission
 from kvraft.node.health.fence import Fence
-from kvraft.node.health.leader_transfers import Succession
+from kvraft.node.health.leader_transfers import LeaderTransfers
 from kvraft.node.health.progress import Health
 from kvraft.node.membership.changes import Members
 from kvraft.node.membership.pending_changes import MembershipRequests, OnChanged
@@ -39,7 +39,7 @@ from kvraft.node.replica.leader_clock import LeaderClock
 from kvraft.node.replica.leading import Leading
 from kvraft.node.settings import NodeSettings
 from kvraft.node.watches.watching import WatchHub
-from kvraft.node.writes.entry_traces import Trail
+from kvraft.node.writes.entry_traces import EntryTraces
 from kvraft.node.writes.estimate import estimate
 from kvraft.node.writes.proposals import OnAnswer, Proposals, Waiter, size_refusal
 from kvraft.raft.events import (
@@ -80,7 +80,7 @@ class Replica:
         on_role_change: Callable[[RoleChange], None],
         rng: random.Random,
         now_ms: int,
-        trail: Trail | None = None,
+        entry_traces: EntryTraces | None = None,
     ) -> None:
         """Recovers from the log and the state. Raises CorruptionError or FeatureLevelError."""
         levels.check(state.applied.configuration, settings.build)
@@ -90,7 +90,7 @@ class Replica:
         self.state: ReadableState = state
         """The state for reads: the store, or its snapshot from before a partly applied command."""
         self.machine = Machine(state)
-        self.trail = trail or Trail()
+        self.entry_traces = entry_traces or EntryTraces()
         self.raft = recover(
             node_id=node_id, settings=raft_settings, log=log, state=state, rng=rng, now_ms=now_ms
         )
@@ -107,8 +107,8 @@ class Replica:
         self.now_ms = now_ms
         """The monotonic time of the last turn. `_wall_ms` is its wall-clock time."""
         self._wall_ms = self.machine.clock_ms
-        self.growth = Growth(self, disk)
-        self.upkeep = Upkeep(self, log, disk, now_ms)
+        self.growth = WriteAdmission(self, disk)
+        self.maintenance = Maintenance(self, log, disk, now_ms)
         self.stopping = False
         """Set by the server to reject new requests."""
         self._on_role_change = on_role_change
@@ -116,7 +116,7 @@ class Replica:
         self.membership = MembershipRequests()
         self.members = Members(self, peers, self._leading.new_ticket, now_ms)
         self.health = Health(self)
-        self.succession = Succession(self)
+        self.leader_transfers = LeaderTransfers(self)
         self._peers, self._disk = peers, disk
         self._inbox: deque[Event] = deque()
         self._heartbeat_responses: list[HeartbeatResponse] = []
@@ -200,12 +200,12 @@ class Replica:
         if isinstance(message, HeartbeatResponse):
             self._heartbeat_responses.append(message)
         elif isinstance(message, Heartbeat):
-            self.succession.leader_delay_ms = message.delay_ms
+            self.leader_transfers.leader_delay_ms = message.delay_ms
         self._inbox.append(Received(message))
 
     def receive_snapshot(self, message: InstallSnapshot, generation: int, on_installed: OnInstalled) -> None:
         """Offers Raft a snapshot that is verified and durable in the directory of `generation`."""
-        if self.upkeep.stage(message, generation, on_installed):
+        if self.maintenance.stage(message, generation, on_installed):
             self._inbox.append(Received(message))
 
     def receive_forwarded(self, follower: NodeId, request: ForwardRequest) -> None:
@@ -283,7 +283,7 @@ class Replica:
         self._send_all(write.messages)
         last = write.entries[-1] if write.entries else None
         if last is not None:
-            self.trail.log_written(last.index)
+            self.entry_traces.log_written(last.index)
         persisted = Persisted(
             hard_state=write.hard_state,
             last_index=None if last is None else last.index,
@@ -299,7 +299,7 @@ class Replica:
     def snapshot_sent(self, target: NodeId, *, succeeded: bool) -> None:
         """Reports the end of a snapshot transfer to Raft."""
         if succeeded:
-            self.upkeep.snapshot_sent(target)
+            self.maintenance.snapshot_sent(target)
         self._inbox.append(SnapshotReported(target=target, succeeded=succeeded))
 
     # --- turns --------------------------------------------------------------------------------
@@ -386,7 +386,7 @@ class Replica:
                 stamp_ms or 0,
                 leaps=self._clock.leaps,
                 corrects=self._clock.pending is not None,
-                answers_before=self.upkeep.erasures.sweep_revision(self.state, self.time_ms(now_ms)),
+                answers_before=self.maintenance.erasures.sweep_revision(self.state, self.time_ms(now_ms)),
                 level=self.store.applied.configuration.level,
             )
         if now_ms >= self.health.due_ms:
@@ -401,7 +401,7 @@ class Replica:
             self._dispatch_requests(now_ms, wall_ms)
         self._clock.follow(self.machine.clock_ms, now_ms)
         self.fence.answer_digest()
-        self.upkeep.flush_if_due(now_ms)
+        self.maintenance.flush_if_due(now_ms)
         if now_ms >= self._checks_due_ms:
             self._run_periodic_checks(now_ms)
 
@@ -512,15 +512,15 @@ class Replica:
             if isinstance(message, HeartbeatResponse):
                 message.wall_ms, message.fullness = self._wall_ms, self.growth.own
                 message.follows_commits = self._follows_commits
-                message.fault, message.delay_ms = self.health.fault, self.succession.delay_ms
+                message.fault, message.delay_ms = self.health.fault, self.leader_transfers.delay_ms
             elif isinstance(message, Heartbeat):
-                message.delay_ms = self.succession.delay_ms
+                message.delay_ms = self.leader_transfers.delay_ms
             self._peers.send(message)
 
     def _collect_write(self, ready: Ready) -> None:
         """Adds a `Ready` to the next log write. A snapshot goes first, because it discards earlier
         entries."""
-        snapshot = self.upkeep.unstage(ready.install_snapshot)
+        snapshot = self.maintenance.unstage(ready.install_snapshot)
         if snapshot is not None:
             self._next_write.install(snapshot)
         self._next_write.add(ready)
@@ -530,7 +530,7 @@ class Replica:
         snapshot and whatever depends on it then wait."""
         if self._current_write is not None or not self._next_write:
             return
-        if self.upkeep.holds_back_snapshot and self._next_write.snapshot is not None:
+        if self.maintenance.holds_back_snapshot and self._next_write.snapshot is not None:
             write = self._next_write.take_hard_state()
         else:
             write, self._next_write = self._next_write, PendingWrite()
@@ -554,7 +554,7 @@ class Replica:
         self.membership.give_up("a snapshot replaced the log entries that contained the result")
         self.fence.open()  # a diverged state has been replaced
         self._inbox.append(SnapshotInstalled(index=snapshot.metadata.index))
-        self.upkeep.installed()
+        self.maintenance.installed()
 
     def _run_periodic_checks(self, now_ms: int) -> None:
         """Runs the checks that depend on time rather than on an event: request timeouts, automatic membership
@@ -568,10 +568,10 @@ class Replica:
         self.proposals.expire(now_ms, leaderless_ms)
         self.reads.expire(now_ms, leaderless_ms, self.machine.revision)
         self.growth.tick()
-        self.succession.tick(now_ms)
+        self.leader_transfers.tick(now_ms)
         # `_dispatch_requests` leaves forwarded requests queued while the leader cannot write. With NO_LEADER
         # the follower retries, because another voter can take over. NO_SPACE fails the writes.
         if self.leads and not self.growth.takes_writes:
             self._leading.refuse_forwarded(Reason.NO_LEADER if self.growth.can_commit else Reason.NO_SPACE)
         self.fence.compare_if_due(now_ms)
-        self.upkeep.rewrite_if_due(now_ms)
+        self.maintenance.rewrite_if_due(now_ms)

@@ -36,7 +36,7 @@ def status_of(replica: Replica, now_ms: int) -> cluster_pb2.StatusResponse:
         bytes_by_kind=sizes.by_kind if sizes.is_complete else None,
         history_bytes=usage.history_bytes,
         memory_table_bytes=state.memory_bytes,
-        compacted_bytes=replica.upkeep.rewritten_bytes,
+        compacted_bytes=replica.maintenance.rewritten_bytes,
         members=_members(replica, now_ms),
         feature_level=levels.reached(applied.configuration, replica.settings.build),
         feature_level_min=replica.settings.build.level_min,

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from kvraft.raft.types import Entry, Index, NodeId
 
 
-class Trail:
+class EntryTraces:
     """Receives the progress of entries. This one does nothing; see `kvraft.server.tracing`."""
 
     def follow(self, index: Index, traces: Iterable[str]) -> None:

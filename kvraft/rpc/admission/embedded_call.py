@@ -12,7 +12,7 @@ from kvraft.rpc.core.context import CallerContext, UnaryContext
 from kvraft.wire.status import DETAILS_TRAILER
 
 
-class CarriedCall:
+class EmbeddedCall:
     """The `UnaryContext` of such a call, with the origin and credentials of the stream."""
 
     __slots__ = ("_context", "_request", "_trace_parent", "has_failed", "result")

@@ -32,7 +32,7 @@ from kvraft.api.reasons import LAST_TAG, UNREAD, Reason
 from kvraft.node.protocols import levels
 from kvraft.rpc.admission import old_clients, policy
 from kvraft.rpc.admission.calls import CALL, SMALL_RESPONSE_BYTES, Call, Calls
-from kvraft.rpc.admission.embedded_call import CarriedCall
+from kvraft.rpc.admission.embedded_call import EmbeddedCall
 from kvraft.rpc.admission.redaction import redact, visible_error
 from kvraft.rpc.core.context import CallerContext, Context, UnaryContext
 from kvraft.rpc.core.failures import request_error_of
@@ -360,7 +360,7 @@ def _with_metadata(error: RequestError, key: str, value: str) -> RequestError:
 def _charged_bytes(encoded: bytes, context: object) -> int:
     """Returns the bytes that a response is charged. HTTP/2's stream limit bounds the number of small
     responses, except for those of carried calls."""
-    return max(len(encoded), SMALL_RESPONSE_BYTES + 1) if isinstance(context, CarriedCall) else len(encoded)
+    return max(len(encoded), SMALL_RESPONSE_BYTES + 1) if isinstance(context, EmbeddedCall) else len(encoded)
 
 
 def _marked_unread(refusal: RequestError) -> RequestError:

@@ -13,7 +13,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import BATCH_CALL_MAX
 from kvraft.api.reasons import UNREAD, Reason
 from kvraft.rpc.admission.calls import CALL
-from kvraft.rpc.admission.embedded_call import CarriedCall
+from kvraft.rpc.admission.embedded_call import EmbeddedCall
 from kvraft.rpc.admission.gate import CARRIED_RESPONSE_BYTES, Gate
 from kvraft.rpc.admission.sending import write
 from kvraft.rpc.core.context import Context
@@ -26,7 +26,7 @@ CALL_BYTES = CARRIED_RESPONSE_BYTES + (5 << 10)
 """Reserved for each call: a small response or an error, and the call's task and bookkeeping."""
 
 
-class _Carried(CarriedCall):
+class _Carried(EmbeddedCall):
     """One unary call of a BatchCall. `sent` completes when its result has been written to the stream."""
 
     __slots__ = ("position", "sent")

@@ -79,7 +79,7 @@ async def list_across_cells(
     skipped: set[int] = set()
 
     async def read_span(span: Span, request: Any) -> Any:
-        # A run of shards in unavailable cells is skipped with an empty part, whose token continues behind it.
+        # A run of shards in unavailable cells is skipped with an empty part, whose token continues after it.
         owners = cells.shard_map().owners
         end = next((each for each in range(span.first, SHARDS) if owners[each] not in unavailable), SHARDS)
         if end == span.first:

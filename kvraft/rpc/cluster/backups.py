@@ -67,12 +67,11 @@ async def encoded_parts(
 def _manifest(
     node: Serving, identity: Identity, view: StateView, partial_id: int
 ) -> backup_pb2.BackupManifest:
+    """Describes a backup. Its position comes from the same read snapshot as its rows."""
     applied = view.applied
     revision, clock_ms = read_memory(view)
-    origin, addresses_of = (
-        Origin.of(applied.configuration.origin, 0),
-        node.cells.endpoint.address_book.addresses_of,
-    )
+    origin = Origin.of(applied.configuration.origin, 0)
+    addresses_of = node.cells.endpoint.address_book.addresses_of
     manifest = backup_pb2.BackupManifest(
         data_format=FORMAT_VERSION,
         version=__version__,

@@ -21,7 +21,7 @@ from kvraft.node.admission.submissions import NEXT_TURN, Stages
 from kvraft.node.cells.parts import ListOptions, Order, Outcome
 from kvraft.node.connection_limits import CONNECTION
 from kvraft.node.writes.stages import STAGES, TRACES
-from kvraft.rpc.admission.embedded_call import CarriedCall
+from kvraft.rpc.admission.embedded_call import EmbeddedCall
 from kvraft.rpc.commands.direct_writes import DirectWrite
 from kvraft.rpc.commands.writes import needs_no_task
 from kvraft.rpc.core.meters import CANCELLED, SUCCEEDED, CallMeter
@@ -133,7 +133,7 @@ class DeviceCalls:
         if request is not None:
             self._accept(device, call_id, method, request)
             return
-        work = self._in_task(device, call_id, method.path, CarriedCall(device.call.context, encoded))
+        work = self._in_task(device, call_id, method.path, EmbeddedCall(device.call.context, encoded))
         # A write must finish, so that the gateway learns its outcome. A read can be cancelled and repeated.
         if method.operation.changes_state:
             device.unfinished += 1
@@ -145,7 +145,7 @@ class DeviceCalls:
         """Has the accepted writes proposed in the node's next turn."""
         self._node.submissions.schedule(len(self._writes))
 
-    async def _in_task(self, device: Device, call_id: int, path: str, context: CarriedCall) -> None:
+    async def _in_task(self, device: Device, call_id: int, path: str, context: EmbeddedCall) -> None:
         """Serves a call through the gate, and queues its response or error for the device."""
         output = device.carrier.output
         await context.run(self._host.gate.unary(path))

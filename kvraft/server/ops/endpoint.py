@@ -22,7 +22,7 @@ from kvraft.metrics import exposition
 from kvraft.metrics.http import HttpServer, Request, Response
 from kvraft.process.logs import LogLevel, set_log_level
 from kvraft.server.ops import debugging, readiness
-from kvraft.server.ops.loop_lag import Pulse
+from kvraft.server.ops.loop_lag import LoopLag
 from kvraft.server.ops.metrics import METRICS, NodeSample, Subject
 
 T = TypeVar("T")
@@ -41,7 +41,7 @@ class OpsEndpoint:
         self._subject: Subject | None = None
         self._node_loop = asyncio.get_running_loop()
         self._listening = listen(address)
-        self.pulse = Pulse()
+        self.pulse = LoopLag()
         self._loop = asyncio.new_event_loop()
         self._closed = asyncio.Event()
         self._paths: Mapping[str, Callable[[Request], Awaitable[Response]]] = {

@@ -12,7 +12,7 @@ from kvraft.metrics.histogram import STEP_SECONDS, Histogram
 INTERVAL_S = 0.1
 
 
-class Pulse:
+class LoopLag:
     """Beats in the event loop that begins it, until it is ended."""
 
     def __init__(self) -> None:

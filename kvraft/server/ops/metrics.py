@@ -26,7 +26,7 @@ from kvraft.rpc.auth.auth_alarms import AuthAlarms
 from kvraft.rpc.auth.authentication import Authority
 from kvraft.rpc.users.media.media_keeper import MediaKeeper
 from kvraft.server.ops.cell_metrics import CELL_METRICS
-from kvraft.server.ops.loop_lag import Pulse
+from kvraft.server.ops.loop_lag import LoopLag
 from kvraft.server.tls import NodeTls
 from kvraft.storage.interfaces import LogStorage
 from kvraft.v1 import cluster_pb2
@@ -56,7 +56,7 @@ class Subject:
     disk: ThreadedDisk
     log: LogStorage
     tls: NodeTls
-    pulse: Pulse
+    pulse: LoopLag
     backups: Callable[[], ScheduledBackups | None]
     archiver: Archiver | None = None
     media: MediaKeeper
@@ -125,7 +125,7 @@ def _call_seconds(seen: NodeSample) -> Labelled:
 
 
 def _disk_free(seen: NodeSample) -> Value | Labelled:
-    room = seen.node.replica.upkeep.room
+    room = seen.node.replica.maintenance.room
     return {} if room is None else room.space.free_bytes
 
 

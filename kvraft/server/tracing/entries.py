@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Sequence
 
-from kvraft.node.writes.entry_traces import Trail
+from kvraft.node.writes.entry_traces import EntryTraces
 from kvraft.raft.types import Entry, Index, NodeId
 
 AddSpan = Callable[[str, str, int, int], None]
@@ -28,7 +28,7 @@ class _Followed:
         self.accepted_by: set[NodeId] = set()
 
 
-class EntrySpans(Trail):
+class EntrySpans(EntryTraces):
     """Makes a span of each step on the way of an entry."""
 
     def __init__(self, add: AddSpan) -> None:

@@ -50,7 +50,7 @@ class Tracing:
         exporter = OTLPSpanExporter(endpoint=f"{endpoint.rstrip('/')}/v1/traces")
         self._provider.add_span_processor(BatchSpanProcessor(exporter))
         self._tracer = self._provider.get_tracer("kvraft", __version__)
-        self.trail = EntrySpans(self._add)
+        self.entry_traces = EntrySpans(self._add)
         """Receives the progress of entries."""
         self.ratio = 0.0
         """The sampling ratio for calls without a trace context."""

@@ -38,7 +38,7 @@ class _Keys:
     def __init__(self) -> None:
         self.blocks: list[list[bytes]] = []
         self._lasts: list[bytes] = []
-        """The last key of block block."""
+        """The last key of each block."""
         self.unordered: list[bytes] = []
         """The keys that were added since the last `order`. They may repeat, and may have no row."""
 
@@ -124,7 +124,7 @@ class Table:
         if value is not None:
             self.size_bytes += len(value)
         elif key not in self._replacing:
-            del self.rows[key]  # the key stays in its group, and counts until the table is flushed
+            del self.rows[key]  # the key stays in its `_Keys`, and counts until the table is flushed
 
     def _add(self, key: bytes) -> None:
         """Queues a new key for sorting, and counts its memory."""

@@ -255,7 +255,7 @@ class Node:
         """Until then it reaches only other cells, and does not learn of an election in its own."""
         self.isolated_term = 0
         """The term in which it then believes to lead, or 0."""
-        self.replica = self.applying = self.upkeep = self
+        self.replica = self.applying = self.maintenance = self
         self.on_cells_changed, self._is_collecting = None, False
         self.deliveries = SimpleNamespace(reaction_devices={})
         self.health = SimpleNamespace(refusal=None)

@@ -22,7 +22,7 @@ from kvraft.backup.archive.store import open_store
 from kvraft.backup.errors import AmbiguousError, BackupError
 from kvraft.backup.origin import Origin
 from kvraft.backup_writer import archiver, recent
-from kvraft.backup_writer.archive_maintenance import ArchiveUpkeep
+from kvraft.backup_writer.archive_maintenance import ArchiveMaintenance
 from kvraft.config.settings import load_config
 from kvraft.config.values import ConfigError
 from kvraft.machine import shards
@@ -165,8 +165,8 @@ def test_the_files_of_a_removed_cell_expire_and_those_of_a_dead_cell_do_not(tmp_
         )
         threads = DaemonThreads(1, "test")
         own = SimpleNamespace(is_known=True, origin=AsyncMock(return_value=Origin(history_id=1)))
-        upkeep = ArchiveUpkeep(node, own, config, store=store, threads=threads, add_base=None)
-        asyncio.run(upkeep._maintain(may_change=True))
+        maintenance = ArchiveMaintenance(node, own, config, store=store, threads=threads, add_base=None)
+        asyncio.run(maintenance._maintain(may_change=True))
         threads.close()
         return [{each.kind for each in catalog.parse(store.listing(f"cell{n}"))} for n in (1, 2)]
 

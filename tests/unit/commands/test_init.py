@@ -339,7 +339,7 @@ def test_an_added_cell_and_gateway_can_be_installed(tmp_path_factory: pytest.Tem
 
 
 @pytest.mark.needs("tar")
-def test_push_workers_share_their_keys_and_can_be_installed(tmp_path: Path, monkeypatch) -> None:
+def test_added_push_worker_is_installed_with_the_same_provider_keys(tmp_path: Path, monkeypatch) -> None:
     """tests/cluster/operations/test_init.py covers the token."""
 
     async def token(_, worker, days) -> str:

@@ -193,7 +193,7 @@ class Site:
         return self._world.now_ms
 
     def prune(self) -> None:
-        self._world.run(self.archiver.upkeep._maintain(may_change=True))
+        self._world.run(self.archiver.maintenance._maintain(may_change=True))
 
     def stop(self) -> None:
         self._ending.close()

@@ -325,7 +325,7 @@ def _all_histories(head, histories):
 
 
 def _prune_every_history(
-    self, origin, oldest_ms, calendar_ms, prune=archive_maintenance.ArchiveUpkeep._prune
+    self, origin, oldest_ms, calendar_ms, prune=archive_maintenance.ArchiveMaintenance._prune
 ):
     expired = archive_maintenance.catalog.expired([each.files for each in self._list(0)[1]], oldest_ms)
     self._delete_all(each.name for each in expired)
@@ -349,7 +349,11 @@ MUTANTS = {
             or self.histories[:1]
         ),
     ),
-    "a cluster prunes every history": (archive_maintenance.ArchiveUpkeep, "_prune", _prune_every_history),
+    "a cluster prunes every history": (
+        archive_maintenance.ArchiveMaintenance,
+        "_prune",
+        _prune_every_history,
+    ),
     "an incomplete copy is final": (lineage, "_has_missed", lambda *_: False),
     "the last device stays": (LaterChanges, "replacements", lambda *_: ()),
 }

@@ -146,7 +146,7 @@ def test_reading_entries_outside_the_log_raises_lookup_error(tmp_path: Path) -> 
     log.close()
 
 
-def test_a_later_write_overwrites_the_tail(tmp_path: Path) -> None:
+def test_append_at_an_existing_index_replaces_the_log_suffix(tmp_path: Path) -> None:
     log = create(tmp_path)
     log.append(write(1, 10))
     log.append(write(4, 5, term=2))

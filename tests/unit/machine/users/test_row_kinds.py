@@ -136,7 +136,7 @@ NOT_EXPORTED = {
 }
 
 
-def test_each_kind_of_a_user_is_exported_or_has_a_reason() -> None:
+def test_each_user_row_kind_is_exported_or_listed_as_exempt() -> None:
     without_export = {kind.tag for kind in row_kinds.of_users() if kind.export is None}
     assert without_export == NOT_EXPORTED.keys()
 

@@ -12,7 +12,7 @@ from kvraft.api.errors import RequestError
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.node.disk.jobs import Jobs
-from kvraft.node.disk.maintenance import Upkeep
+from kvraft.node.disk.maintenance import Maintenance
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Fullness
@@ -40,7 +40,7 @@ class Site:
         self.machine, self.growth = Machine(self.store), SimpleNamespace(measured=Fullness.ROOMY)
         self.raft = SimpleNamespace(followers={}, first_log_index=1)
         self.flushes = self.attempts = self.rewrites = self.dropped_index = 0
-        self.upkeep, self.fullest = Upkeep(self, self, self, 0), Fullness.ROOMY
+        self.maintenance, self.fullest = Maintenance(self, self, self, 0), Fullness.ROOMY
         self.put(range(400))
         self.store.flush_now()
 
@@ -58,19 +58,19 @@ class Site:
     def erase(self) -> int:
         self.apply(user_data={"register_device": {"user_id": "ann", "device_id": "phone"}})
         self.apply(user_data={"erase_user": {"user_id": "ann"}})
-        self.upkeep.erasures.applied(revision := self.machine.revision, self.now_ms)
+        self.maintenance.erasures.applied(revision := self.machine.revision, self.now_ms)
         self.apply(expire={"term": 1, "answers_before": revision})
         return revision
 
     def run(self, seconds: int) -> None:
         for _ in range(2 * seconds):
             self.now_ms += 500
-            taken_bytes = (self.upkeep.rewritten_bytes or 0) + self.store.read_snapshots.extra_bytes
+            taken_bytes = (self.maintenance.rewritten_bytes or 0) + self.store.read_snapshots.extra_bytes
             space = DiskSpace(total_bytes=10_000 * KB, free_bytes=self.free_bytes - taken_bytes)
-            self.upkeep.measured(space, reserve_bytes=RESERVE, quota_bytes=0)
+            self.maintenance.measured(space, reserve_bytes=RESERVE, quota_bytes=0)
             self.fullest = max(self.fullest, self.growth.measured)
-            self.upkeep.flush_if_due(self.now_ms)
-            self.upkeep.rewrite_if_due(self.now_ms)
+            self.maintenance.flush_if_due(self.now_ms)
+            self.maintenance.rewrite_if_due(self.now_ms)
 
     def time_ms(self, now_ms: int) -> int:
         return now_ms
@@ -82,12 +82,12 @@ class Site:
         return index
 
     def compact_log(self, _: int) -> None:
-        self.upkeep.log_compacted()
+        self.maintenance.log_compacted()
 
     def flush_state(self, state: LayeredState) -> None:
         self.flushes += 1
         state.flush()
-        self.upkeep.state_flushed()
+        self.maintenance.state_flushed()
 
     def rewrite_state(self, cleaned) -> None:
         self.attempts += 1
@@ -97,7 +97,7 @@ class Site:
         self.store.abandon_rewrite()
 
     def rebase_log(self, _) -> None:
-        self.upkeep.log_rebased()
+        self.maintenance.log_rebased()
 
     def exchange_state(self, _: int, revision: int, time_ms: int) -> None:
         self.rewrites += 1
@@ -115,7 +115,7 @@ def test_a_rewrite_ends_if_one_copy_fits(free_kb: int) -> None:
     site = Site(free_kb)
     erasure = site.erase()
     site.run(40)
-    assert (site.attempts, site.upkeep.erasure(erasure).state_clean) == (1, True)
+    assert (site.attempts, site.maintenance.erasure(erasure).state_clean) == (1, True)
     assert site.fullest < Fullness.FULL
 
 
@@ -126,19 +126,19 @@ def test_a_rewrite_gives_up_before_writes_are_refused_and_says_why() -> None:
     site.free_bytes -= 150 * KB
     site.run(60)
     assert (site.attempts, site.rewrites, site.fullest) == (1, 0, Fullness.LOW)
-    assert "rewriting the state failed: a copy of the state needs" in site.upkeep.jobs.failures[0]
+    assert "rewriting the state failed: a copy of the state needs" in site.maintenance.jobs.failures[0]
     site.free_bytes += 150 * KB
     site.run(40)
-    assert (site.upkeep.erasure(erasure).state_clean, site.upkeep.jobs.failures) == (True, [])
+    assert (site.maintenance.erasure(erasure).state_clean, site.maintenance.jobs.failures) == (True, [])
 
 
 def test_a_rewrite_waits_for_the_space_of_another_copy() -> None:
     site = Site(800)
-    test = site.upkeep.jobs.begin()
+    test = site.maintenance.jobs.begin()
     test.copy_bytes = 400 * KB
     site.erase()
     site.run(10)
-    assert (site.attempts, site.upkeep.jobs.failures) == (0, [])
+    assert (site.attempts, site.maintenance.jobs.failures) == (0, [])
     test.close()
     site.run(40)
     assert site.rewrites == 1
@@ -153,10 +153,10 @@ def test_a_long_read_is_aborted_before_writes_are_refused() -> None:
     assert site.fullest < Fullness.FULL
     with pytest.raises(RequestError, match="writes need the remaining disk space"):
         list(view.consume())
-    assert site.upkeep.jobs.failures[0].startswith("a long read")
+    assert site.maintenance.jobs.failures[0].startswith("a long read")
     site.now_ms += 3_600_000
     site.run(1)
-    assert site.upkeep.jobs.failures == []
+    assert site.maintenance.jobs.failures == []
 
 
 def test_a_full_node_can_be_backed_up() -> None:
@@ -171,28 +171,28 @@ def test_a_full_node_can_be_backed_up() -> None:
 @pytest.mark.parametrize("holder", ["job", "read snapshot"])
 def test_an_erasure_is_not_clean_while_an_older_copy_exists(holder: str) -> None:
     site = Site(5_000)
-    begin = site.upkeep.jobs.begin if holder == "job" else site.store.view
+    begin = site.maintenance.jobs.begin if holder == "job" else site.store.view
     older, erasure = begin(), site.erase()
     site.run(40)
-    assert (site.rewrites, site.upkeep.erasure(erasure).state_clean) == (1, False)
-    assert site.upkeep.overdue_ms(8 * 86_400_000) == 86_400_000
+    assert (site.rewrites, site.maintenance.erasure(erasure).state_clean) == (1, False)
+    assert site.maintenance.overdue_ms(8 * 86_400_000) == 86_400_000
     older.close()
     begin()
-    assert site.upkeep.erasure(erasure).state_clean
-    assert site.upkeep.overdue_ms(8 * 86_400_000) == 0
+    assert site.maintenance.erasure(erasure).state_clean
+    assert site.maintenance.overdue_ms(8 * 86_400_000) == 0
 
 
 def test_a_copy_of_other_cells_delays_their_later_erasures() -> None:
-    upkeep = Site(5_000).upkeep
-    upkeep.jobs.begin().other_cells_ms = 5_000
-    assert [upkeep.erasure(0, time_ms).state_clean for time_ms in (4_000, 6_000)] == [True, False]
+    maintenance = Site(5_000).maintenance
+    maintenance.jobs.begin().other_cells_ms = 5_000
+    assert [maintenance.erasure(0, time_ms).state_clean for time_ms in (4_000, 6_000)] == [True, False]
 
 
 @pytest.mark.parametrize("outcome", ["catches up", "falls silent"])
 def test_the_log_stays_for_a_follower_that_has_received_a_snapshot(outcome: str) -> None:
     site = Site(5_000)
     follower = site.raft.followers[2] = SimpleNamespace(match_index=100, last_heard_ms=60_000)
-    site.upkeep.snapshot_sent(2)
+    site.maintenance.snapshot_sent(2)
     site.erase()
     site.run(40)
     assert (site.dropped_index, site.rewrites) == (100, 0)
@@ -212,7 +212,7 @@ def test_a_postponed_flush_happens_when_it_is_needed(cause: str) -> None:
     assert site.flushes == 0
     match cause:
         case "replay time":
-            site.upkeep.replay_s = 5
+            site.maintenance.replay_s = 5
         case "changes":
             site.put(range(50))
         case "age":
@@ -220,7 +220,7 @@ def test_a_postponed_flush_happens_when_it_is_needed(cause: str) -> None:
         case "low space":
             site.free_bytes = 400 * KB
         case "rewrite":
-            site.upkeep.want_rewrite()
+            site.maintenance.want_rewrite()
         case _:
             site.settings = NodeSettings()
     site.run(1)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kvraft.node.disk.maintenance import LAG_MAX, Upkeep
+from kvraft.node.disk.maintenance import LAG_MAX, Maintenance
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.types import Fullness, Index
 from kvraft.storage.interfaces import DiskSpace, StateUsage
@@ -46,7 +46,7 @@ def follower(match_index: int, heard_ms: int = NOW_MS) -> SimpleNamespace:
 def test_compaction_keeps_entries_that_an_active_follower_lacks(
     monkeypatch: pytest.MonkeyPatch, followers: list[SimpleNamespace], goes: int
 ) -> None:
-    monkeypatch.setattr(Upkeep, "reset_erasures", lambda _: None)
+    monkeypatch.setattr(Maintenance, "reset_erasures", lambda _: None)
     raft = SimpleNamespace(
         applied_index=APPLIED,
         compactable_index=APPLIED,
@@ -57,7 +57,7 @@ def test_compaction_keeps_entries_that_an_active_follower_lacks(
         settings=NodeSettings(), raft=raft, store=SimpleNamespace(flushed_index=APPLIED), now_ms=NOW_MS
     )
     log: Any = Log()
-    Upkeep(replica, log, disk=SimpleNamespace(), now_ms=NOW_MS)._compact()  # type: ignore[arg-type]
+    Maintenance(replica, log, disk=SimpleNamespace(), now_ms=NOW_MS)._compact()  # type: ignore[arg-type]
     assert log.asked == [goes]
 
 
@@ -73,8 +73,8 @@ def test_compaction_keeps_entries_that_an_active_follower_lacks(
 def test_a_node_that_refuses_writes_keeps_no_history(
     monkeypatch: pytest.MonkeyPatch, free: int, before: Fullness, limit: int, trims: bool
 ) -> None:
-    monkeypatch.setattr(Upkeep, "reset_erasures", lambda _: None)
-    monkeypatch.setattr(Upkeep, "_compact", lambda _: None)
+    monkeypatch.setattr(Maintenance, "reset_erasures", lambda _: None)
+    monkeypatch.setattr(Maintenance, "_compact", lambda _: None)
     limits: list[int] = []
     store = SimpleNamespace(
         usage=StateUsage(rows_bytes=0, reusable_bytes=0, history_bytes=20 * MIB),
@@ -93,8 +93,8 @@ def test_a_node_that_refuses_writes_keeps_no_history(
     )
     log: Any = SimpleNamespace(size_bytes=0)
     disk: Any = SimpleNamespace(flush_state=lambda _: None)
-    upkeep = Upkeep(replica, log, disk, now_ms=0)
+    maintenance = Maintenance(replica, log, disk, now_ms=0)
     space = DiskSpace(total_bytes=1_000 * MIB, free_bytes=free * MIB)
-    upkeep.measured(space, reserve_bytes=256 * MIB, quota_bytes=0)
-    upkeep.flush_if_due(NOW_MS)
+    maintenance.measured(space, reserve_bytes=256 * MIB, quota_bytes=0)
+    maintenance.flush_if_due(NOW_MS)
     assert (limits, frozen) == ([limit * MIB], [trims])

@@ -36,7 +36,7 @@ class Asked:
             health=SimpleNamespace(faults=dict),
             refusals=PeerRefusals(),
             growth=SimpleNamespace(own=Fullness.ROOMY, voters=dict),
-            upkeep=SimpleNamespace(
+            maintenance=SimpleNamespace(
                 shortage="has 5 MB of free disk",
                 erasures=erasures,
                 overdue_ms=erasures.overdue_ms,
@@ -90,7 +90,7 @@ def test_low_space_alarm_has_figures_and_a_remedy(node: Asked, fullness: Fullnes
 
 
 def test_an_erasure_that_is_in_the_files_after_7_days_raises_an_alarm(node: Asked) -> None:
-    node.replica.upkeep.erasures.applied(5, node.now_ms)
+    node.replica.maintenance.erasures.applied(5, node.now_ms)
     assert node.alarms(after_ms=7 * 86_400_000) == []
     assert named(node.alarms(after_ms=1)) == [("ERASURE_OVERDUE", OWN)]
 

@@ -76,7 +76,7 @@ class Member:
             self.replica.log_written()
         while self.flushed:
             self.flushed.pop().flush()
-            self.replica.upkeep.state_flushed()
+            self.replica.maintenance.state_flushed()
 
     def commands(self) -> list[Command]:
         """All in the log, in order."""
@@ -343,7 +343,7 @@ def test_all_nodes_rewrite_their_files_whenever_they_heard_of_an_erasure(cluster
     cluster.write(Command(user_data={"register_device": {"user_id": "bob", "device_id": "phone"}}))
     erasing = {"user_data": {"erase_user": {"user_id": "bob"}}}
     cluster.write(Command(list={"commands": [erasing, {"put": {"key": b"a"}}, {"put": {"key": b"b"}}]}))
-    cluster.leader.replica.upkeep.reset_erasures()
+    cluster.leader.replica.maintenance.reset_erasures()
     cluster.run(ERASURE_DELAY_MS + 2 * CHECK_INTERVAL_MS)
     assert all(member.cleaned.revision for member in cluster.members.values())
 

@@ -97,7 +97,7 @@ class Surroundings:
 
     def finish_flush(self) -> None:
         self.flushes.pop(0).flush()
-        self.replica.upkeep.state_flushed()
+        self.replica.maintenance.state_flushed()
         self.turn()
 
     def submit(self, command: bytes) -> None:

@@ -43,7 +43,7 @@ def replica() -> SimpleNamespace:
             sizes=StateSizes(by_kind={"history": 3000}, by_shard=(), is_complete=True),
             memory_bytes=1234,
         ),
-        upkeep=SimpleNamespace(rewritten_bytes=None),
+        maintenance=SimpleNamespace(rewritten_bytes=None),
         leads=False,
     )
 
@@ -76,7 +76,7 @@ def test_follower_status_reports_its_position(replica: SimpleNamespace) -> None:
     assert (answer.state_bytes, answer.state_file_bytes, answer.history_bytes) == (4096, 5096, 200)
     assert answer.memory_table_bytes == 1234
     assert not answer.HasField("compacted_bytes")
-    replica.upkeep.rewritten_bytes = 0
+    replica.maintenance.rewritten_bytes = 0
     assert status(replica).HasField("compacted_bytes")
     assert [(m.match_index, m.active) for m in answer.members] == [(0, False)] * 3
 
