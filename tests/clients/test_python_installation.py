@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -59,7 +58,8 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(autouse=True)
 def environment(cluster: LocalCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert shutil.which("cc") is None
+    with pytest.raises(FileNotFoundError):  # the installation must not find a compiler
+        subprocess.call(["cc", "--version"])
     for name in [name for name in os.environ if name.startswith(("KVRAFT_", "PYTHONPATH"))]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("KVRAFT_ENDPOINTS", cluster.endpoints)
