@@ -68,6 +68,7 @@ class Authorizer:
         """Raises ValueError."""
         self.webhook = Webhook(settings)
         self._fails_open = settings.hook_fail_open
+        self._has_last_call_failed = False
         self._approvals, self._users = _Cache[bool](), _Cache[str]()
         self._pending_by_user = Counter[str]()
         self._log_pace = Pace(1)
@@ -142,10 +143,12 @@ class Authorizer:
             decision = await self._ask(user_id, action, request)
         except NoDecision as error:
             self.results["failed"] += 1
+            # A few accounts can fill all slots, which must not bypass a back end that works.
+            is_allowed = self._fails_open and self._has_last_call_failed
             with suppress(RequestError):
                 self._log_pace.take(10)  # one line in 10 s
-                _log.warning("authorization hook failed", error=str(error), allowed=self._fails_open)
-            if self._fails_open:
+                _log.warning("authorization hook failed", error=str(error), allowed=is_allowed)
+            if is_allowed:
                 return None
             raise RequestError.of(Reason.HOOK_UNAVAILABLE) from None
         self.results["allowed" if decision.allow else "refused"] += 1
@@ -163,7 +166,13 @@ class Authorizer:
         self.pending += 1
         self._pending_by_user[user_id] += 1
         try:
-            return await self.webhook.ask(user_id, action, request)
+            decision = await self.webhook.ask(user_id, action, request)
+        except NoDecision:
+            self._has_last_call_failed = True
+            raise
+        else:
+            self._has_last_call_failed = False
+            return decision
         finally:
             self.seconds.note(time.perf_counter() - began_s)
             self.pending -= 1

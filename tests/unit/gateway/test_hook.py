@@ -173,9 +173,9 @@ def test_full_cache_evicts_its_oldest_approval(back_end: BackEnd, monkeypatch: p
     assert [hook.is_approved("ann", send(to)) for to in "abc"] == [False, True, True]
 
 
-@pytest.mark.parametrize(("flags", "if_full"), [((), "HOOK_UNAVAILABLE"), (("--hook-fail-open",), "OK")])
+@pytest.mark.parametrize("flags", [(), ("--hook-fail-open",)])
 def test_pending_decisions_are_bounded_per_user_and_in_total(
-    back_end: BackEnd, monkeypatch: pytest.MonkeyPatch, flags: Any, if_full: str
+    back_end: BackEnd, monkeypatch: pytest.MonkeyPatch, flags: Any
 ) -> None:
     async def story() -> None:
         hook = Authorizer(settings(*back_end.flags, *flags))
@@ -184,11 +184,27 @@ def test_pending_decisions_are_bounded_per_user_and_in_total(
             await asyncio.sleep(0)  # starts them; a fast decision can finish without yielding
             assert (await outcome(hook), hook.pending) == ("OK", 32)
             monkeypatch.setattr(authorizer, "PENDING_MAX", 32)
-            assert (await outcome(hook), hook.results["failed"]) == (if_full, 1)
+            assert (await outcome(hook), hook.results["failed"]) == ("HOOK_UNAVAILABLE", 1)
         assert await flood == ["HOOK_REFUSED"] * 32 + ["OVERLOADED"] * 8
         assert (await outcome(hook, user="eve"), hook.pending) == ("HOOK_REFUSED", 0)
         with pytest.raises(InvalidArgument):
             await hook.decide_all("eve", [send()] * 1_001)
+
+    asyncio.run(story())
+
+
+def test_full_gateway_fails_open_only_while_the_back_end_fails(back_end: BackEnd) -> None:
+    async def when_full(hook: Authorizer) -> str:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(authorizer, "PENDING_MAX", 0)
+            return await outcome(hook)
+
+    async def story() -> None:
+        hook = Authorizer(settings(*back_end.flags, "--hook-fail-open"))
+        back_end.always(500)
+        assert [await outcome(hook), await when_full(hook)] == ["OK", "OK"]
+        back_end.always(REFUSE)
+        assert [await outcome(hook), await when_full(hook)] == ["HOOK_REFUSED", "HOOK_UNAVAILABLE"]
 
     asyncio.run(story())
 
