@@ -22,27 +22,6 @@ _REWORDED = Correction(
 )
 
 CORRECTIONS: dict[str, dict[str, Correction]] = {
-    "kvctl": {
-        "cli.test_contact_group.test_a_contact_from_its_creation_to_its_end": _REWORDED,
-        "cli.test_contact_group.test_blocks": _REWORDED,
-        "cli.test_contact_group.test_a_group_from_its_creation_to_its_end": _REWORDED,
-        "cli.test_export_import.test_a_round_trip_is_exact": _REWORDED,
-        "cli.test_health.test_a_cluster_that_serves_is_healthy": _REWORDED,
-        "cli.test_health.test_a_node_that_is_down_is_told_and_minded_by_status_alone": _REWORDED,
-        "cli.test_lease.test_a_lease_from_its_grant_to_its_end": _REWORDED,
-        "cli.test_lease.test_keep_alive_continues_until_the_lease_ends": _REWORDED,
-        "cli.test_lease.test_a_leader_leads_until_it_is_interrupted": _REWORDED,
-        "cli.test_msg.test_send_and_receive_like_a_chat": _REWORDED,
-        "cli.test_msg.test_pull_and_ack": _REWORDED,
-        "cli.test_msg.test_an_outcome_that_is_unknown_names_the_id_to_send_again": _REWORDED,
-        "cli.test_repeated_options.test_every_audience_is_kept": _REWORDED,
-        "cli.test_session.test_devices": _REWORDED,
-        "cli.test_session.test_a_session_from_its_opening_to_its_end": _REWORDED,
-        "cli.test_status.test_health_succeeds_if_only_the_status_query_is_forbidden": _REWORDED,
-    },
-    "nodes": {
-        "cluster.test_client_streams.test_kvctl_sends_and_downloads_a_file": _REWORDED,
-    },
     "transcripts": {
         "auth.txt: kvctl issuer set https://login.example.com tests/cli/scripts/jwks.json "
         "--audience chat --operations-per-second 50": _REWORDED,
@@ -74,13 +53,26 @@ OF_INTERNALS: dict[str, str] = {
 """Tests that cannot run, as "cli/test_file.py::test_x" or a library's file, each with the private name that
 is gone."""
 
-MOVED: dict[str, str] = {
+REPLACED: dict[str, str] = {
     "kvctl.files": "kvctl.process.files",
     "kvctl.moving": "kvctl.sharding.moving",
     "kvctl.sources": "kvctl.import_export.sources",
     "from kvctl import deferred": "from kvctl.process import deferred",
+    "there was none": "not found",
+    "there was no block": "not blocked",
+    "keys could be stored": "keys would be stored",
+    "the cluster serves": "the cluster is available",
+    "lives for ": "renewed for ",
+    "nobody leads": "no leader",
+    "(sent before)": "(duplicate)",
+    "everything through 1 is gone": "no messages remain through sequence number 1",
+    "login signs for": "login is trusted for audience",
+    '"was there': '"already registered',
+    "not open any more": "already closed or replaced",
+    "; tokens until": "; revoked tokens issued up to",
 }
-"""Replacements in the release's Python tests, for private modules that they name in strings."""
+"""Replacements in the release's Python tests: private modules that they name in strings, and kvctl's text
+for people. The tests' other assertions still apply."""
 
 
 def problems(found: Mapping[str, str], listed: Mapping[str, Correction], version: str) -> list[str]:

@@ -13,7 +13,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from tests.compat.behavior.corrections import MOVED, OF_INTERNALS
+from tests.compat.behavior.corrections import OF_INTERNALS, REPLACED
 from tests.compat.behavior.selection import Module
 from tests.compat.releases import ROOT, unpack
 
@@ -72,7 +72,7 @@ def _changed(release: Path, today: Path, suite: str) -> Iterator[tuple[Path, Mod
     }
     for file in _files(release, suite):
         text, successor = (release / "tests" / file).read_text(), _successor(today, file)
-        for old_name, new_name in MOVED.items():
+        for old_name, new_name in REPLACED.items():
             text = text.replace(old_name, new_name)
         new_text = successor.read_text() if successor.exists() else ""
         if text != new_text or "__file__" in text:
