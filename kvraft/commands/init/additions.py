@@ -1,7 +1,7 @@
 """`kvraft init --add`: a further cell, node, gateway or push worker.
 
 The directory is the only record of a deployment. A new process gets the settings of an existing one, so that
-an operator's edits carry over. Of the existing files, only the endpoints in the env files change.
+an operator's edits carry over. Only `--update-env` changes an existing file.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import shlex
 import shutil
 import tomllib
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
@@ -99,15 +99,14 @@ class Existing:
         """Adds a new node of cell 0 to the env files, drops the nodes that have no subdirectory, and yields
         the changed files. It skips a file that omits a member, such as one that names a load balancer."""
         for file in () if added.cell else (self._directory / role / "env" for role in ("admin", "service")):
-            with suppress(OSError, ValueError):  # the member exists now, so its instructions must be printed
-                text = text_files.read_text(file)
-                found = re.search(r"(?m)^export KVRAFT_ENDPOINTS=(\S+)", text)
-                listed = found[1].strip("'\"").split(",") if found else []
-                kept = [node for node in self.nodes if str(node.address) in listed]
-                if found and all(node in kept for node in self._of_cell(0)):
-                    endpoints = shlex.quote(endpoints_of([*kept, added]))
-                    replace_file(file, (text[: found.start(1)] + endpoints + text[found.end(1) :]).encode())
-                    yield file
+            text = text_files.read_text(file) if file.exists() else ""
+            found = re.search(r"(?m)^export KVRAFT_ENDPOINTS=(\S+)", text)
+            listed = found[1].strip("'\"").split(",") if found else []
+            kept = [node for node in self.nodes if str(node.address) in listed]
+            if found and all(node in kept for node in self._of_cell(0)):
+                endpoints = shlex.quote(endpoints_of([*kept, added]))
+                replace_file(file, (text[: found.start(1)] + endpoints + text[found.end(1) :]).encode())
+                yield file
 
     def add_gateway(self, host: Address) -> Gateway:
         """Writes a gateway."""

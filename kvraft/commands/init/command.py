@@ -61,6 +61,7 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
     help="Add a cell of these hosts, or one node, gateway or push worker, to the deployment in DIR. Adding a "
     "node or a push worker needs the running cluster.",
 )
+@click.option("--update-env", is_flag=True, help="With --add node: update the endpoints in DIR's env files.")
 @click.option(
     "--restore",
     metavar="TIME|latest|BACKUP",
@@ -215,7 +216,7 @@ def init(*, directory: str, add: str | None, restore: str | None, **flags: Any) 
         if not flags["hosts"]:
             raise click.UsageError("Missing argument 'HOST...'.")
         shown, addresses = _directory(directory), _hosts(flags.pop("hosts"))
-        _check_unused(_RESTORE_FLAGS if add is None else set(), "a new deployment")
+        _check_unused({*_RESTORE_FLAGS, "update_env"} if add is None else set(), "a new deployment")
         click.echo(_create(shown, addresses, flags) if add is None else _add(add, shown, addresses, flags))
     except (ValueError, OSError) as error:
         refuse(f"{error}; nothing was written")
@@ -245,7 +246,8 @@ def _add(kind: str, shown: Path, hosts: list[Address], flags: dict[str, Any]) ->
     from kvraft.commands.init.additions import Existing
     from kvraft.commands.init.instructions import Instructions
 
-    allowed = {"metrics_port", *{"gateway": [], "push": ["token_days"]}.get(kind, ["cell"])}
+    of_kind = {"cell": ["cell"], "node": ["cell", "update_env"], "gateway": [], "push": ["token_days"]}
+    allowed = {"metrics_port", *of_kind[kind]}
     _check_unused(flags.keys() - allowed, f"--add {kind}, which copies the existing settings")
     if kind != "cell" and len(hosts) > 1:
         raise ValueError(f"--add {kind} takes one HOST")
@@ -254,7 +256,12 @@ def _add(kind: str, shown: Path, hosts: list[Address], flags: dict[str, Any]) ->
         return instructions.for_cell(existing.add_cell(hosts, flags["cell"]))
     if kind == "node":
         node = existing.add_node(hosts[0], flags["cell"] or 0)
-        return instructions.for_node(node, list(existing.update_endpoints(node)))
+        try:
+            updated = list(existing.update_endpoints(node)) if flags["update_env"] else []
+        except (ValueError, OSError) as error:
+            click.echo(instructions.for_node(node, []))
+            raise click.ClickException(f"the node was added, but --update-env failed: {error}") from None
+        return instructions.for_node(node, updated)
     if kind == "push":
         return instructions.for_push_worker(existing.add_push_worker(hosts[0], flags["token_days"]))
     return instructions.for_gateway(existing.add_gateway(hosts[0]))

@@ -63,9 +63,8 @@ class Instructions:
             "It votes once it has caught up.",
         ]
         if not node.cell:
-            summary.append(
-                "Then add it to the endpoints of your services and gateways, and in any other env files."
-            )
+            rest = "any other env files" if env_files else "the env files"
+            summary.append(f"Then add it to the endpoints of your services and gateways, and in {rest}.")
         check = f"member list --endpoints {shlex.quote(str(node.address))} --timeout 60"
         return _text(summary, [*self._start([node]), *self._kvctl(check)])
 

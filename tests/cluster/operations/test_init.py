@@ -90,7 +90,7 @@ def test_a_node_a_cell_and_a_gateway_are_added(tmp_path: Path, monkeypatch: pyte
         (cluster.directory / "node2").mkdir()
         refused = CliRunner().invoke(main, ["init", str(cluster.directory), "--add=node", second])
         assert (refused.exit_code, len(admin.cluster.status().members)) == (2, 1), refused.output
-        follow("--add=node", second)
+        follow("--add=node", second, "--update-env")
         until(lambda: voters() == [1, 3], "the new member votes")
         assert f"KVRAFT_ENDPOINTS={first},{second}\n" in (cluster.directory / "admin/env").read_text()
 

@@ -40,26 +40,46 @@ def contents(directory: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
-@pytest.mark.parametrize("service", ["generated", "load balancer", "deleted"])
-def test_adding_a_node_updates_the_generated_endpoints(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, service: str
-) -> None:
+@pytest.fixture
+def after_loss(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A deployment that has lost node 1, and accepts a new member."""
+
     async def invite(_, node, members):
         copy = shutil.copytree(members[0].directory, directory / "node4")
         return replace(node, id=4, directory=copy)
 
     monkeypatch.setattr(additions.Existing, "_invite", invite)
-    old, new = "localhost:7001,localhost:7003,localhost:7005", "localhost:7003,localhost:7005,localhost:7101"
     directory = tmp_path / "chat"
     assert init(directory, *LOCAL).exit_code == 0
-    shutil.rmtree(directory / "node1")  # its machine was lost
+    shutil.rmtree(directory / "node1")
+    return directory
+
+
+def test_adding_a_node_changes_no_existing_file_by_default(after_loss: Path) -> None:
+    before = contents(after_loss)
+    assert init(after_loss, "--add=node", "localhost:7101").exit_code == 0
+    assert before.items() <= contents(after_loss).items()
+
+
+def test_failed_update_env_is_an_error_after_the_instructions(after_loss: Path) -> None:
+    (after_loss / "service/env.new").mkdir()
+    result = init(after_loss, "--add=node", "localhost:7101", "--update-env")
+    assert result.exit_code == 1
+    assert "Added node 4" in result.stdout
+    assert "service/env cannot be written" in result.stderr
+
+
+@pytest.mark.parametrize("service", ["generated", "load balancer", "deleted"])
+def test_update_env_replaces_the_generated_endpoints(after_loss: Path, service: str) -> None:
+    old, new = "localhost:7001,localhost:7003,localhost:7005", "localhost:7003,localhost:7005,localhost:7101"
+    directory = after_loss
     file = directory / "service/env"
     if service == "load balancer":
         file.write_text(file.read_text().replace(old, "localhost:7200"))
     elif service == "deleted":
         file.unlink()
     expected = {path: path.read_text().replace(old, new) for path in directory.glob("*/env")}
-    result = init(directory, "--add=node", "localhost:7101")
+    result = init(directory, "--add=node", "localhost:7101", "--update-env")
     assert result.exit_code == 0, result.output
     assert {path: path.read_text() for path in directory.glob("*/env")} == expected
     assert new in expected[directory / "admin/env"]
