@@ -444,7 +444,7 @@ class AnyHistory(RuleBasedStateMachine):
             self.chaos.settle()
 
 
-test_any_history_keeps_every_law_and_recovers = AnyHistory.TestCase
+test_any_history_keeps_every_invariant_and_recovers = AnyHistory.TestCase
 AnyHistory.TestCase.settings = settings(
     max_examples=60,
     stateful_step_count=60,
