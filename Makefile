@@ -159,7 +159,7 @@ test: install ## Run the in-process tests, and the real-process tests of the mai
 	$(BIN)/python $(MAIN)
 
 .PHONY: test-acceptance
-test-acceptance: install tools ## Run the other short real-process tests, and those that need programs such as git, Go or Chromium
+test-acceptance: install tools ## Run the other short real-process tests, simulated scenarios across cells, and those that need programs such as git, Go or Chromium
 	$(BIN)/python $(REAL_PROCESSES) --suite=acceptance
 
 .PHONY: test-release

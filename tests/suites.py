@@ -1,7 +1,8 @@
 """The pytest plugin behind `--suite`. Every test is in exactly one suite:
 
     main         `make test`: the in-process tests, and the real-process tests of kvraft's main job
-    acceptance   `make test-acceptance`: other real-process tests, and those marked `acceptance` or `needs`
+    acceptance   `make test-acceptance`: other real-process tests, `CELL_SCENARIOS`, and those marked
+                 `acceptance` or `needs`
     release      `make test-release`: those marked `release`
     nightly      `make nightly`: those marked `nightly`, and all but the first case of those marked `sampled`
 
@@ -28,6 +29,8 @@ SUITES = ("main", "acceptance", "release", "nightly")
 
 REAL_PROCESSES = ("clients", "cluster", "compat", "crashpoints", "docs", "golden", "hostile", "powerloss")
 """The directories whose tests may start nodes. They are in the acceptance suite, apart from `MAIN`."""
+CELL_SCENARIOS = "sim/test_cell_"
+"""The prefix of the simulated scenarios of each feature across cells. `make test` has `sim/test_cells.py`."""
 MAIN = (
     # Failover, sessions, contacts and queues.
     "cluster/faults/test_crashes.py",
@@ -96,7 +99,8 @@ def _name(file: Path) -> str:
 
 @cache
 def _starts_in_acceptance(file: Path) -> bool:
-    return _name(file).partition("/")[0] in REAL_PROCESSES and _name(file) not in MAIN
+    name = _name(file)
+    return name.startswith(CELL_SCENARIOS) or (name.partition("/")[0] in REAL_PROCESSES and name not in MAIN)
 
 
 def _is_collected(suite: str | None, file: Path) -> bool:

@@ -135,7 +135,6 @@ def test_cells_that_hold_an_erased_users_data_rewrite_their_files(
 
 
 @pytest.mark.sampled
-@pytest.mark.acceptance
 @pytest.mark.parametrize(
     "life", FINGERPRINT_MUTANTS, ids=[each.name for each in FINGERPRINT_MUTANTS.values()]
 )
@@ -173,7 +172,6 @@ def test_a_send_that_arrives_after_the_notice_causes_a_rewrite() -> None:
 
 
 @pytest.mark.sampled
-@pytest.mark.acceptance
 @pytest.mark.parametrize(("listed", "expected"), [(2, {0, 1}), (1, {0, 1, 2})])
 def test_a_cell_that_missed_erasures_rewrites(
     listed: int, expected: set, monkeypatch: pytest.MonkeyPatch
@@ -202,7 +200,6 @@ def test_the_notice_of_a_later_erasure_does_not_settle_an_earlier_one() -> None:
     on_three_cells(story)
 
 
-@pytest.mark.acceptance
 def test_full_fingerprint_bucket_matches_every_user(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fingerprints, "BUCKET_BYTES_MAX", 0)
 

@@ -237,7 +237,6 @@ async def test_a_group_send_that_is_retried_across_the_loss_arrives_once(chat: S
         assert await chat.unread(user) == [2]
 
 
-@pytest.mark.acceptance
 @story
 async def test_a_retry_reaches_the_members_whom_the_lost_send_did_not(chat: Story) -> None:
     await chat.create_team()
@@ -254,7 +253,6 @@ async def test_a_retry_reaches_the_members_whom_the_lost_send_did_not(chat: Stor
     assert [chat.received(each) for each in (ANN, BOB, CY)] == [["retried"]] * 3
 
 
-@pytest.mark.acceptance
 @story
 async def test_a_channel_remembers_500_lost_sends_among_new_ones(chat: Story) -> None:
     def names(prefix: str, count: int) -> list[str]:
@@ -270,7 +268,6 @@ async def test_a_channel_remembers_500_lost_sends_among_new_ones(chat: Story) ->
     assert chat.received(BOB) == [*names("lost", 501), *names("new", 501), "lost 0"]
 
 
-@pytest.mark.acceptance
 @story
 async def test_different_message_under_an_id_lost_in_a_restore_is_delivered(chat: Story) -> None:
     await chat.create_team()
@@ -285,7 +282,6 @@ async def test_different_message_under_an_id_lost_in_a_restore_is_delivered(chat
     assert chat.received(BOB) == ["1", "1"]
 
 
-@pytest.mark.acceptance
 @story
 async def test_a_retried_scheduled_message_is_due_once_and_can_be_cancelled(chat: Story) -> None:
     async def schedule() -> None:
@@ -303,7 +299,6 @@ async def test_a_retried_scheduled_message_is_due_once_and_can_be_cancelled(chat
     assert chat.received(BOB) == ["kept"]
 
 
-@pytest.mark.acceptance
 @story
 async def test_a_retry_keeps_its_file_and_does_not_undo_a_clearing(chat: Story) -> None:
     uri = await chat.upload(CY)
@@ -319,7 +314,6 @@ async def test_a_retry_keeps_its_file_and_does_not_undo_a_clearing(chat: Story) 
     assert await chat.can_read(CY, BOB)
 
 
-@pytest.mark.acceptance
 @story
 async def test_a_restored_group_takes_over_the_later_joins_and_departures(chat: Story) -> None:
     dan, eve = ThreeCells.user(1, 1), ThreeCells.user(2, 1)
@@ -391,7 +385,6 @@ async def test_cell_0_takes_the_newer_map_auth_rows_and_suspensions(chat: Story)
     assert chat.received(left) == ["kept"]
 
 
-@pytest.mark.acceptance
 @story
 async def test_two_cells_are_restored_together(chat: Story) -> None:
     await chat.create_team()
@@ -434,7 +427,6 @@ async def test_a_cell_that_replaces_a_restored_one_repairs_after_a_later_restore
     assert chat.groups(BOB) == ["later", "team"]
 
 
-@pytest.mark.acceptance
 @story
 async def test_a_cell_rejoins_while_a_third_is_down(chat: Story) -> None:
     await chat.create_team()
@@ -452,7 +444,6 @@ async def test_a_cell_rejoins_while_a_third_is_down(chat: Story) -> None:
     assert [each.is_counted for each in report.restore.losses] == [True, False]
 
 
-@pytest.mark.acceptance
 @story
 async def test_the_old_incarnation_is_fenced_when_it_returns(chat: Story) -> None:
     await chat.create_team()
@@ -469,7 +460,6 @@ async def test_the_old_incarnation_is_fenced_when_it_returns(chat: Story) -> Non
     chat.world.replaced.clear()
 
 
-@pytest.mark.acceptance
 @story
 async def test_pending_effects_of_lost_entries_do_not_stay(chat: Story) -> None:
     backup = await chat.back_up(1)
@@ -484,7 +474,6 @@ async def test_pending_effects_of_lost_entries_do_not_stay(chat: Story) -> None:
     assert await chat.history(CY, BOB) == ["lost"]
 
 
-@pytest.mark.acceptance
 @story
 async def test_a_direct_read_marker_returns_from_the_peer(chat: Story) -> None:
     await chat.send(CY, BOB, "read")
@@ -495,7 +484,6 @@ async def test_a_direct_read_marker_returns_from_the_peer(chat: Story) -> None:
     assert (_repairs(report), await chat.unread(BOB)) == ({"read markers": 1}, [0])
 
 
-@pytest.mark.acceptance
 @story
 async def test_a_push_token_stays_with_its_later_holder(chat: Story) -> None:
     token = push_pb2.PushToken(provider="fcm", token="shared")
@@ -509,7 +497,6 @@ async def test_a_push_token_stays_with_its_later_holder(chat: Story) -> None:
     assert push_feed.find(chat.state_of(CY), CY, "phone").token == token
 
 
-@pytest.mark.acceptance
 @story
 async def test_a_restored_file_gets_the_later_shares(chat: Story) -> None:
     uri = await chat.upload(BOB)
@@ -524,7 +511,6 @@ async def test_a_restored_file_gets_the_later_shares(chat: Story) -> None:
     assert [await chat.can_read(BOB, each) for each in (ANN, CY)] == [False, True]
 
 
-@pytest.mark.acceptance
 @story
 async def test_members_keep_the_file_of_a_message_that_their_group_has_lost(chat: Story) -> None:
     await chat.create_team()
@@ -538,7 +524,6 @@ async def test_members_keep_the_file_of_a_message_that_their_group_has_lost(chat
     assert await chat.can_read(BOB, CY)
 
 
-@pytest.mark.acceptance
 @story
 async def test_messages_keep_disappearing_on_the_restored_side(chat: Story) -> None:
     backup = await chat.back_up(1)
@@ -552,7 +537,6 @@ async def test_messages_keep_disappearing_on_the_restored_side(chat: Story) -> N
     assert conversation_rows.find(chat.state_of(BOB), BOB, CY, "").disappear_after.seconds == 3_600
 
 
-@pytest.mark.acceptance
 @story
 async def test_a_user_of_another_cell_stays_erased_in_groups_and_events(chat: Story) -> None:
     def rows_that_name_cy() -> list[bytes]:
@@ -588,7 +572,6 @@ async def test_a_lagging_node_does_not_report_a_change_that_it_has_not_applied(c
     assert [each async for each in references.check(follower.cells)] == []
 
 
-@pytest.mark.acceptance
 def test_the_check_finds_a_cell_that_went_back_without_an_incarnation() -> None:
     async def steps(site: ThreeCells) -> None:
         chat = Story(site)
@@ -609,7 +592,6 @@ def test_the_check_finds_a_cell_that_went_back_without_an_incarnation() -> None:
 
 
 @pytest.mark.sampled
-@pytest.mark.acceptance
 @pytest.mark.parametrize("seed", range(1, 31))
 def test_cell_restore_invariants_hold_under_faults(seed: int) -> None:
     result = run(seed, story=restoring.story)
@@ -619,7 +601,6 @@ def test_cell_restore_invariants_hold_under_faults(seed: int) -> None:
 
 
 @pytest.mark.sampled
-@pytest.mark.acceptance
 @pytest.mark.parametrize("mutant", RESTORE_MUTANTS, ids=lambda each: each.name)
 def test_cell_restore_mutant_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant.inject(monkeypatch)
@@ -630,7 +611,6 @@ def test_cell_restore_mutant_is_caught(mutant: Mutant, monkeypatch: pytest.Monke
 
 
 @pytest.mark.sampled
-@pytest.mark.acceptance
 @pytest.mark.parametrize("seed", [5, 10, 15])
 def test_the_check_raises_no_false_alarm_under_load_and_faults(seed: int) -> None:
     result = run(seed)

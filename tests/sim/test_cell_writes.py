@@ -69,7 +69,6 @@ def test_a_burst_about_a_large_message_does_not_carry_its_payload(
     on_three_cells(story)
 
 
-@pytest.mark.acceptance
 def test_a_list_with_many_foreign_rows_is_split_in_order() -> None:
     async def story(site: ThreeCells) -> None:
         members = [f"{number:064}" for number in range(MEMBERS_MAX - 1)]
