@@ -1,4 +1,4 @@
-"""The laws of Raft, checked after every step of the real algorithm."""
+"""Raft's safety properties, checked after every step of the real algorithm."""
 
 from __future__ import annotations
 

@@ -18,10 +18,10 @@ from tests.sim.simulation import HEALED_S, REST_S, Result, run
 from tests.sim.synchronization import mutants as synchronization_mutants
 
 QUICK = {
-    "read confirmed by a follower that was spared": "laws of Raft",
+    "read confirmed by a follower that was spared": "Raft invariants",
     "read served before its index is applied": "ledger",
     "group given to a leader twice": "ledger",
-    "read lease on a clock that is suspended": "laws of Raft",
+    "read lease on a clock that is suspended": "Raft invariants",
     "history trimmed but not told": "watches",
     "an upgrade loses the legacy policy": "feature levels",
     "an election extends leases": "owners of leases",
