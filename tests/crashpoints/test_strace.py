@@ -1,4 +1,4 @@
-"""What strace prints, read: the points that a sweep goes over, and the laws it looks for in them."""
+"""What strace prints, read: the points that a sweep goes over, and the invariants it looks for in them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The log without a disk, for simulations: the same laws as `kvraft.storage.log`, and nothing that
+"""The log without a disk, for simulations: the same invariants as `kvraft.storage.log`, and nothing that
 depends on time or chance.
 
 Whether a write survives a crash is the simulator's choice: it calls `append` when the write is to be

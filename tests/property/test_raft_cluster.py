@@ -2,7 +2,7 @@
 never, crashes that forget what was not durable, clocks that run apart, slow disks, snapshots, members
 that come and go.
 
-The laws of `tests.sim.checkers.invariants` are checked after every step by the harness; here also that
+The invariants of `tests.sim.checkers.invariants` are checked after every step by the harness; here also that
 reads are never stale, and that a healed cluster serves again and agrees. A failure is a seed.
 """
 

@@ -2,8 +2,8 @@
 
 Each message is made for the moment at which it arrives, so that it is wrong for certain: what could be true
 would be believed, and must be. Whoever believes one of these, stores it or stops because of it, is found by
-the laws, at the next start, or when everything has to serve again. In the same runs the clock of one node is
-a month ahead, most of the time.
+the invariants, at the next start, or when everything has to serve again. In the same runs the clock of one
+node is a month ahead, most of the time.
 """
 
 from __future__ import annotations

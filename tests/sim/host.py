@@ -41,8 +41,8 @@ from tests.sim.checkers.durability import check_persisted, check_promise, check_
 from tests.sim.checkers.invariants import ClusterChecker
 from tests.sim.checkers.states import StateAgreement
 from tests.sim.disk import SimulatedDisk
-from tests.sim.laws import Journal, WatchedRaft
 from tests.sim.network import Network
+from tests.sim.raft_safety import Journal, WatchedRaft
 from tests.sim.report import Report
 from tests.sim.timeline import MS_US, Timeline
 from tests.sim.transfers import Reception, send_snapshot
@@ -89,7 +89,7 @@ class World:
         network: Network,
         report: Report,
         journal: Journal,
-        laws: ClusterChecker | None,
+        invariants: ClusterChecker | None,
         agreement: StateAgreement | None,
         settings: NodeSettings,
         raft_settings: Settings,
@@ -100,7 +100,7 @@ class World:
         self.network = network
         self.report = report
         self.journal = journal
-        self.laws = laws
+        self.invariants = invariants
         """None, as the agreement may be: only what clients see is checked."""
         self.agreement = agreement
         self.settings = settings
@@ -194,7 +194,7 @@ class Host:
             world.report.events["too old a program refused to start"] += 1
             self.build = self.world.new_build
             replica = self._replica(log, state)
-        replica.raft = WatchedRaft(replica.raft, world.journal, world.laws, world.holders)
+        replica.raft = WatchedRaft(replica.raft, world.journal, world.invariants, world.holders)
         self.replica = replica
         if world.agreement is not None:
             world.agreement.booted(self.node_id, replica)
@@ -383,7 +383,7 @@ class Host:
         self._effect()
         if self.world.report.is_traced:
             self.say(f"-> n{message.target} {message}")
-        if self.world.laws is not None and self.replica is not None:
+        if self.world.invariants is not None and self.replica is not None:
             check_promise(message, self.replica.raft, self.disk.log)
         self.world.network.send(self.node_id, message.target, message)
         if self.trap is not None and self.trap(message):

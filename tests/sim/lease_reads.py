@@ -1,7 +1,7 @@
 """Runs with lease reads, and faults that are aimed at a leader while it holds its lease.
 
-Clock rates differ by the whole permitted 10%. Some nodes lack the setting. `laws` checks each use of a lease,
-and this module reads from every leader, periodically and after each election.
+Clock rates differ by the whole permitted 10%. Some nodes lack the setting. `raft_safety` checks each use of a
+lease, and this module reads from every leader, periodically and after each election.
 """
 
 from __future__ import annotations

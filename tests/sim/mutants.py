@@ -629,7 +629,7 @@ CHECKERS = {
     "ledger.py": "ledger",
     "revisions.py": "revisions",
     "linearizability.py": "linearizability",
-    "laws.py": "Raft invariants",
+    "raft_safety.py": "Raft invariants",
     "durability.py": "durability",
     "simulation.py": "recovery and agreement",
     "transfers.py": "snapshot transfer",

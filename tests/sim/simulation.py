@@ -35,13 +35,13 @@ from tests.sim.clients import EVERYTHING, Call, Recorder
 from tests.sim.forgery import Forger
 from tests.sim.history import Operation, Outcome, Put, Read, Violation, Write
 from tests.sim.host import Clock, Host, World
-from tests.sim.laws import Journal
 from tests.sim.leases.workload import LeaseWorkload
 from tests.sim.limits import small_limits
 from tests.sim.mail.workload import MailWorkload
 from tests.sim.membership import SHARE, SPARES, Operator
 from tests.sim.nemesis import Nemesis
 from tests.sim.network import Network
+from tests.sim.raft_safety import Journal
 from tests.sim.report import Report
 from tests.sim.timeline import MS_US, SECOND_US, Timeline
 from tests.sim.upgrades import Upgrade
@@ -100,7 +100,7 @@ def run(
 ) -> Result:
     """Runs a seed. The result says what failed; nothing of the cluster is raised.
 
-    `only_clients` leaves the laws and the digests unchecked, so that only what clients can see counts.
+    `only_clients` leaves the invariants and the digests unchecked, so that only what clients can see counts.
     """
     simulation = Simulation(
         seed, duration_s=duration_s, show=show, fingerprint=fingerprint, only_clients=only_clients
@@ -156,7 +156,7 @@ class Simulation:
             network=self._network,
             report=self.report,
             journal=self.journal,
-            laws=None if only_clients else ClusterChecker(),
+            invariants=None if only_clients else ClusterChecker(),
             agreement=None if only_clients else StateAgreement(),
             settings=_node_settings(chance, self._stream("history"), self._stream("turns"), kind_of(seed)),
             raft_settings=_raft_settings(chance),

@@ -20,7 +20,7 @@ from kvraft.raft.types import EntryKind, NodeId
 from kvraft.v1 import cluster_pb2
 from tests.sim.checkers.ledger import NO_OPERATION, mark
 from tests.sim.history import Violation
-from tests.sim.laws import Journal
+from tests.sim.raft_safety import Journal
 from tests.sim.timeline import MS_US
 
 if TYPE_CHECKING:

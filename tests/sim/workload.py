@@ -15,7 +15,7 @@ from tests.sim.clients import Client, Recorder
 from tests.sim.history import Register, Violation
 from tests.sim.host import World
 from tests.sim.hostile import HEAVY_PACE_US, HeavyCaller
-from tests.sim.laws import Journal
+from tests.sim.raft_safety import Journal
 from tests.sim.timeline import SECOND_US
 from tests.sim.watchers import Watcher
 

@@ -31,7 +31,7 @@ TTL_S = 600.0
 
 
 async def checked_rows(cluster: Cluster) -> int:
-    """How many rows of user data there are; none of them breaks a law."""
+    """How many rows of user data there are; none of them violates an invariant."""
     rows = 0
     async with cluster.admin() as client:
         async for step in client.admin.check():

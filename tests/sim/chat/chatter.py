@@ -18,8 +18,8 @@ from tests.sim.chat.chat_model import Model
 from tests.sim.chat.commands import Commands
 from tests.sim.history import Violation
 from tests.sim.host import Host, World
-from tests.sim.laws import Journal
 from tests.sim.limits import small_limits
+from tests.sim.raft_safety import Journal
 from tests.sim.timeline import MS_US
 from tests.unit.machine.plain_state import PlainState
 

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from kvraft.raft.types import Term
 from tests.sim.checkers.watches import check_watch
 from tests.sim.host import Host, World
-from tests.sim.laws import Journal
 from tests.sim.leases.clocks import ClockSetter
 from tests.sim.leases.elections import Election, Elections
 from tests.sim.leases.farewell import LAPSING_TTL_MS, Farewell
@@ -23,6 +22,7 @@ from tests.sim.leases.model import Model
 from tests.sim.leases.owners import Owner
 from tests.sim.leases.story import Story
 from tests.sim.limits import LEASE_KEYS_AT_ONCE
+from tests.sim.raft_safety import Journal
 from tests.sim.timeline import MS_US, SECOND_US
 from tests.sim.watchers import Watcher
 

@@ -16,7 +16,7 @@ from kvraft.raft.types import EntryKind
 from tests.sim.history import Violation
 from tests.sim.host import EPOCH_MS, World
 from tests.sim.hostile import submit
-from tests.sim.laws import Journal
+from tests.sim.raft_safety import Journal
 from tests.sim.timeline import SECOND_US
 
 PACE_US = SECOND_US

@@ -9,13 +9,13 @@ from kvraft.machine.users.queues import queues
 from tests.sim.chat.chatter import Chatter
 from tests.sim.history import Violation
 from tests.sim.host import World
-from tests.sim.laws import Journal
 from tests.sim.mail.checker import DEVICES, check_state, check_story
 from tests.sim.mail.devices import Receiver
 from tests.sim.mail.feature_probe import FeatureProbe
 from tests.sim.mail.guest import Guest
 from tests.sim.mail.people import Moods, Sender, register_everybody
 from tests.sim.mail.story import Story
+from tests.sim.raft_safety import Journal
 from tests.sim.timeline import MS_US, SECOND_US
 
 SLOWER = 2

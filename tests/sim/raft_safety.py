@@ -23,29 +23,32 @@ _FIELDS = attrgetter(*Ready.__slots__)
 class WatchedRaft(Raft):
     """A node's `Raft`, watched."""
 
-    __slots__ = ("_answered", "_holders", "_journal", "_laws", "_reads", "_transitions")
+    __slots__ = ("_answered", "_holders", "_invariants", "_journal", "_reads", "_transitions")
 
-    def __init__(self, raft: Raft, journal: Journal, laws: ClusterChecker | None, holders: Holders) -> None:
-        """Takes the place of `raft`, which has not stepped yet. Without laws it only keeps the journal."""
+    def __init__(
+        self, raft: Raft, journal: Journal, invariants: ClusterChecker | None, holders: Holders
+    ) -> None:
+        """Takes the place of `raft`, which has not stepped yet. Without invariants it only keeps the
+        journal."""
         self._state = raft._state
         self._reported_role = raft._reported_role
         self._seen_role = raft._seen_role
         self._journal = journal
-        self._laws = laws
+        self._invariants = invariants
         self._holders = holders
         self._answered: dict[tuple[int, int], int] = {}
         """The last round that has come back, by term and follower."""
         self._reads: dict[int, tuple[int, int]] = {}
         """Term and round when a read came, by its ticket."""
         self._transitions = TransitionChecker(self)
-        if laws is not None:
-            laws.restarted(self)
+        if invariants is not None:
+            invariants.restarted(self)
             check_state(self)
 
     def step(self, event: Event, now_ms: int) -> None:
         role, commit_index = self._state.role, self._state.commit_index
         super().step(event, now_ms)
-        if self._laws is not None:
+        if self._invariants is not None:
             check_state(self)
             self._transitions.check()
             state = self._state
@@ -56,8 +59,8 @@ class WatchedRaft(Raft):
 
     def has_lease(self, boot_ms: int) -> bool:
         is_held = super().has_lease(boot_ms)
-        if is_held and self._laws is not None:
-            self._laws.check_lease(self)
+        if is_held and self._invariants is not None:
+            self._invariants.check_lease(self)
         return is_held
 
     def _note(self, event: Event) -> None:
@@ -98,12 +101,12 @@ class WatchedRaft(Raft):
 
     def take_ready(self, *, may_apply: bool = True) -> Ready:
         ready = super().take_ready(may_apply=may_apply)
-        if self._laws is not None and any(_FIELDS(ready)):
+        if self._invariants is not None and any(_FIELDS(ready)):
             # Two of three turns owe nothing: nothing has changed since the last step, which was checked.
             check_state(self)
             self._transitions.check()
             self._check_reads(ready)
-            self._laws.observe(self, ready)
+            self._invariants.observe(self, ready)
         for entry in ready.committed:
             self._journal.setdefault(entry.index, entry)
         return ready
