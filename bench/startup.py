@@ -22,7 +22,7 @@ from kvraft.testing import LocalCluster
 GET = ("-c", "from kvctl.__main__ import main; main()", "get", "greeting", "--timeout", "120")
 FLOOR = (
     "-c",
-    "import gc, os; gc.disable(); from kvctl import deferred; deferred.install(); "
+    "import gc, os; gc.disable(); from kvctl.process import deferred; deferred.install(); "
     "import click, asyncio, grpc, google.protobuf.duration_pb2; os._exit(0)",
 )
 
