@@ -95,18 +95,19 @@ class Existing:
         (address,) = self._ports.for_nodes([host])
         return asyncio.run(self._invite(self._node(0, address, cell), members))
 
-    def update_endpoints(self, added: Node) -> Iterator[Path]:
-        """Adds a new node of cell 0 to the env files, drops the nodes that have no subdirectory, and yields
-        the changed files. It skips a file that omits a member, such as one that names a load balancer."""
-        for file in () if added.cell else (self._directory / role / "env" for role in ("admin", "service")):
+    def update_endpoints(self, added: Node) -> Iterator[tuple[Path, bool]]:
+        """Lists cell 0's nodes in the env files, and drops the nodes that have no subdirectory. Yields each
+        file and whether it changed. A file without a known node may name a load balancer, and is kept."""
+        for file in (self._directory / role / "env" for role in ("admin", "service")):
             text = text_files.read_text(file) if file.exists() else ""
             found = re.search(r"(?m)^export KVRAFT_ENDPOINTS=(\S+)", text)
             listed = found[1].strip("'\"").split(",") if found else []
-            kept = [node for node in self.nodes if str(node.address) in listed]
-            if found and all(node in kept for node in self._of_cell(0)):
-                endpoints = shlex.quote(endpoints_of([*kept, added]))
+            known = [node for node in self.nodes if str(node.address) in listed]
+            if found and known:
+                nodes = [node for node in (*self.nodes, added) if node in known or not node.cell]
+                endpoints = shlex.quote(endpoints_of(nodes))
                 replace_file(file, (text[: found.start(1)] + endpoints + text[found.end(1) :]).encode())
-                yield file
+            yield file, bool(known)
 
     def add_gateway(self, host: Address) -> Gateway:
         """Writes a gateway."""

@@ -257,11 +257,12 @@ def _add(kind: str, shown: Path, hosts: list[Address], flags: dict[str, Any]) ->
     if kind == "node":
         node = existing.add_node(hosts[0], flags["cell"] or 0)
         try:
-            updated = list(existing.update_endpoints(node)) if flags["update_env"] else []
+            for file, is_updated in existing.update_endpoints(node) if flags["update_env"] else ():
+                click.echo(f"Updated {file}." if is_updated else f"Skipped {file}: it lists no known node.")
         except (ValueError, OSError) as error:
-            click.echo(instructions.for_node(node, []))
+            click.echo(instructions.for_node(node))
             raise click.ClickException(f"the node was added, but --update-env failed: {error}") from None
-        return instructions.for_node(node, updated)
+        return instructions.for_node(node, updated_env=flags["update_env"])
     if kind == "push":
         return instructions.for_push_worker(existing.add_push_worker(hosts[0], flags["token_days"]))
     return instructions.for_gateway(existing.add_gateway(hosts[0]))

@@ -51,19 +51,18 @@ class Instructions:
         commands = f"cell add {cell} {peers} --timeout 60", "shard plan -f plan.json", "shard apply plan.json"
         return _text(summary, [*self._start(nodes), *self._kvctl(*commands)])
 
-    def for_node(self, node: Node, env_files: Sequence[Path]) -> str:
-        """Returns the text for a new member, which has been added to `env_files`."""
+    def for_node(self, node: Node, *, updated_env: bool = False) -> str:
+        """Returns the text for a new member."""
         summary = [
             f"Added node {node.id} to cell {node.cell}, and created {self._path(node.directory)}.",
             f"  Node:      {node.address}",
             *_metrics([node]),
             *_node_warnings([node]),
             *_prerequisites(node),
-            *(f"Updated the endpoints in {self._path(file)}." for file in env_files),
             "It votes once it has caught up.",
         ]
         if not node.cell:
-            rest = "any other env files" if env_files else "the env files"
+            rest = "any other env files" if updated_env else "the env files"
             summary.append(f"Then add it to the endpoints of your services and gateways, and in {rest}.")
         check = f"member list --endpoints {shlex.quote(str(node.address))} --timeout 60"
         return _text(summary, [*self._start([node]), *self._kvctl(check)])

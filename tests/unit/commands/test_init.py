@@ -66,10 +66,11 @@ def test_failed_update_env_is_an_error_after_the_instructions(after_loss: Path) 
     result = init(after_loss, "--add=node", "localhost:7101", "--update-env")
     assert result.exit_code == 1
     assert "Added node 4" in result.stdout
+    assert f"Updated {after_loss}/admin/env" in result.stdout
     assert "service/env cannot be written" in result.stderr
 
 
-@pytest.mark.parametrize("service", ["generated", "load balancer", "deleted"])
+@pytest.mark.parametrize("service", ["generated", "incomplete", "load balancer", "deleted"])
 def test_update_env_replaces_the_generated_endpoints(after_loss: Path, service: str) -> None:
     old, new = "localhost:7001,localhost:7003,localhost:7005", "localhost:7003,localhost:7005,localhost:7101"
     directory = after_loss
@@ -79,11 +80,13 @@ def test_update_env_replaces_the_generated_endpoints(after_loss: Path, service: 
     elif service == "deleted":
         file.unlink()
     expected = {path: path.read_text().replace(old, new) for path in directory.glob("*/env")}
+    if service == "incomplete":  # a node was added without the flag
+        file.write_text(file.read_text().replace(",localhost:7005", ""))
     result = init(directory, "--add=node", "localhost:7101", "--update-env")
     assert result.exit_code == 0, result.output
     assert {path: path.read_text() for path in directory.glob("*/env")} == expected
     assert new in expected[directory / "admin/env"]
-    assert ("service/env" in result.output) == (service == "generated")
+    assert f"{'Updated' if service in ('generated', 'incomplete') else 'Skipped'} {file}" in result.output
 
 
 def test_nodes_on_one_machine_have_a_valid_secured_configuration(tmp_path: Path) -> None:
