@@ -76,7 +76,8 @@ def test_jwks_refresh_survives_a_slow_1000_key_rotation_and_an_outage(
 
                 def is_reported() -> bool:
                     unknown = gateway.ask("GET", path, headers=bearer(token(OTHER, "3", ann, "web")))
-                    return unknown.status == 503 and check(kvctl).returncode == 3
+                    # An election during the rotation raises the same alarm, with another cause.
+                    return unknown.status == 503 and "HTTP status 500" in check(kvctl).stdout
 
                 provider.status = 500
                 until(is_reported, "a refresh fails")
@@ -88,6 +89,7 @@ def test_jwks_refresh_survives_a_slow_1000_key_rotation_and_an_outage(
                     assert unknown.closed().reason == "JWKS_UNAVAILABLE"
                     known.ready()  # the lookup of the leader does not depend on the first device's token
                 status = check(kvctl)
+                assert status.returncode == 3
                 assert "auth: enabled" in status.stdout
                 assert "jwks-refresh-failed" in status.stdout
                 assert "HTTP status 500" in status.stdout
