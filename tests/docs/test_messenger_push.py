@@ -85,11 +85,13 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, messages: int) -> None:
         await client.messages.delete("ann", "m1", to="bob")
         await service.deliver(page, await service.received(""))
         await service.shows(page, ["kvraft messenger", "No new messages"])
+        # Chromium dismisses a notification after 25 s, so the long series precedes the other chat's message.
+        for number in range(1, messages):
+            await service.deliver(page, await say("to all", 3 + number, group="team"))
         first = await say(MARKUP, 2, to="bob")
         for message in (deleted, first, first):
             await service.deliver(page, message)
-        for number in range(messages):
-            await service.deliver(page, await say("to all", 3 + number, group="team"))
+        await service.deliver(page, await say("to all", 3, group="team"))
         chats = ["Ann Lee", MARKUP], [f"Team ({messages})", "Ann Lee: to all"]
         await service.shows(page, *chats)
         assert (await client.history.unread_total("bob")).unread_count == 1 + messages

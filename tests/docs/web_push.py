@@ -84,4 +84,5 @@ class PushService:
 
     async def shows(self, page: Any, *expected: list[str]) -> None:
         """Does not poll: listing the notifications makes Chromium forget one that it is about to display."""
-        assert await page.evaluate(SHOWN) == sorted(expected)
+        shown = await page.evaluate(SHOWN)
+        assert shown == sorted(expected), shown
