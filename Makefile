@@ -155,7 +155,7 @@ MAIN := -m pytest --suite=main --numprocesses=$$((3 * $(CORES) / 2)) --dist=load
 REAL_PROCESSES := -m pytest --numprocesses=$$((2 * $(CORES))) --dist=loadscope --no-loadscope-reorder
 
 .PHONY: test
-test: install ## Run the in-process tests, and the real-process tests of the main features; needs only Python and make
+test: install ## Run most in-process tests, and the real-process tests of the main features; needs only Python and make
 	$(BIN)/python $(MAIN)
 
 .PHONY: test-acceptance

@@ -1,6 +1,6 @@
 """The pytest plugin behind `--suite`. Every test is in exactly one suite:
 
-    main         `make test`: the in-process tests, and the real-process tests of kvraft's main job
+    main         `make test`: most in-process tests, and the real-process tests of kvraft's main job
     acceptance   `make test-acceptance`: other real-process tests, `CELL_SCENARIOS`, and those marked
                  `acceptance` or `needs`
     release      `make test-release`: those marked `release`
