@@ -164,9 +164,12 @@ class Operation(ABC):
         """Sets it off and waits until it is done, or the victim has ended. AssertionError if neither."""
 
     async def repeat(self, scene: Scene) -> None:
-        """Shows that a node that went on after a fault is none the worse for it."""
-        await self.prepare(scene)
-        await self.perform(scene)
+        """Checks that a node that survived a fault accepts writes, and completes the operation. After
+        ENOSPC, it refuses writes until it has retried the failed call."""
+        await scene.until(lambda: scene.put(300), "writes resume")
+        if not scene.has_ended:
+            await self.prepare(scene)
+            await self.perform(scene)
 
     @abstractmethod
     def exit_codes(self, point: Point) -> frozenset[int | None]:

@@ -43,7 +43,10 @@ class AbsenceLoad:
 
     async def is_pruned(self, client: Client) -> bool:
         """Returns whether the queue has exactly the messages without history."""
-        messages = [each.message for each in (await client.messages.pull(*DEVICE)).deliveries]
+        pages = [await client.messages.pull(*DEVICE)]
+        while pages[-1].more:
+            pages.append(await client.messages.pull(*DEVICE, after_seq=pages[-1].deliveries[-1].seq))
+        messages = [each.message for page in pages for each in page.deliveries]
         queued = [each.message_id for each in messages if not each.event]
         return queued == [message_id for _, message_id, is_kept in self._sent if not is_kept]
 
