@@ -310,7 +310,7 @@ MINUTES ?= 60
 
 .PHONY: nightly
 nightly: install tools ## Run the long tests, and randomized tests with fresh seeds (MINUTES=60)
-	@$(MAKE) --no-print-directory $(VENV)/.installed-fuzz || true
+	@$(MAKE) --no-print-directory $(VENV)/.installed-fuzz || [ "$$(uname -sm)" != "Linux x86_64" ] # optional without a wheel
 	@$(BIN)/python -m tests.nightly $(MINUTES)
 
 .PHONY: chart
