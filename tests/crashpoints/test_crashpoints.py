@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from tests.crashpoints.operations import OPERATIONS, Commit, Operation
+from tests.crashpoints.operations import OPERATIONS, Commit, LongRead, Operation
 from tests.crashpoints.strace import Fault
-from tests.crashpoints.sweep import sample, sweep
+from tests.crashpoints.sweep import Sweep, sample, sweep
 
 pytestmark = pytest.mark.needs("strace")
 
@@ -18,6 +18,19 @@ SAMPLE = 3
 def test_commit_survives_a_fault_at_every_disk_call() -> None:
     findings = asyncio.run(sweep(Commit()))
     assert findings.failures + findings.missed == []
+
+
+def test_backup_and_node_survive_enospc_at_every_page_write_of_the_undo_file() -> None:
+    async def run():
+        async with Sweep.opened(LongRead()) as opened:
+            for point in opened.findings.points:
+                if point.call == "pwrite64":  # these include the meta page
+                    await opened.meet(point, Fault.ENOSPC)
+        return opened.findings
+
+    findings = asyncio.run(run())
+    assert findings.failures == []
+    assert len(findings.outcomes) > 1, "only the creation of the file has failed"
 
 
 @pytest.mark.sampled

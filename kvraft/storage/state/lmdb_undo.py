@@ -1,7 +1,8 @@
 """The undo file of a read snapshot, as an LMDB environment that is never synced.
 
 The file is unlinked before it holds a row, so its space and its user data end with the process, also after a
-kill. No transaction outlasts a call, so each write reuses the pages that the previous ones have freed.
+kill. Reads share one transaction of the last commit, because LMDB begins no new one after a failed write of
+the meta page. It needs no reader table: a write never reuses the pages of the last commit.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from kvraft.storage.state.engine import Row
 from kvraft.storage.state.lmdb_errors import CHECK_DISK, errors_of
 
 _SCAN_ROWS_MAX, _SCAN_BYTES_MAX = 256, 256 << 10
-"""The limits of one transaction of a scan."""
+"""The limits of one batch of a scan."""
 
 
 class LmdbUndo:
@@ -41,6 +42,7 @@ class LmdbUndo:
                 )
             finally:
                 file.unlink(missing_ok=True)
+            self._reader = self._environment.begin()
 
     def add(self, rows: Iterable[Row], needed_from: bytes) -> None:
         stored = [(key, b"" if value is None else value + row_checksum(key, value)) for key, value in rows]
@@ -53,11 +55,14 @@ class LmdbUndo:
                 cursor.delete()
             # The first saved value is the snapshot's. Later ones were written after it was opened.
             cursor.putmulti(stored, overwrite=False)
+        with errors_of(self._file):
+            previous, self._reader = self._reader, environment.begin()
+            previous.abort()
         self.size_bytes = (environment.info()["last_pgno"] + 1) * environment.stat()["psize"]
 
     def find(self, key: bytes) -> Row | None:
-        with errors_of(self._file), self._environment.begin() as transaction:
-            stored = transaction.get(key)
+        with errors_of(self._file):
+            stored = self._reader.get(key)
         return None if stored is None else self._row(key, stored)
 
     def scan(self, start: bytes, end: bytes | None, *, reverse: bool) -> Iterator[Row]:
@@ -71,10 +76,9 @@ class LmdbUndo:
         self._environment.close()
 
     def _read(self, start: bytes, end: bytes | None, limit: int, *, reverse: bool) -> list[Row]:
-        """Returns the next batch of a scan. Its transaction ends here, because the environment has no reader
-        table to protect it from the next `add`."""
+        """Returns the next batch of a scan. Its cursor ends here, because `add` replaces the transaction."""
         rows, size_bytes = list[Row](), 0
-        with errors_of(self._file), self._environment.begin() as transaction, transaction.cursor() as cursor:
+        with errors_of(self._file), self._reader.cursor() as cursor:
             if reverse:
                 found = cursor.last() if end is None or not cursor.set_range(end) else cursor.prev()
             else:
