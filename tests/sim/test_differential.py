@@ -6,8 +6,11 @@ of an erased ID, a lost file, and a file that a blocking member can read.
 
 from __future__ import annotations
 
+from itertools import count
+
 import pytest
 
+from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT_AND_GROUPS
 from tests.sim.catching_seeds import search
 from tests.sim.cells.mutants import Mutant
 from tests.sim.differential import steps
@@ -62,6 +65,19 @@ def test_a_recreated_group_has_no_unread_messages() -> None:
         creation,
         steps.Drain(),
     ]
+    result = run(1, script=Script(script))
+    assert not result.findings, result.describe()
+
+
+def test_unread_count_omits_the_spans_of_a_deleted_group_with_the_same_id() -> None:
+    ann, ben, club = named("ann", 1), named("ben", 5), named("club", 9)
+    script, numbers = [steps.Register(each, "phone") for each in (ann, ben)], count(1)
+    for _ in range(2):
+        script.append(steps.CreateGroup(ann, club, (ben,)))
+        for scope in (0, BLOCK_SCOPE_DIRECT_AND_GROUPS, 0):  # the missed message ends a span
+            send = steps.Send(ann, "phone", club, f"m{next(numbers)}", history=True)
+            script += [steps.Block(ben, ann, scope), send, steps.Drain()]
+        script += [steps.DeleteGroup(ann, club), steps.Drain()]
     result = run(1, script=Script(script))
     assert not result.findings, result.describe()
 

@@ -231,8 +231,16 @@ def _without_log(state: StateReader, place: Place, user_id: str, group_id: str) 
         return None
     log.messages_from = view.messages_from
     first_unread = view.seen_number + 1
-    is_known = view.last_number < first_unread or 0 < view.messages_from <= first_unread
-    return Conversation(state, place, view, place.log(), log) if is_known else None
+    if view.last_number >= first_unread and not 0 < view.messages_from <= first_unread:
+        return None
+    conversation = Conversation(state, place, view, place.log(), log)
+    if view.seen_number < view.after_number:
+        # The marker's span stands in for the floor, because earlier ones may have a deleted log's numbers.
+        for span in islice(conversation._spans(0, view.last_revision, reverse=True), _DELIVERY_ROWS_MAX):
+            if span.after_number <= view.seen_number:
+                log.trimmed_revision = span.after_revision
+                break
+    return conversation
 
 
 def by_activity(state: StateReader, user_id: str, before: bytes = b"") -> Iterator[tuple[bytes, Place]]:
