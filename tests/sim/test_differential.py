@@ -27,7 +27,7 @@ FAULTS_OF_LEVEL_2 = {
     8: {Kind.BLOCKER_READS_FILE, Kind.DIFFERENCE},
 }
 """By seed. After a change to the generator, `make sim-differential LEVEL=2` lists the seeds of each kind."""
-SEEDS = sorted({46, 215, 7733017, 81204490, 320274346, *FAULTS_OF_LEVEL_2})
+SEEDS = sorted({46, 215, 7733017, 81204490, 320274346, 844434680, *FAULTS_OF_LEVEL_2})
 
 
 @pytest.mark.parametrize(

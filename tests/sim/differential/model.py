@@ -182,6 +182,12 @@ class Message:
     deleted: Outcome | None = None
     is_canceled: bool = False
     """Whether its sender left the group before it was due."""
+    is_unchecked: bool = False
+    """Whether it has a file, and a member's cell was unavailable when their blocks were read."""
+
+    def may_deny_file(self, viewer: Account) -> bool:
+        """Returns whether a viewer's current block stands in for the blocks that could not be read."""
+        return self.is_unchecked and False in viewer.accepts(self.send.user, self.send.to)
 
     @property
     def unshared(self) -> list[Outcome]:
@@ -323,6 +329,8 @@ class Model:
                 is_possible |= not eventually and not any(each.has_applied for each in message.unshared)
                 continue
             is_possible = True
+            if viewer is not file.owner and message.may_deny_file(viewer):
+                continue
             has_arrived = viewer is file.owner or (message.accepted.has_applied and shared.has_applied)
             is_kept = self.is_kept(message, None if viewer is file.owner else viewer)
             is_certain |= is_kept and shared.is_certain and (eventually or has_arrived)

@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 from kvraft.api.limits import DAY_MS
 from kvraft.api.shards import SHARDS, shard_of
 from kvraft.machine import features
+from kvraft.machine.users.media import media_links, media_rows
 from kvraft.v1 import admin_pb2, contact_pb2, group_pb2, media_pb2, message_pb2, session_pb2, settings_pb2
 from tests.sim.cells.cluster import World
 from tests.sim.differential import steps
@@ -181,8 +182,17 @@ class Player:
                 kind = Kind.INHERITED if is_inherited else Kind.RESPONSE
                 self.report(kind, step.user, f"`{field}` is {found}, not {value}")
                 raise Diverged
+        if isinstance(step, steps.Send) and step.file and is_group(step.to):
+            self._model.messages[step.message].is_unchecked = self._is_unchecked(step)
         if self._directories and isinstance(step, steps.Register):
             await self._directories.upload(step.user, step.device, b"key %d" % self._index)
+
+    def _is_unchecked(self, step: steps.Send) -> bool:
+        """Reads the grant, because no response shows that a fault has hit the read of the blocks."""
+        message = message_pb2.Message(message_id=step.message, sender_id=step.user, group_id=step.to)
+        digest = media_rows.digest_of(message)
+        links = (link for cell in self._world.cells for _, link in media_links.links_of(cell.state, digest))
+        return any(link.share.is_unchecked for link in links)
 
     def _was_member(self, user: str, group: str) -> bool:
         return user in self._model.erased and group in self._model.erased[user].groups
