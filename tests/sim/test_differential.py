@@ -82,6 +82,22 @@ def test_unread_count_omits_the_spans_of_a_deleted_group_with_the_same_id() -> N
     assert not result.findings, result.describe()
 
 
+def test_a_later_block_keeps_access_to_a_group_file_if_all_cells_were_available() -> None:
+    ann, ben, club = named("ann", 1), named("ben", 5), named("club", 9)
+    script = [
+        *(steps.Register(each, "phone") for each in (ann, ben)),
+        steps.CreateGroup(ann, club, (ben,)),
+        steps.Upload(ann, "f1"),
+        steps.Send(ann, "phone", club, "m1", history=True, file="f1"),
+        steps.Drain(),
+        steps.Block(ben, ann, BLOCK_SCOPE_DIRECT_AND_GROUPS),
+        steps.Drain(),
+    ]
+    result = run(1, script=Script(script))
+    assert not result.findings, result.describe()
+    assert result.events["unchecked grant"] == 0
+
+
 @pytest.mark.sampled
 @pytest.mark.acceptance
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda each: each.name)

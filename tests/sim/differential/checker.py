@@ -424,7 +424,7 @@ class Checker:
         request = media_pb2.GetMediaRequest(user_id=file.owner.user, media_id=name, viewer_id=user)
         is_readable = await self._read(request, "MEDIA_NOT_FOUND") is not None
         received = [each for each in file.messages if account in each.readers]
-        if all(self._model.is_kept(each, account) and not each.may_deny_file(account) for each in received):
+        if all(self._model.is_kept(each, account) and not each.is_unchecked for each in received):
             self._record((user, "file", name), is_readable)
         if is_readable in self._model.access(name, account):
             return

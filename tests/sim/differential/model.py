@@ -323,7 +323,8 @@ class Model:
         is_possible = is_certain = viewer is file.owner and not file.messages
         for message in file.messages:
             shared = message.accepted if viewer is file.owner else self._share(message, viewer)
-            if shared is None or not shared.is_possible:
+            may_have_unblocked = message.is_unchecked and not message.may_deny_file(viewer)
+            if shared is None or not (shared.is_possible or may_have_unblocked):
                 continue
             if message.unshared:
                 is_possible |= not eventually and not any(each.has_applied for each in message.unshared)

@@ -182,8 +182,9 @@ class Player:
                 kind = Kind.INHERITED if is_inherited else Kind.RESPONSE
                 self.report(kind, step.user, f"`{field}` is {found}, not {value}")
                 raise Diverged
-        if isinstance(step, steps.Send) and step.file and is_group(step.to):
-            self._model.messages[step.message].is_unchecked = self._is_unchecked(step)
+        if isinstance(step, steps.Send) and step.file and is_group(step.to) and self._is_unchecked(step):
+            self._model.messages[step.message].is_unchecked = True
+            self._world.note("unchecked grant")
         if self._directories and isinstance(step, steps.Register):
             await self._directories.upload(step.user, step.device, b"key %d" % self._index)
 
