@@ -14,7 +14,7 @@ from kvraft.internal.v1.cell_peer_pb2 import Frame
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.cells import inbox
 from kvraft.machine.users.core import outbox
-from kvraft.node.cells import frames
+from kvraft.node.cells import courier, frames
 from kvraft.rpc.commands.forwarded_commands import check_commands
 from tests.sim.cells import rollbacks
 from tests.sim.cells.chatting import ANN, BOB, CY
@@ -122,6 +122,36 @@ async def test_a_silent_stream_is_closed_and_its_writes_and_entries_arrive_once(
     await drained(chat)
     assert stream.ended.is_set()
     assert await chat.history(BOB, ANN) == ["before", "during"]
+
+
+@story
+async def test_the_outbox_empties_if_receipts_arrive_out_of_order(chat: Story) -> None:
+    await chat.create_team()
+    await asyncio.sleep(2)
+
+    def arrive_reversed(pipe: _Pipe, arrive=_Pipe._arrive) -> None:
+        frame = Frame.FromString(pipe._frames[0])
+        frame.applied.reverse()
+        pipe._frames[0] = frame.SerializeToString()
+        arrive(pipe)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(_Pipe, "_arrive", arrive_reversed)
+        await asyncio.gather(*(chat.post(ANN, each) for each in "1234"))
+        await asyncio.wait_for(chat.drain(), 2)  # before a later entry confirms these
+    assert sorted(chat.received(BOB)) == list("1234")
+
+
+@story
+async def test_the_outbox_empties_if_a_confirmation_exceeds_its_limit(chat: Story) -> None:
+    await chat.create_team()
+    await asyncio.sleep(2)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(outbox, "_CONFIRMED_AT_ONCE_MAX", 1)
+        patch.setattr(courier, "CHANNEL_ENTRIES_MAX", 1)
+        await asyncio.gather(*(chat.post(ANN, each) for each in "1234"))
+        await asyncio.wait_for(chat.drain(), 2)  # before a later entry confirms these
+    assert sorted(chat.received(BOB)) == list("1234")
 
 
 @story

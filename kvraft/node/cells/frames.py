@@ -433,7 +433,8 @@ class Frames:
 
     def confirm(self, stream: Stream, channel: _Channel, seq: int) -> None:
         """Schedules the deletion of a channel's entries up to `seq`, which the destination has applied."""
-        self._applied[stream, channel] = seq
+        # Receipts need not arrive in order.
+        self._applied[stream, channel] = max(seq, self._applied.get((stream, channel), 0))
         self.schedule_sweep()
 
     def _submit_confirmations(self) -> None:
@@ -449,14 +450,13 @@ class Frames:
                 work=len(some),
             )
 
-    @staticmethod
     def _on_confirmed(
-        some: list[tuple[tuple[Stream, _Channel], int]], outcome: Answer | RequestError
+        self, some: list[tuple[tuple[Stream, _Channel], int]], outcome: Answer | RequestError
     ) -> None:
-        """Forgets the channels that have become empty, and leaves those whose confirmation failed to the
-        courier."""
+        """Forgets the channels that have become empty, and leaves those whose confirmation has failed or was
+        too long for one command to the courier."""
         for ((stream, channel), seq), is_done in zip(some, _successes(outcome, len(some)), strict=True):
-            if not is_done:
+            if not is_done or outbox.find(self._node.state, *channel).confirmed < seq:
                 stream.give_up(channel)
             elif stream.channels.get(channel) == seq:
                 del stream.channels[channel]
