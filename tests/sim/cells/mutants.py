@@ -501,6 +501,14 @@ FRAME_MUTANTS = {
     _mutant(
         "a stream has no window", _edit(Stream, "has_room", "< WINDOW_ITEMS", "< 1_000")
     ): "test_writes_beyond_the_stream_window_fall_back_to_calls",
+    _mutant(
+        "a late receipt replaces a higher one",
+        _edit(Frames, "confirm", "self._applied.get((stream, channel), 0)", "0"),
+    ): "test_the_outbox_empties_if_receipts_arrive_out_of_order",
+    _mutant(
+        "a partial confirmation counts as complete",
+        _edit(Frames, "_on_confirmed", ".confirmed < seq", ".confirmed < 0"),
+    ): "test_the_outbox_empties_if_a_confirmation_exceeds_its_limit",
 }
 """Each with the story of `test_cell_frames` that shows it."""
 
