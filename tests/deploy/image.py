@@ -23,7 +23,11 @@ ROOT = Path(__file__).parents[2]
 DOCKERFILE = ROOT / "deploy" / "container" / "Dockerfile"
 PATIENCE_S = 60.0
 BASE = "docker.io/library/python:3.14-slim"
-AS_PYTHON_IMAGES_ARE = 'ln -s python3 "$1/usr/bin/python"; rm -f "$1"/usr/lib/python3*/EXTERNALLY-MANAGED'
+AS_PYTHON_IMAGES_ARE = (
+    'ln -s python3 "$1/usr/bin/python"; rm -f "$1"/usr/lib/python3*/EXTERNALLY-MANAGED; '
+    # Debian's pip brings these, and cannot replace them with the locked versions.
+    'rm -rf "$1"/usr/lib/python3/dist-packages/packaging* "$1"/usr/lib/python3/dist-packages/wheel*'
+)
 OF_THIS_MACHINE = ("/etc/ssl/certs", "/etc/hosts")
 
 
