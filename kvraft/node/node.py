@@ -289,6 +289,10 @@ class Node:
         return self.replica.raft.leads
 
     @property
+    def is_amid_entry(self) -> bool:
+        return self.replica.is_amid_entry
+
+    @property
     def knows_all_committed(self) -> bool:
         return self.replica.knows_all_committed
 

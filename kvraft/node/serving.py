@@ -102,6 +102,11 @@ class Serving(Protocol):
         ...
 
     @property
+    def is_amid_entry(self) -> bool:
+        """Whether `state` has only some of a log entry's commands."""
+        ...
+
+    @property
     def revision(self) -> int:
         """The revision of `state`."""
         ...

@@ -49,18 +49,17 @@ class AuthAlarms:
         self._replaced: set[_Token] = set()
         self._has_issuers = False
         self._overlapping: list[str] = []
-        self._polls_left = FIRST_ROWS_POLLS if authority.expects_auth else 0
+        self._polls_left = FIRST_ROWS_POLLS
 
     def poll(self) -> bool:
         """Returns whether the auth state is worth reporting. Called twice a second while the node has a
         leader and has caught up."""
-        self._refresh()
         self._polls_left = max(0, self._polls_left - 1)
         return not self._is_starting
 
     @property
     def _is_starting(self) -> bool:
-        return self._row is None and self._polls_left > 0
+        return self._authority.expects_auth and self._polls_left > 0
 
     def next_expiry_ms(self) -> int | None:
         """Returns when the next valid token expires."""

@@ -65,8 +65,7 @@ class Authority:
         self._node = node
         self.clock = TokenClock(node)
         self.is_required = is_required
-        self.expects_auth = expects_auth
-        """Whether the node's first auth rows are still to come, so that `is_required` covers status too."""
+        self._expects_auth = expects_auth and node.state.get(keys.AUTH) is None
         self._row: bytes | None = None
         """The row `keys.AUTH` for which the cached values are valid."""
         self._known: dict[Credentials, Rights] = {}
@@ -96,6 +95,14 @@ class Authority:
         """Whether this node has caught up with the cluster since it started."""
         self._refresh()
 
+    @property
+    def expects_auth(self) -> bool:
+        """Whether the node's first auth rows are still to come, so that `is_required` covers status too.
+        Their entry enables auth with its last command, so a part of it does not count."""
+        if self._expects_auth and not self._node.is_amid_entry:
+            self._expects_auth = self._node.state.get(keys.AUTH) is None
+        return self._expects_auth
+
     async def authenticate(self, call: Call, operation: Operation) -> None:
         """Authenticates a new call. Invalid credentials become `Refused` permissions, which fail when an
         operation is admitted. Raises RequestError if this node cannot decide now, or if auth is required but
@@ -117,7 +124,7 @@ class Authority:
     def _is_exempt(self, call: Call, operation: Operation) -> bool:
         """Returns whether a call is exempt from `require_auth`: a status query, or an administrator's."""
         assert call.context is not None
-        if operation.resource == operation_pb2.RESOURCE_NODE and (self._row or not self.expects_auth):
+        if operation.resource == operation_pb2.RESOURCE_NODE and not self.expects_auth:
             return True
         rights = self._permissions_of(credentials_of(call.context))
         return isinstance(rights, Rights) and rights.includes(_ADMINISTER_AUTH)

@@ -42,7 +42,7 @@ class Deployment(ExitStack):
         return Client(endpoints, tls=tls, token=own / "token" if role else None, timeout_s=timeout_s)
 
     async def knock(self, endpoint: str, reasons: set[str]) -> None:
-        """Calls a node anonymously until it is cancelled. Raises AssertionError if a call is served."""
+        """Calls a node anonymously until it is cancelled. Fails the test if a call is served."""
         async with self.client([endpoint], timeout_s=0.2) as client:
             while True:
                 for call in (
@@ -51,7 +51,7 @@ class Deployment(ExitStack):
                     lambda: client.kv.put(b"k", b"anonymous"),
                 ):
                     with pytest.raises(KvraftError) as refused:
-                        await call()
+                        pytest.fail(f"{endpoint} served an anonymous call: {await call()}")
                     reasons.add(refused.value.reason)
                 await asyncio.sleep(0.01)
 

@@ -163,6 +163,7 @@ class FakeNode:
         self.term = Term(2)
         self.leader_id: NodeId | None = NodeId(3)
         self.leads = False
+        self.is_amid_entry = False
         self.is_stopping = False
         self.roster = Roster()
         self.told = cluster_pb2.StatusResponse(

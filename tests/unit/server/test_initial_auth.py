@@ -13,11 +13,19 @@ import pytest
 from structlog.testing import capture_logs
 
 from kvraft.api.errors import RequestError
+from kvraft.api.operations import operations
 from kvraft.commands.init.secrets import generate
+from kvraft.internal.v1.command_pb2 import CommandBatch
 from kvraft.machine import features
+from kvraft.machine.machine import BATCH_VERSION
 from kvraft.machine.users.auth import rbac
 from kvraft.machine.users.core import keys, quotas
+from kvraft.rpc.admission.calls import Calls
+from kvraft.rpc.auth.auth_alarms import AuthAlarms
+from kvraft.rpc.auth.authentication import Authority
 from kvraft.server import initial_auth
+from kvraft.v1.cluster_pb2 import ALARM_KIND_AUTH_DISABLED, StatusRequest
+from tests.unit.rpc.auth.test_authentication import Caller
 from tests.unit.rpc.fake_node import FakeNode
 from tests.unit.rpc.secured_port import LaggingNode
 
@@ -44,6 +52,40 @@ def test_neither_a_restart_nor_a_delayed_copy_restores_a_revoked_token() -> None
             await FakeNode.write(node, entry, grows_state=False)
         assert refused.value.reason.name == "CALLER_CHANGED"
         assert rbac.find_token(node.state, SECRETS.tokens["service"]) is None
+
+    asyncio.run(story())
+
+
+def test_a_partly_applied_file_neither_reveals_the_status_nor_raises_an_alarm() -> None:
+    async def story() -> None:
+        leader, follower = new_leader(), LaggingNode()
+        await initial_auth.apply(leader, COMMANDS)
+        groups = [{"commands": [leader.log[-1][0]]}]
+        entry = CommandBatch(version=BATCH_VERSION, time_ms=leader.wall_ms, groups=groups).SerializeToString()
+        authority = Authority(follower, is_required=True, expects_auth=True)
+        alarms, partial_states = AuthAlarms(follower, authority), 0
+
+        async def ask_for_status() -> None:
+            await authority.authenticate(Calls().enter(Caller()), operations()[StatusRequest])
+
+        follower.machine.allowance, follower.is_amid_entry = 0, True
+        for _ in follower.machine.apply(entry, 1, features.LATEST):
+            if follower.state.get(keys.AUTH) and not rbac.is_enabled(follower.state):
+                partial_states += 1
+                with pytest.raises(RequestError, match="auth is not enabled"):
+                    await ask_for_status()
+                assert not list(alarms.find())
+        follower.is_amid_entry = False
+        assert partial_states
+        assert alarms.poll()
+
+        # An operator who disables auth later always gets the status.
+        follower.do(disable_auth={})
+        follower.is_amid_entry = True
+        await ask_for_status()
+        assert ALARM_KIND_AUTH_DISABLED in [each.kind for each in alarms.find()]
+        authority = Authority(follower, is_required=True, expects_auth=True)  # after a restart
+        await ask_for_status()
 
     asyncio.run(story())
 
