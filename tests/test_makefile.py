@@ -77,13 +77,14 @@ def test_a_changed_lock_is_installed() -> None:
     assert make("install") == ["cython", "extensions", "tools"]
 
 
-def gate(*command: str, failing: str = "") -> tuple[int, dict[str, str]]:
+def gate(*command: str, failing: str = "", slow: str = "") -> tuple[int, dict[str, str]]:
     """Returns a gate's exit code, and the result of each make target in its table."""
     shutil.copytree(ROOT / ".ci", ".ci")
     stubs = {
         Path(".ci/tools"): "",
         Path("bin/git"): "",
-        Path("bin/make"): 'test "$KVRAFT_TEST_STRICT" = 1 && test "$1" != "$FAIL"',
+        Path("bin/make"): f'test "$1" = "{slow}" && sleep 0.3\n'
+        'test "$KVRAFT_TEST_STRICT" = 1 && test "$1" != "$FAIL"',
         Path(".venv/bin/python"): 'shift 2; exec "$@"',
     }
     for file, script in stubs.items():
@@ -114,6 +115,12 @@ def test_a_gate_runs_and_reports_every_step(script: str, failing: str) -> None:
 
 def test_the_release_gate_runs_a_named_step() -> None:
     assert gate(".ci/release", "oldest") == (0, {"extensions": "passed", "test-oldest": "passed"})
+
+
+@pytest.mark.parametrize("name", ["budgets", "faults"])
+def test_measurements_wait_for_the_mutants(name: str) -> None:
+    _, finished = gate(".ci/release", "mutants", name, slow="mutants")
+    assert list(finished)[:2] == ["extensions", "mutants"]
 
 
 @pytest.mark.parametrize("name", ["old", "", "newest oldest", "--help"])
