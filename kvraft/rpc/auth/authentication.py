@@ -352,6 +352,7 @@ class Authority:
             self._auth_changes += 1
             found = row_pb2.AuthRow() if row is None else row_pb2.AuthRow.FromString(row)
             self.is_enabled, self._revision = found.enabled, found.revision
+            self._expects_auth &= not found.enabled
             self._known.clear()
             self._anonymous = Caller(rights_revision=max(1, found.revision))
             self.refresher.configure()

@@ -75,13 +75,12 @@ def test_a_partly_applied_file_neither_reveals_the_status_nor_raises_an_alarm() 
                 with pytest.raises(RequestError, match="auth is not enabled"):
                     await ask_for_status()
                 assert not list(alarms.find())
-        follower.is_amid_entry = False
         assert partial_states
+        authority.poll(set())  # a busy node is already within the next entry
         assert alarms.poll()
 
         # An operator who disables auth later always gets the status.
         follower.do(disable_auth={})
-        follower.is_amid_entry = True
         await ask_for_status()
         assert ALARM_KIND_AUTH_DISABLED in [each.kind for each in alarms.find()]
         authority = Authority(follower, is_required=True, expects_auth=True)  # after a restart
