@@ -31,7 +31,7 @@ from tests.sim.cells.nemesis import Operator
 from tests.sim.cells.simulation import run
 from tests.sim.cells.workload import TEAM, USERS
 
-SEEDS = (3, 4)
+SEEDS = (pytest.param(3, marks=pytest.mark.acceptance), 4)
 """Multiples of 3 erase stored answers during moves, and multiples of 4 fill the outbox."""
 MUTANT_SEEDS = range(1, 41)
 QUICK_MUTANTS = (

@@ -165,7 +165,7 @@ def run(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     chatting(lambda chat: Story(chat, seed).run(is_absent=bool(seed % 2)))()
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.acceptance)])
 def test_the_phone_shows_exactly_the_unread_unmuted_chats(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     run(monkeypatch, seed)
 

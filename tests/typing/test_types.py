@@ -47,6 +47,7 @@ def test_typical_application_code_passes_type_checking(checked: str) -> None:
     assert others == []
 
 
+@pytest.mark.acceptance
 def test_type_errors_are_reported_on_their_lines(checked: str) -> None:
     lines = (HERE / "rejected.py").read_text().splitlines()
     expected = {

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from typing import Any
 
 import grpc.aio
@@ -102,6 +104,15 @@ class Service:
                 raise Failed(error) from None
 
         return self.runner.run(call())
+
+
+@pytest.fixture(autouse=True)
+def _own_interrupt_handler() -> Iterator[None]:
+    """Keeps asyncio from installing its handler. To remove that, Python 3.11.2 formats the coroutine's
+    result, which takes seconds for large responses."""
+    previous = signal.signal(signal.SIGINT, partial(signal.default_int_handler))
+    yield
+    signal.signal(signal.SIGINT, previous)
 
 
 @pytest.fixture
