@@ -46,6 +46,16 @@ PLAY = """async (player) => {
     player.pause();
     return player.currentSrc;
 }"""
+SLOW_MICROPHONE = """() => {
+    const slow = new MediaStreamTrackGenerator({ kind: "audio" });
+    navigator.mediaDevices.getUserMedia = async () => new MediaStream([slow]);
+    window.startMicrophone = () => {
+        const tone = new AudioContext().createOscillator();
+        const [track] = tone.connect(tone.context.createMediaStreamDestination()).stream.getTracks();
+        tone.start();
+        new MediaStreamTrackProcessor({ track }).readable.pipeTo(slow.writable).catch(() => {});
+    };
+}"""
 
 
 class Story:
@@ -365,6 +375,15 @@ def test_three_users_use_everything_through_a_leader_kill(
     assert "Traceback" not in (tmp_path / "gateway0" / "0.log").read_text()
 
 
+async def record_with_a_slow_microphone(device: Device) -> None:
+    await device.page.evaluate(SLOW_MICROPHONE)
+    await device.share("Record a voice note")
+    await asyncio.sleep(1.5)  # longer than the shortest recording
+    assert await device.page.get_by_role("button", name="Send recording").is_disabled()
+    await device.page.evaluate("startMicrophone()")
+    await device.press("Send recording")
+
+
 def test_one_command_starts_everything(tmp_path: Path) -> None:
     port, base_port = free_ports(8)[:2]
     command = [sys.executable, str(SERVER), f"--data-dir={tmp_path / 'data'}"]
@@ -384,6 +403,9 @@ def test_one_command_starts_everything(tmp_path: Path) -> None:
             await other.has_status("Connected")
             await device.press("Retry")
             await other.has_unread("ann", 1)
+            await record_with_a_slow_microphone(device)
+            await other.has_unread("ann", 2)
+            assert await device.page.get_by_label("Voice note from ann").evaluate(PLAY)
             duplicate = Device(await browser.new_page())
             await duplicate.page.goto(f"http://localhost:{port}/?user=a%00b")
             await expect(duplicate.page.locator("#login .error")).to_contain_text("printable")

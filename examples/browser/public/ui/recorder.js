@@ -8,9 +8,11 @@ export async function record({ video }) {
   const [dialog, preview, send] = [$("#recorder"), $("#recorder video"), $("#recorder [value=send]")];
   const recorder = new MediaRecorder(stream);
   const recorded = new Promise((resolve) => (recorder.ondataavailable = ({ data }) => resolve(data)));
-  const startedAt = Date.now();
+  // A camera or microphone can take seconds to start. Until then, the recording is an unplayable header.
+  let startedAt;
+  recorder.onstart = () => (startedAt = Date.now());
   const tick = () => {
-    const seconds = Math.floor((Date.now() - startedAt) / 1000);
+    const seconds = startedAt ? Math.floor((Date.now() - startedAt) / 1000) : 0;
     setText($("#recorder-time"), `${Math.floor(seconds / 60)}:${String(seconds % 60).padStart(2, "0")}`);
     send.disabled = seconds < 1;
   };
