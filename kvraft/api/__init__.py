@@ -6,6 +6,7 @@ Modules:
     limits         size and count limits
     reasons        the table of error reasons
     reason_rows    the columns of that table
+    recommended    the table of recommended settings
     shards         the shard of a user or group
     shard_ranges   sets of shards as text
     errors         the exception for a failed request

@@ -1,0 +1,250 @@
+"""The recommended settings, and the values that `defaults = "RELEASE"` selects from them.
+
+`kvraft init`, the checks, the chart and the manual all read `SETTINGS`. The values that a release selects
+never change: to recommend another value, add a row with the same key and a later release.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from dataclasses import dataclass
+from typing import Literal
+
+Component = Literal["node", "gateway", "push", "cluster", "issuer", "chart"]
+Value = bool | int | str
+
+RELEASES = ("0.8",)
+"""The valid values of `defaults`, oldest first."""
+LATEST = RELEASES[-1]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Setting:
+    """One recommendation."""
+
+    component: Component
+    key: str
+    """For the cluster, a key of `initial_auth_file` if there is a value. For an issuer, a field's name."""
+    value: Value | None
+    """As in a configuration file. None if it needs the user's input or a command."""
+    release: str
+    """The release that introduced the recommendation."""
+    reason: str
+    remedy: str
+
+    @property
+    def assignment(self) -> str:
+        """The key, with its value if it has one."""
+        return self.key if self.value is None else f"{self.key} = {json.dumps(self.value)}"
+
+
+SETTINGS = (
+    Setting(
+        component="node",
+        key="require_auth",
+        value=True,
+        release="0.4",
+        reason="Without it, anonymous clients have full access whenever auth is disabled.",
+        remedy="Enable auth, and then set `require_auth = true`.",
+    ),
+    Setting(
+        component="node",
+        key="backup_directory",
+        value=None,
+        release="0.4",
+        reason="Replication does not protect against a mistaken deletion or the loss of all disks.",
+        remedy="Set `backup_directory` to separate storage that all nodes mount.",
+    ),
+    Setting(
+        component="node",
+        key="backup_key_file",
+        value=None,
+        release="0.4",
+        reason="Without a key, backups are not encrypted, and there is no log archive.",
+        remedy="Set `backup_key_file` to a file of at least 32 random bytes, and keep a copy elsewhere.",
+    ),
+    Setting(
+        component="node",
+        key="backup_archive_interval_ms",
+        value="10s",
+        release="0.5",
+        reason="Without the log archive, a restore loses every write since the last backup.",
+        remedy='Set `backup_archive_interval_ms = "10s"`. It needs `backup_key_file`, and '
+        "`backup_directory` or `backup_archive_store`.",
+    ),
+    Setting(
+        component="node",
+        key="pace_writes",
+        value=True,
+        release="0.6",
+        reason="Without it, one user's messages to large groups can delay all other users.",
+        remedy="Set `pace_writes = true`.",
+    ),
+    Setting(
+        component="node",
+        key="avoid_slow_nodes",
+        value=True,
+        release="0.7",
+        reason="Without it, a leader with a slow disk keeps leading, and delays every write.",
+        remedy="Set `avoid_slow_nodes = true` on all nodes.",
+    ),
+    Setting(
+        component="node",
+        key="flush_replay_ms",
+        value="5s",
+        release="0.7",
+        reason="Without it, each message writes about three times as much to disk.",
+        remedy='Set `flush_replay_ms = "5s"`. A restart then takes up to about 5 s longer.',
+    ),
+    Setting(
+        component="gateway",
+        key="require_auth",
+        value=True,
+        release="0.4",
+        reason="Without it, the gateway serves anonymous clients whenever auth is disabled.",
+        remedy="Enable auth, and then set `require_auth = true`.",
+    ),
+    Setting(
+        component="gateway",
+        key="streams_max",
+        value=100,
+        release="0.5",
+        reason="Without a limit, one token can take all of a gateway's connections.",
+        remedy="Set `streams_max = 100` in the policy file.",
+    ),
+    Setting(
+        component="push",
+        key="per_conversation",
+        value=True,
+        release="0.7",
+        reason="Without it, a device is alerted only to its latest chat, and misses the others.",
+        remedy="Make your apps handle silent updates, and then set `per_conversation = true`.",
+    ),
+    Setting(
+        component="push",
+        key="badge_excludes_muted",
+        value=True,
+        release="0.7",
+        reason="Without it, the badge counts muted chats.",
+        remedy="Set `badge_excludes_muted = true`.",
+    ),
+    Setting(
+        component="push",
+        key="fast_recovery",
+        value=True,
+        release="0.7",
+        reason="Without it, notifications can wait for 15 minutes after a provider's outage.",
+        remedy="Set `fast_recovery = true`.",
+    ),
+    Setting(
+        component="cluster",
+        key="auth",
+        value=None,
+        release="0.4",
+        reason="While auth is disabled, no token or permission is checked.",
+        remedy="Create an administrator, and run `kvctl auth enable`.",
+    ),
+    Setting(
+        component="cluster",
+        key="lifetime_policy",
+        value=None,
+        release="0.4",
+        reason="Under the legacy policy, files, queued copies and dead letters outlive their message.",
+        remedy="Run `kvctl policy set standard`, first with `--dry-run`. This deletes data.",
+    ),
+    Setting(
+        component="cluster",
+        key="quotas",
+        value=None,
+        release="0.4",
+        reason="Without all four quotas, one account can make a user unreachable or fill the disk.",
+        remedy="Run `kvctl quota set --defaults`. This deletes the history that exceeds them.",
+    ),
+    Setting(
+        component="cluster",
+        key="evict_reactions",
+        value=None,
+        release="0.6",
+        reason="Without it, a group with many reactions refuses new ones.",
+        remedy="Run `kvctl quota set --evict-reactions`. This deletes such a group's oldest reactions.",
+    ),
+    Setting(
+        component="cluster",
+        key="absent_after",
+        value="7d",
+        release="0.7",
+        reason="Without it, a device that never returns holds 30 days of messages and receipts.",
+        remedy="Run `kvctl quota set --absent-after 7d`. This deletes queued copies that history can supply.",
+    ),
+    Setting(
+        component="issuer",
+        key="login_time_claim",
+        value="auth_time",
+        release="0.5",
+        reason="Without it, a refreshed token undoes a logout or a revocation.",
+        remedy="Repeat your `kvctl issuer set` command with `--login-time-claim auth_time`.",
+    ),
+    Setting(
+        component="issuer",
+        key="operations_per_second",
+        value=100,
+        release="0.5",
+        reason="Without a rate limit, one end user can overload a node.",
+        remedy="Repeat your `kvctl issuer set` command with `--operations-per-second 100`.",
+    ),
+    Setting(
+        component="chart",
+        key="tls.enabled",
+        value=True,
+        release="0.8",
+        reason="Without TLS, other pods can read the traffic and impersonate a node.",
+        remedy="Set `tls.enabled` to true when you install the release.",
+    ),
+    Setting(
+        component="chart",
+        key="auth.enabled",
+        value=True,
+        release="0.8",
+        reason="Without it, the release accepts anonymous requests, also after all volumes are lost.",
+        remedy="Set `auth.enabled` to true.",
+    ),
+    Setting(
+        component="chart",
+        key="gateway.replicas",
+        value=2,
+        release="0.8",
+        reason="Browsers and apps need a gateway, and a second one serves while the first restarts.",
+        remedy="Set `gateway.replicas` to 2 or more.",
+    ),
+)
+
+
+def parse_release(value: object) -> str:
+    """Returns the release that a value of `defaults` names, such as 0.8, "0.8" or "0.8.0". Raises
+    ValueError."""
+    found = re.fullmatch(r"v?(\d+\.\d+)(\.\d+)?", str(value).strip())
+    if found is None or found[1] not in RELEASES:
+        known = ", ".join(f'"{each}"' for each in RELEASES)
+        raise ValueError(f"this version of kvraft has no defaults of release {value!r}; it has {known}")
+    return found[1]
+
+
+def settings(component: Component, release: str = LATEST) -> list[Setting]:
+    """Returns a component's recommendations as of a release."""
+    newest: dict[str, Setting] = {}
+    for each in sorted(SETTINGS, key=lambda each: _number(each.release)):
+        if each.component == component and _number(each.release) <= _number(release):
+            newest[each.key] = each
+    return list(newest.values())
+
+
+def values(component: Component, release: str | None) -> dict[str, Value]:
+    """Returns the values that `defaults` selects for a component, by key. None selects nothing."""
+    if release is None:
+        return {}
+    return {each.key: each.value for each in settings(component, release) if each.value is not None}
+
+
+def _number(release: str) -> tuple[int, ...]:
+    return tuple(map(int, release.split(".")))
