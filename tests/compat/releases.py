@@ -26,6 +26,7 @@ COMMITS = {
     "0.4.0": "edd2f640f06fdaa24482cff97e508b42bb270e8a",
     "0.5.0": "3fb05580e3ef40e2298076271baf50bd14e46aad",
     "0.6.0": "ace37b494aa2d4d5bbf91688c46e5897c055498d",
+    "0.7.0": "f404e6591ee70828f8ea72aa7aac373031609e25",
 }
 """Every release, oldest first. Entries are only added."""
 EARLIER = [version for version in COMMITS if version != kvraft.__version__]

@@ -16,61 +16,15 @@ class Correction(NamedTuple):
     """Words of its entry in CHANGELOG.md."""
 
 
-_REWORDED = Correction(
-    "Only text for people differs. The public API is the exit code and the JSON.",
-    "confirmations use plainer words",
-)
-
-CORRECTIONS: dict[str, dict[str, Correction]] = {
-    "transcripts": {
-        "auth.txt: kvctl issuer set https://login.example.com tests/cli/scripts/jwks.json "
-        "--audience chat --operations-per-second 50": _REWORDED,
-        "cluster.txt: kvctl health": _REWORDED,
-        "contacts_and_groups.txt: kvctl contact rm ada bob (2)": _REWORDED,
-        "contacts_and_groups.txt: kvctl contact unblock ada bob (2)": _REWORDED,
-        "contacts_and_groups.txt: kvctl group delete family (2)": _REWORDED,
-        "leases.txt: kvctl lease keep-alive 17 --once": _REWORDED,
-        "lookup.txt: kvctl msg ack bob phone --through 1": _REWORDED,
-        "members.txt: kvctl member lead 3": _REWORDED,
-        'messages.txt: kvctl msg send alice bob "hello" --id m1 (2)': _REWORDED,
-        "messages.txt: kvctl msg ack bob phone 2": _REWORDED,
-        'messages.txt: kvctl msg nack bob phone 3 --reason "cannot be \\ decrypted"': _REWORDED,
-        "messages.txt: kvctl msg nack bob phone 3 3 3 3 3 3 3 3 3 3 3 3 3 3 3 3 3": _REWORDED,
-        'messages.txt: kvctl msg nack bob phone 3 --reason "cannot be \\ decrypted" (2)': _REWORDED,
-        "upgrade.txt: kvctl upgrade status (2)": _REWORDED,
-        'users.txt: kvctl device add alice phone --label "phone"': _REWORDED,
-        "users.txt: kvctl session revoke alice": _REWORDED,
-    },
-}
+CORRECTIONS: dict[str, dict[str, Correction]] = {}
 """By the group and the name that `test_last_release` reports. A Python test that is listed without
 parameters does not run."""
 
-OF_INTERNALS: dict[str, str] = {
-    "unit/client/wire/test_leader.py::test_a_leader_of_a_later_term_supersedes_the_one_that_was_found": (
-        "is_superseded"
-    ),
-}
+OF_INTERNALS: dict[str, str] = {}
 """Tests that cannot run, as "cli/test_file.py::test_x" or a library's file, each with the private name that
 is gone."""
 
-REPLACED: dict[str, str] = {
-    "kvctl.files": "kvctl.process.files",
-    "kvctl.moving": "kvctl.sharding.moving",
-    "kvctl.sources": "kvctl.import_export.sources",
-    "from kvctl import deferred": "from kvctl.process import deferred",
-    "there was none": "not found",
-    "there was no block": "not blocked",
-    "keys could be stored": "keys would be stored",
-    "the cluster serves": "the cluster is available",
-    "lives for ": "renewed for ",
-    "nobody leads": "no leader",
-    "(sent before)": "(duplicate)",
-    "everything through 1 is gone": "no messages remain through sequence number 1",
-    "login signs for": "login is trusted for audience",
-    '"was there': '"already registered',
-    "not open any more": "already closed or replaced",
-    "; tokens until": "; revoked tokens issued up to",
-}
+REPLACED: dict[str, str] = {}
 """Replacements in the release's Python tests: private modules that they name in strings, and kvctl's text
 for people. The tests' other assertions still apply."""
 
