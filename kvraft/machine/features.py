@@ -7,7 +7,7 @@ return and cost exactly what earlier releases did. Released values never change.
 
 from __future__ import annotations
 
-LATEST = 6
+LATEST = 7
 """The highest level that this state machine implements."""
 
 DURABLE_REVOCATION = 2
@@ -154,3 +154,5 @@ JOURNAL_WATCHES = 6
 """A connected device can ask for an event when its conversations change without a delivery."""
 LABELS_AFTER_COMMIT = 6
 """A committed move does not block a change of region labels."""
+AUTH_WITHOUT_TOKENS = 7
+"""Auth can be enabled when the only administrators authenticate by certificate or admin socket."""
