@@ -26,6 +26,7 @@ It is stateless and has no permissions of its own: each client's credentials are
     identity         the subject of a token and the origin of a page
     hook             lets the application's back end allow or refuse end users' writes
     auth_check       warns or refuses requests while the cluster's auth is disabled
+    readiness        whether the gateway should receive traffic
     open_streams     tracks open streams for graceful shutdown
     unary            unary gRPC calls
     relay            forwards gRPC streams to a node

@@ -157,11 +157,13 @@ class Gateway:
                     self._shared.cells,
                     self._hook,
                 )
-                tasks.create_task(metrics.serve(self.metrics_socket, seen, ended))
+                tasks.create_task(metrics.serve(self.metrics_socket, seen, self._shared.readiness, ended))
+            starting = tasks.create_task(self._shared.readiness.wait_for_leader())
             checking = await self._check_auth(tasks)
             await send({"type": "lifespan.startup.complete"})
             await receive()
             ended.set()
+            starting.cancel()
             if checking is not None:
                 checking.cancel()
         await self._shared.cells.close()

@@ -27,6 +27,7 @@ from kvraft.gateway.hook.actions import CHECKED
 from kvraft.gateway.hook.authorizer import Authorizer
 from kvraft.gateway.multiplexing.multiplexer import Multiplexer
 from kvraft.gateway.open_streams import OpenStreams
+from kvraft.gateway.readiness import Readiness
 from kvraft.gateway.slots import Slot, Slots, kind_of
 from kvraft.proxy.admission import Kind
 from kvraft.proxy.backend import Backend, Caller
@@ -59,9 +60,11 @@ class Shared:
     slots: Slots = field(default_factory=Slots)
     hook: Authorizer | None = None
     cells: Multiplexer = field(init=False)
+    readiness: Readiness = field(init=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "cells", Multiplexer(self.backend, self.streams, self.slots))
+        object.__setattr__(self, "readiness", Readiness(self.backend, self.streams))
 
     def hook_for(self, token: str) -> Authorizer | None:
         """Returns the authorization hook, unless there is none or the caller is a service."""

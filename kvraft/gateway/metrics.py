@@ -15,15 +15,18 @@ import grpc
 from prometheus_client.metrics_core import Metric as Family
 from starlette.types import Message, Send
 
+from kvraft.client.errors import Unavailable
 from kvraft.gateway.hook.authorizer import Authorizer
 from kvraft.gateway.multiplexing.multiplexer import Multiplexer
 from kvraft.gateway.open_streams import OpenStreams
+from kvraft.gateway.readiness import Readiness
 from kvraft.gateway.slots import Slots
 from kvraft.metrics import exposition
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.metrics.http import HttpServer, Request, Response
 from kvraft.metrics.table import Kind, Metric
 from kvraft.proxy.backend import Backend
+from kvraft.proxy.problems import Problem
 from kvraft.tls import expiry
 
 GONE = "CANCELLED"
@@ -197,13 +200,17 @@ METRICS: tuple[Metric[GatewaySample], ...] = (
 )
 
 
-async def serve(listening: socket.socket, seen: GatewaySample, until: asyncio.Event) -> None:
+async def serve(
+    listening: socket.socket, seen: GatewaySample, readiness: Readiness, until: asyncio.Event
+) -> None:
     """Serves the metrics and health probes of this process until the event is set."""
 
     async def is_ready() -> bool:
-        return (
-            not (seen.streams.is_stopping or seen.backend.awaits_auth) and await seen.backend.is_connected()
-        )
+        try:
+            await readiness.check()
+        except (Problem, Unavailable):
+            return False
+        return True
 
     async def read() -> Iterable[Family]:
         return [*exposition.read(METRICS, seen), *exposition.of_process()]

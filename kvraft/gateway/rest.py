@@ -5,7 +5,7 @@ GET /v1/...  Accept: text/event-stream     goes on until the caller leaves (`str
 /v1/users/U/media...  Tus-Resumable: 1.0.0 resumable uploads (`tus`)
 /openapi.json                              what there is
 /v1/chat.js                                the chat SDK (`chat_module`)
-/livez, /readyz                            whether this process answers; whether a node does, too
+/livez, /readyz                            whether this process responds; see `readiness`
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class Rest:
             return chat_module.respond(request)
         if path in ("/livez", "/readyz"):
             if path == "/readyz":
-                await self._check_ready()
+                await self._shared.readiness.check()
             return Response("ok\n", media_type="text/plain")
         if path in (SOCKET_PATH, sockets.PATH):
             raise _not_upgraded(path, request.scope["http_version"])
@@ -144,13 +144,6 @@ class Rest:
                 quiet_s = reader_sessions.PROBE_INTERVAL_S
             return await sse.Events(self._shared.streams, events, quiet_s).begin()
         return await _lines(call.caller, route, asked)
-
-    async def _check_ready(self) -> None:
-        if self._shared.streams.is_stopping:
-            raise stopping()
-        self._shared.backend.check_auth()
-        if not await self._shared.backend.is_connected():
-            raise Problem(503, "CONNECT_FAILED", "no node can be reached")
 
     def _route(self, verb: str, path: str) -> tuple[Route, dict[str, bytes]]:
         """Returns the route and its path variables. Raises Problem."""

@@ -4,8 +4,6 @@ A founding node votes as if it had never voted. A node that has lost its data di
 two such nodes of three could elect a leader without the third, which has all the data. So a cluster starts
 only when all initial members have met, and a member refuses a node that it knows with other data. If two new
 nodes are configured differently, neither knows which is wrong, so both log it and wait.
-
-Two new nodes that are configured differently cannot tell which of them is wrong, so both log it and wait.
 """
 
 from __future__ import annotations
@@ -23,6 +21,7 @@ from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
 from kvraft.node.protocols import levels
 from kvraft.peers import channels, convert
 from kvraft.peers.port import PeerPort
+from kvraft.peers.tls_mismatch import TlsMismatch
 from kvraft.storage.errors import DataDirectoryError
 from kvraft.tls.credentials import CallerCredentials
 from kvraft.wire.transports import TransportSetting
@@ -73,6 +72,7 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
         self._credentials = credentials
         self._transport = transport
         self._others = {peer: address for peer, address in peer_addresses.items() if peer != node_id}
+        self._tls_mismatch = TlsMismatch(uses_tls=credentials is not None)
         self._disagreements: dict[int, grpc.aio.AioRpcError] = {}
         """By peer, while it answers with MISCONFIGURED or OTHER_CLUSTER."""
 
@@ -150,6 +150,8 @@ class Founder(raft_pb2_grpc.RaftServiceServicer):
                         "cannot bootstrap the cluster; correct the wrong setting and restart that node",
                         problem=error.details(),
                     )
+            else:
+                await self._tls_mismatch.check(peer, self._others[peer])
             return None
         return answer
 

@@ -24,6 +24,7 @@ from kvraft.node.protocols.forwarding import ForwardAnswer, ForwardRequest
 from kvraft.peers import convert, snapshots
 from kvraft.peers.channels import channel
 from kvraft.peers.streams import REMOVED, InboundStreams, OutboundStream
+from kvraft.peers.tls_mismatch import TlsMismatch
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.events import Unreachable
 from kvraft.raft.messages import (
@@ -133,6 +134,7 @@ class PeerNetwork:
         self._tasks: set[asyncio.Task[None]] = set()
         self._snapshot_reader = ThreadPoolExecutor(1, thread_name_prefix="kvraft-snapshot")
         self._node: Node | None = None
+        self._tls_mismatch = TlsMismatch(uses_tls=credentials is not None)
         self.from_leaders = InboundStreams[raft_pb2.AppendEntriesResponse]()
         """On which this node answers what leaders append."""
         self.from_followers = InboundStreams[raft_pb2.ForwardResponse]()
@@ -328,6 +330,8 @@ class PeerNetwork:
         """Records a peer's reason for refusing a call."""
         if REMOVED in tuple(error.trailing_metadata()):
             self.node.replica.members.note_removed_by(peer)
+        elif error.code() is grpc.StatusCode.UNAVAILABLE and (link := self._links.get(peer)) is not None:
+            self.spawn(self._tls_mismatch.check(peer, link.address))
 
     def on_unreachable(self, peer: NodeId) -> None:
         self.node.replica.enqueue(Unreachable(peer=peer))

@@ -154,10 +154,6 @@ class Backend:
         """The number of tokens for which state is kept."""
         return len(self._services) + len(self._end_users)
 
-    async def is_connected(self) -> bool:
-        """Returns whether a node responds."""
-        return await self.cells.is_connected()
-
     def _new_service(self, token: str) -> Service:
         return Service(self._nodes, self.headers(token), self.policy.allowance(), self._cache, self.cells)
 

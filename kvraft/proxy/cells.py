@@ -24,7 +24,7 @@ from kvraft.client.errors import KvraftError, Unauthenticated
 from kvraft.client.shard_map import Cell, ShardMap
 from kvraft.client.wire.cell_map import fetch_map, is_same_cluster, may_contact
 from kvraft.client.wire.token import Headers
-from kvraft.proxy.health import find_serving
+from kvraft.proxy.health import describe_health, find_serving
 from kvraft.proxy.routing import Nodes
 from kvraft.tls.files import TlsFiles
 from kvraft.v1.cell_pb2 import GetShardMapResponse
@@ -133,6 +133,16 @@ class CellDirectory:
         if await find_serving(self.default.current):
             return True
         return any(await asyncio.gather(*(nodes.is_serving() for nodes in self._others())))
+
+    async def is_serving(self) -> bool:
+        """Returns whether a node of any cell is serving, for which it needs a leader."""
+        return any(await asyncio.gather(*(nodes.is_serving() for nodes in (self.default, *self._others()))))
+
+    async def describe_endpoints(self) -> dict[str, str]:
+        """Returns the health of each configured endpoint, or the reason why it does not respond."""
+        endpoints = self._configured.current.endpoints
+        texts = await asyncio.gather(*map(describe_health, endpoints))
+        return {endpoint.address: text for endpoint, text in zip(endpoints, texts, strict=True)}
 
     async def close(self) -> None:
         """Closes the connections to the cells."""

@@ -13,6 +13,7 @@ from kvraft.api.reasons import Reason
 from kvraft.client.errors import Unavailable
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
+from kvraft.client.wire.status import cause_of_connect_failure
 from kvraft.proxy.pool import Pool, PooledFailover, headers_for
 
 HEALTH_S = 0.5
@@ -56,7 +57,21 @@ class HealthyNode:
 
 async def health_of(endpoint: Endpoint) -> bool | None:
     """Returns whether a node is serving, or None if it does not respond."""
+    return await _check(endpoint.relay(_HEALTH, (), HEALTH_S))
+
+
+async def describe_health(endpoint: Endpoint) -> str:
+    """Returns a node's health in words, or the reason why it does not respond."""
     call = endpoint.relay(_HEALTH, (), HEALTH_S)
+    if (is_serving := await _check(call)) is not None:
+        return "serving" if is_serving else "responds, but has no leader or is not ready; see its /readyz"
+    code = await call.code()
+    if code is grpc.StatusCode.UNIMPLEMENTED:
+        return "not the client port of a node"
+    return cause_of_connect_failure(await call.details() or code.name, endpoint.address)
+
+
+async def _check(call: grpc.aio.StreamStreamCall[bytes, bytes]) -> bool | None:
     # Writing to a call that has already timed out raises one of the last two.
     with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError, grpc.aio.InternalError):
         await call.write(health_pb2.HealthCheckRequest().SerializeToString())

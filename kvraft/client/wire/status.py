@@ -138,11 +138,12 @@ def error_from_status(
             code = grpc.StatusCode.UNAVAILABLE
         details = _of_transport(code, text)
         if details.reason == Reason.CONNECT_FAILED.name:
-            text = _cause_of_connect_failure(text, endpoint)
+            text = cause_of_connect_failure(text, endpoint)
     return _error(code, text, details, call=call, writes=writes, endpoint=endpoint, read_first=read_first)
 
 
-def _cause_of_connect_failure(text: str, endpoint: str) -> str:
+def cause_of_connect_failure(text: str, endpoint: str) -> str:
+    """Explains gRPC's message about a failed connection attempt."""
     for sign, meaning in _HANDSHAKES.items():
         if sign in text:
             return meaning

@@ -1,0 +1,73 @@
+"""Whether the gateway should receive traffic (`/readyz`), and log messages that say why not.
+
+A new gateway is not ready until it has reached a node that has a leader. With the wrong TLS mode, CA,
+certificate or endpoints, it may reach only a node that is isolated by the same mistake, and a rollout would
+replace the working gateways with it. Afterwards any response suffices: all gateways would notice quorum loss
+together, and removing them would end stale reads and disconnect every device.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+
+import structlog
+
+from kvraft.api.reasons import Reason
+from kvraft.gateway.open_streams import OpenStreams
+from kvraft.proxy.backend import Backend
+from kvraft.proxy.problems import Problem, stopping
+
+INTERVAL_S = 1.0
+CHECKS_PER_WARNING = 30
+_NEVER_SERVED = "no node with a leader has been reached yet"
+_UNREACHABLE = "no node can be reached"
+
+_log = structlog.get_logger(__name__)
+
+
+class Readiness:
+    """The readiness of one process."""
+
+    def __init__(self, backend: Backend, streams: OpenStreams) -> None:
+        self._backend = backend
+        self._streams = streams
+        self._has_reached_leader = False
+        self._has_warned = False
+
+    async def check(self) -> None:
+        """Raises Problem or Unavailable unless the gateway is ready."""
+        if self._streams.is_stopping:
+            raise stopping()
+        self._backend.check_auth()
+        if not await self._reach_leader():
+            raise Problem(503, Reason.CONNECT_FAILED.name, _NEVER_SERVED)
+        if not await self._backend.cells.is_connected():
+            if not self._has_warned:
+                await self._warn(_UNREACHABLE)
+            raise Problem(503, Reason.CONNECT_FAILED.name, _UNREACHABLE)
+        self._note_recovery()
+
+    async def wait_for_leader(self) -> None:
+        """Repeats the first check until it passes, so that the result does not depend on when probes come."""
+        for failures in itertools.count():
+            if await self._reach_leader():
+                break
+            if failures % CHECKS_PER_WARNING == 1:  # the first failure may be a slow handshake
+                await self._warn(_NEVER_SERVED)
+            await asyncio.sleep(INTERVAL_S)
+        self._note_recovery()
+
+    async def _reach_leader(self) -> bool:
+        if not self._has_reached_leader and await self._backend.cells.is_serving():
+            self._has_reached_leader = True
+        return self._has_reached_leader
+
+    async def _warn(self, problem: str) -> None:
+        self._has_warned = True
+        _log.warning(f"not ready: {problem}", nodes=await self._backend.cells.describe_endpoints())
+
+    def _note_recovery(self) -> None:
+        if self._has_warned:
+            self._has_warned = False
+            _log.info("reached the cluster")

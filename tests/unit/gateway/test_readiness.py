@@ -1,0 +1,123 @@
+"""A rollout must not replace a working gateway with one that cannot serve."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import grpc.aio
+import pytest
+from grpc_health.v1 import health, health_pb2, health_pb2_grpc
+from structlog.testing import capture_logs
+
+from kvraft.gateway import readiness
+from kvraft.gateway.app import application
+from kvraft.gateway.commands import gateway as command
+from kvraft.gateway.settings import GatewaySettings
+from kvraft.local.certs import LocalCertificates
+from kvraft.tls.credentials import PortCredentials
+from kvraft.tls.files import TlsFiles
+from tests.unit.gateway.test_overload import Exchange, body
+from tests.unit.proxy.test_batch_calls import until
+
+
+class Node:
+    def __init__(self, tls: TlsFiles | None = None, *, is_client_port: bool = True) -> None:
+        self.server, self._health = grpc.aio.server(), health.aio.HealthServicer()
+        if is_client_port:
+            health_pb2_grpc.add_HealthServicer_to_server(self._health, self.server)
+        if tls is None:
+            port = self.server.add_insecure_port("127.0.0.1:0")
+        else:
+            port = self.server.add_secure_port("127.0.0.1:0", PortCredentials(tls).credentials)
+        self.address = f"127.0.0.1:{port}"
+
+    async def set_leader(self, *, is_known: bool) -> None:
+        status = health_pb2.HealthCheckResponse
+        await self._health.set("", status.SERVING if is_known else status.NOT_SERVING)
+
+
+@asynccontextmanager
+async def gateway_of(nodes: list[Node], *flags: str):
+    """Yields a function that returns the status of /readyz."""
+    async with AsyncExitStack() as stack, asyncio.timeout(60):
+        for node in nodes:
+            await node.server.start()
+            stack.push_async_callback(node.server.stop, None)
+        endpoints = ",".join(node.address for node in nodes)
+        params = command.make_context("", [f"--endpoints={endpoints}", *flags]).params
+        del params["stop_at_eof"], params["workers"]
+        gateway, events = application(GatewaySettings(**params)), asyncio.Queue()
+        events.put_nowait({"type": "lifespan.startup"})
+        living = asyncio.create_task(gateway({"type": "lifespan"}, events.get, asyncio.Queue().put))
+
+        async def probe() -> int:
+            return (await Exchange(gateway, "GET /readyz", {}, body()).response())[0]
+
+        probe.readiness = gateway._shared.readiness
+        try:
+            yield probe
+        finally:
+            events.put_nowait({"type": "lifespan.shutdown"})
+            await living
+
+
+@pytest.fixture(autouse=True)
+def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(readiness, "INTERVAL_S", 0.01)
+    monkeypatch.setattr("kvraft.proxy.health.HEALTH_S", 20)
+
+
+def warnings(logs: list) -> list[dict]:
+    return [each for each in logs if each["event"].startswith("not ready")]
+
+
+def test_a_gateway_that_reaches_only_an_isolated_node_is_not_ready_and_logs_why(tmp_path) -> None:
+    async def story() -> None:
+        ours, _ = (LocalCertificates(tmp_path / name, [1]) for name in ("ours", "theirs"))
+        files = [
+            TlsFiles(cert_file=each / "node1/server.pem", key_file=each / "node1/server-key.pem")
+            for each in (tmp_path / "ours", tmp_path / "theirs")
+        ]
+        nodes = {
+            "has no leader": (isolated := Node(files[0])),
+            "does not use TLS": Node(),
+            "certificate is not trusted": Node(files[1]),
+            "not the client port": Node(files[0], is_client_port=False),
+        }
+        await isolated.set_leader(is_known=False)
+        with capture_logs() as logs:
+            async with gateway_of(list(nodes.values()), f"--ca-file={ours.caller.ca_file}") as probe:
+                assert await probe() == 503
+                await until(lambda: warnings(logs))
+                for cause, node in nodes.items():
+                    assert cause in warnings(logs)[0]["nodes"][node.address]
+                await isolated.set_leader(is_known=True)
+                assert await probe() == 200
+
+    asyncio.run(story())
+
+
+def test_a_gateway_that_has_worked_is_ready_while_a_node_responds() -> None:
+    async def story() -> None:
+        node = Node()
+        with capture_logs() as logs:
+            async with gateway_of([node]) as probe:
+                await until(lambda: probe.readiness._has_reached_leader)  # without any probe
+                await node.set_leader(is_known=False)
+                assert (await probe(), warnings(logs)) == (200, [])
+                await node.server.stop(None)
+                assert [await probe(), await probe()] == [503, 503]
+                assert [list(each["nodes"]) for each in warnings(logs)] == [[node.address]]
+
+    asyncio.run(story())
+
+
+def test_a_gateway_starts_if_only_its_second_cell_has_a_leader() -> None:
+    async def story() -> None:
+        cells = [Node(), Node()]
+        await cells[0].set_leader(is_known=False)
+        async with gateway_of(cells) as probe:
+            assert await probe() == 200
+
+    asyncio.run(story())
