@@ -7,6 +7,7 @@ Modules:
     reasons        the table of error reasons
     reason_rows    the columns of that table
     recommended    the table of recommended settings
+    advice         the recommended settings that a configuration lacks
     shards         the shard of a user or group
     shard_ranges   sets of shards as text
     errors         the exception for a failed request

@@ -93,7 +93,7 @@ class AddMemberResult:
     invitation: str
     """The argument for `kvraft serve --join`. Valid for one data directory."""
     serve_flags: tuple[str, ...] = ()
-    """Further flags for `kvraft serve`: the TLS settings of the responding node, or `--insecure`."""
+    """Further flags for `kvraft serve`: the responding node's `defaults`, and its TLS or `--insecure`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -255,6 +255,8 @@ class Status:
     overhead. Empty before 0.4.0, and while the node counts the data of an earlier release."""
     auth_enabled: bool | None = None
     """Whether auth is enabled; None for versions before 0.4.0."""
+    recommended_settings: Mapping[str, str] = field(default_factory=dict, hash=False)
+    """The state of each recommended setting, by key: `set`, `missing` or `disabled`. Empty before 0.8.0."""
 
     @classmethod
     def of(cls, message: cluster_pb2.StatusResponse) -> Status:

@@ -9,9 +9,10 @@ from __future__ import annotations
 import asyncio
 import signal
 import subprocess
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AsyncExitStack
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack, closing
 from dataclasses import dataclass
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from shlex import quote
@@ -25,6 +26,7 @@ from kvraft.local.auth import LocalAuth
 from kvraft.local.cells import Members, endpoints_of, join_cells, loopback_cells
 from kvraft.local.certs import LocalCertificates
 from kvraft.local.child_nodes import gateway_log_path, log_path, start_gateway, start_node
+from kvraft.local.defaults import LocalDefaults
 from kvraft.local.issuer import LocalIssuer
 from kvraft.process import exit_codes, signals
 from kvraft.process.usage import refuse
@@ -67,11 +69,12 @@ def run(
     auth: bool,
     origins: Sequence[str],
     gateway_config: Path | None = None,
+    defaults: str | None = None,
 ) -> int:
     """Runs the cluster until a signal; the exit code. With `secure` links are encrypted, with certificates
     that lie beside the data. With `gateway` there is one, at the port behind those of the nodes. With
     `etcd_address` etcd's clients are served there. `auth` implies `secure` and `gateway`, and enables
-    RBAC."""
+    RBAC. `defaults` is the release whose recommended settings apply."""
     secure, gateway = secure or auth, gateway or auth or bool(origins or gateway_config)
     layout = loopback_cells(cells, nodes, base_port)
     members = {node_id: each for cell in layout for node_id, each in cell.items()}
@@ -82,7 +85,7 @@ def run(
             _check_gateway(gateway_address)
         if etcd_address is not None:
             _check_etcd_address(etcd_address)
-        _check_data(data_directory, nodes, cells)
+        is_new = not _check_data(data_directory, nodes, cells)
         if not auth and LocalIssuer.exists(data_directory):
             refuse(
                 f"{data_directory} holds a cluster with RBAC enabled: add --auth, or use another --data-dir",
@@ -97,18 +100,20 @@ def run(
         refuse(
             f"the data directory {data_directory} cannot be used: {error}", exit_codes.DATA_DIRECTORY_REFUSED
         )
-    return asyncio.run(
-        _run(
-            layout,
-            data_directory,
-            certificates,
-            credentials,
-            gateway_address=gateway_address,
-            etcd_address=etcd_address,
-            origins=origins,
-            gateway_config=gateway_config,
+    with closing(LocalDefaults(defaults, has_auth=auth, is_new=is_new)) as recommended:
+        return asyncio.run(
+            _run(
+                layout,
+                data_directory,
+                certificates,
+                credentials,
+                recommended,
+                gateway_address=gateway_address,
+                etcd_address=etcd_address,
+                origins=origins,
+                gateway_config=gateway_config,
+            )
         )
-    )
 
 
 def _check_addresses(members: Mapping[int, MemberAddresses]) -> None:
@@ -145,10 +150,11 @@ def _check_etcd_address(address: str) -> None:
         refuse(f"{error}. Choose another address with --etcd HOST:PORT", exit_codes.ADDRESS_IN_USE)
 
 
-def _check_data(data_directory: Path, nodes: int, cells: int) -> None:
-    """Refuses to start another cluster's nodes together with those that bootstrap a new one."""
+def _check_data(data_directory: Path, nodes: int, cells: int) -> bool:
+    """Returns whether any node has data. Refuses to start another cluster's nodes together with those that
+    bootstrap a new one."""
     if not data_directory.exists():
-        return
+        return False
     # (`Path.glob` finds nothing in a directory that it may not read.)
     last_id = 0
     for node in sorted(data_directory.iterdir()):
@@ -172,10 +178,14 @@ def _check_data(data_directory: Path, nodes: int, cells: int) -> None:
             "or use another --data-dir",
             exit_codes.DATA_DIRECTORY_REFUSED,
         )
+    return last_id > 0
 
 
 def _start_nodes(
-    layout: Sequence[Members], directory: Path, certificates: LocalCertificates | None
+    layout: Sequence[Members],
+    directory: Path,
+    certificates: LocalCertificates | None,
+    defaults: LocalDefaults,
 ) -> Iterator[_Child]:
     for cell, members in enumerate(layout):
         for node_id, member in members.items():
@@ -185,7 +195,7 @@ def _start_nodes(
                 cell=cell,
                 directory=directory,
                 members=members,
-                flags=[] if certificates is None else certificates.flags(node_id),
+                flags=[*(certificates.flags(node_id) if certificates else ()), *defaults.node_flags(node_id)],
             )
             name = f"node{node_id}" if len(layout) == 1 else f"node{node_id} (cell {cell})"
             yield _Child(name, member.client_address, log_path(directory, node_id), process, cell)
@@ -196,6 +206,7 @@ async def _run(
     data_directory: Path,
     certificates: LocalCertificates | None,
     credentials: LocalAuth | None,
+    defaults: LocalDefaults,
     *,
     gateway_address: str | None,
     etcd_address: str | None,
@@ -210,13 +221,17 @@ async def _run(
     tls = None if certificates is None else certificates.caller
     observer_tls = tls if credentials is None else credentials.admin_tls
     try:
-        nodes.extend(_start_nodes(layout, data_directory, certificates))
+        nodes.extend(_start_nodes(layout, data_directory, certificates, defaults))
         endpoints = endpoints_of(layout[0])
         click.echo(f"export KVRAFT_ENDPOINTS={endpoints}")
         if tls is not None:
             click.echo(tls.exports)
-        if credentials is not None:
-            await _enable_auth(credentials, endpoints, data_directory, nodes[: len(layout[0])], stopping)
+        set_up = partial(_set_up, directory=data_directory, nodes=nodes[: len(layout[0])], stopping=stopping)
+        await set_up("apply --defaults", partial(defaults.configure_new_cluster, layout[0], tls))
+        if credentials is not None and await set_up(
+            "enable RBAC", partial(defaults.provision, credentials, layout[0])
+        ):
+            _print_credentials(credentials, data_directory)
         if len(layout) > 1:
             await _join_cells(layout, observer_tls, data_directory, nodes, stopping)
         if gateway_address is not None and not stopping.is_set():
@@ -227,6 +242,7 @@ async def _run(
                 tls=tls,
                 origins=origins,
                 config=gateway_config,
+                flags=defaults.gateway_flags(gateway_config),
             )
             gateway = _Child("gateway", gateway_address, gateway_log_path(data_directory), process)
         async with AsyncExitStack() as stack:
@@ -242,23 +258,27 @@ async def _run(
             _kill(child)
 
 
-async def _enable_auth(
-    credentials: LocalAuth, endpoints: str, directory: Path, nodes: list[_Child], stopping: asyncio.Event
-) -> None:
-    """Enables RBAC as soon as there is a leader, and prints how to authenticate. Exits on failure."""
+async def _set_up(
+    what: str, step: Callable[[], None], *, directory: Path, nodes: list[_Child], stopping: asyncio.Event
+) -> bool:
+    """Takes a step as soon as there is a leader. Returns False after a stop signal. Exits on failure."""
     while not stopping.is_set():
         try:
-            await asyncio.to_thread(credentials.provision, endpoints, timeout_s=2)
+            await asyncio.to_thread(step)
         except KvraftError as error:
             has_quorum = 2 * sum(node.process.poll() is None for node in nodes) > len(nodes)
             if not has_quorum or not isinstance(error, Unavailable | DeadlineExceeded):
-                problem = f"cannot enable RBAC: {error}; the node logs are in {directory}"
+                problem = f"cannot {what}: {error}; the node logs are in {directory}"
                 refuse(problem, exit_codes.UNEXPECTED)
         else:
-            click.echo(f"export KVRAFT_TOKEN_FILE={quote(str(credentials.service_token_file))}")
-            click.echo(f"# administrator: kvctl --token-file {quote(str(credentials.admin_token_file))} ...")
-            click.echo(f"# end-user JWT: kvraft dev-token --data-dir {quote(str(directory))} USER")
-            return
+            return True
+    return False
+
+
+def _print_credentials(credentials: LocalAuth, directory: Path) -> None:
+    click.echo(f"export KVRAFT_TOKEN_FILE={quote(str(credentials.service_token_file))}")
+    click.echo(f"# administrator: kvctl --token-file {quote(str(credentials.admin_token_file))} ...")
+    click.echo(f"# end-user JWT: kvraft dev-token --data-dir {quote(str(directory))} USER")
 
 
 async def _join_cells(

@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from kvraft.api import advice, recommended
 from kvraft.commands.certs import certs
 from kvraft.commands.init.command import init
 from kvraft.config.flags import ConfigCommand, config_flags, read_flags, read_flags_or_refuse
@@ -133,6 +134,7 @@ def check(**flags: Any) -> None:
     """Validate a configuration without starting a node.
 
     Takes the same settings as `kvraft serve`, and also checks the certificates. Exits with 2 on an error.
+    It names the recommended settings that the configuration lacks, which are no error.
 
     \b
     kvraft config check --config /etc/kvraft/kvraft.toml --node-id 1
@@ -148,6 +150,8 @@ def check(**flags: Any) -> None:
         initial_auth.check(config)
     except (ConfigError, TlsError) as error:
         refuse(str(error))
+    for line in advice.lines("node", config.recommendations, config.defaults):
+        click.echo(line, err=True)
     click.echo(f"good: node {config.node_id} of cluster {config.cluster_name!r}, data in {config.data_dir}")
 
 
@@ -195,8 +199,15 @@ def show_config(**flags: Any) -> None:
 @click.option(
     "--auth",
     is_flag=True,
-    help="Use the production configuration: mTLS, RBAC with a least-privilege service role, a local JWT "
-    "issuer and the gateway. Tokens are stored in DATA_DIR/auth.",
+    help="Add mTLS, RBAC with a least-privilege service role, a local JWT issuer and the gateway. Tokens are "
+    "stored in DATA_DIR/auth.",
+)
+@click.option(
+    "--defaults",
+    type=recommended.parse_release,
+    metavar="RELEASE",
+    help=f"Use the recommended settings of this release, such as {recommended.LATEST}, for the nodes, the "
+    "gateway, and a new cluster or issuer. Only --auth makes them require auth.",
 )
 @click.option(
     "--gateway", is_flag=True, help="Also run the gateway, on the first port after those of the nodes."

@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 import click
 
+from kvraft.api import advice
 from kvraft.config.settings import ServerConfig, flag, load_config
 from kvraft.config.values import KEYS, ConfigError
 from kvraft.process.usage import UserPath, refuse
@@ -19,6 +20,7 @@ CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 TOPICS: Mapping[str, Mapping[str, str]] = {
     "Cluster": {
+        "defaults": advice.DEFAULTS_HELP,
         "node_id": "Member ID of this node. IDs are never reused. Required unless joining.",
         "cluster_name": "Cluster name, the same on every node. Required unless joining.",
         "cell": "ID of this node's cell (Raft group) in a sharded cluster. A cell other than 0 serves no "
@@ -48,7 +50,7 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "require_auth": "While auth is disabled, report not ready and serve only administrators and "
         "`local_socket`.",
         "pace_writes": "Limit each end user's expensive writes to a quarter of the node's time while others "
-        "write. `kvraft init` enables it.",
+        "write.",
         "initial_auth_file": "JSON file of principals, token digests, JWT issuers and `absent_after`, as "
         "written by `kvraft init`. A new cluster applies it once and enables auth. Needs `require_auth`.",
         "local_socket": "Path of a Unix socket that grants all permissions without a token.",
@@ -59,7 +61,7 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "times.",
         "heartbeat_interval_ms": "Interval between leader heartbeats, in milliseconds.",
         "avoid_slow_nodes": "Transfer leadership from a slow leader to a faster voter, and reject requests "
-        "at a lagging follower so that clients fail over. Set it on all nodes. `kvraft init` enables it.",
+        "at a lagging follower so that clients fail over. Set it on all nodes.",
         "lease_reads": "Let the leader serve linearizable reads without a round trip. Assumes that the "
         "rates of the nodes' clocks differ by at most 10%. Set it on all nodes. Needs feature level 6.",
         "thrift_ms": "Maximum time in milliseconds that a busy leader batches entries for followers "
@@ -78,7 +80,7 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "flush_interval_ms": "Interval between flushes to the state file, in milliseconds. Affects restart "
         "time, not durability.",
         "flush_replay_ms": "Postpone periodic flushes until a restart would replay for this long, in "
-        "milliseconds, which saves most disk writes; 0 disables it. `kvraft init` sets 5 s.",
+        "milliseconds, which saves most disk writes; 0 disables it.",
         "segment_bytes": "Size of a log segment file in bytes.",
         "erasure_delay_ms": "Delay in milliseconds between erasing a user and the file rewrite that "
         "removes the user's bytes from disk. If unset, it is 30 minutes, or as long as rewrites need to stay "
@@ -104,7 +106,7 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "backup_partial_command": "Like `backup_command`, for the partial backups that a sharded cluster "
         "writes while a cell is unavailable.",
         "backup_archive_interval_ms": "Archive the log at this interval, for `kvraft restore --until`. 0 "
-        "disables the archive; 10s is recommended. Requires `backup_key_file`.",
+        "disables the archive. Requires `backup_key_file`.",
         "backup_archive_keep_ms": "How far back the log archive can restore, in milliseconds.",
         "backup_archive_store": "Store for the log archive, shared by all nodes of all cells: a directory or "
         "s3://BUCKET[/PREFIX] (default: `backup_directory`).",
@@ -180,7 +182,8 @@ def config_flags(command: CommandT, keys: Collection[str] = _FLAG_HELP.keys()) -
             continue
         default = default_of(key)
         if isinstance(default, bool):
-            command = click.option(flag(key), key, flag_value="true", default=None, help=text)(command)
+            names = f"{flag(key)}/{flag(f'no_{key}')}"
+            command = click.option(names, key, default=None, help=text)(command)
             continue
         command = click.option(
             flag(key),
@@ -195,7 +198,7 @@ def config_flags(command: CommandT, keys: Collection[str] = _FLAG_HELP.keys()) -
         envvar="KVRAFT_CONFIG",
         help="TOML file of node settings (environment variable: KVRAFT_CONFIG).",
     )(command)
-    command = click.option("--insecure", is_flag=True, help=_FLAG_HELP["insecure"])(command)
+    command = click.option("--insecure", is_flag=True, default=None, help=_FLAG_HELP["insecure"])(command)
     return click.option(
         flag("initial_members"),
         "--member",
@@ -211,10 +214,9 @@ def read_flags(flags: Mapping[str, Any]) -> tuple[ServerConfig, Mapping[str, str
     """Returns the configuration, and where each key of it was found, given the values of `config_flags`.
     Raises ConfigError."""
     texts = {key: text for key, text in flags.items() if key in KEYS and isinstance(text, str)}
+    texts |= {key: str(on).lower() for key, on in flags.items() if key in KEYS and isinstance(on, bool)}
     if flags["initial_members"]:
         texts["initial_members"] = " ".join(flags["initial_members"])
-    if flags["insecure"]:
-        texts["insecure"] = "true"
     return load_config(file=flags["file"], environment=os.environ, flags=texts)
 
 

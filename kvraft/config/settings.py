@@ -1,4 +1,5 @@
-"""A node's configuration: a TOML file, overridden by KVRAFT_* variables, and those by flags.
+"""A node's configuration: a TOML file, overridden by KVRAFT_* variables, and those by flags. `defaults`
+supplies the recommended values of the keys that none of them sets.
 
 Each value is validated as it is read, so that an error can name its source. Rules that involve several values
 are checked at the end. docs/reference/configuration.md lists every key.
@@ -10,13 +11,13 @@ import hashlib
 import json
 import tomllib
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from datetime import timedelta
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, NoReturn
 
-from kvraft.api import text_files
+from kvraft.api import advice, recommended, text_files
 from kvraft.api.addresses import MemberAddresses, is_loopback
 from kvraft.api.invitation import Invitation
 from kvraft.api.limits import NUMBER_MAX
@@ -44,6 +45,8 @@ RELOADABLE = frozenset(
 class ServerConfig:
     """All settings of `kvraft serve`."""
 
+    defaults: str | None = None
+    """The release whose recommended values this configuration includes."""
     node_id: int
     cluster_name: str
     cell: int = 0
@@ -137,6 +140,8 @@ class ServerConfig:
     """Off by default, because it overrides leader priorities and takes lagging nodes out of service."""
     initial_auth_file: Path | None = None
     """The principals, tokens and issuers of a new cluster (`kvraft.server.initial_auth`)."""
+    recommendations: Mapping[str, advice.State] = field(default_factory=dict, compare=False)
+    """The state of each recommended setting. This is not a key."""
 
     @property
     def backups_kept(self) -> timedelta | None:
@@ -171,11 +176,17 @@ class ServerConfig:
         )
 
     @property
-    def transport_flags(self) -> list[str]:
-        """The flags that give a new member the same transport security as this node."""
+    def join_flags(self) -> list[str]:
+        """The flags that give a new member this node's transport security, `defaults` and opt-outs."""
         files = {key: getattr(self, key) for key in KEYS if key.startswith(("tls_", "peer_tls_"))}
         flags = [f"{flag(key)}={path}" for key, path in files.items() if path is not None]
-        return flags + [flag(key) for key in ("insecure", "require_auth") if getattr(self, key)]
+        flags += [flag(key) for key in ("insecure", "require_auth") if getattr(self, key)]
+        if self.defaults is not None:
+            flags.append(f"{flag('defaults')}={self.defaults}")
+        for key, value in recommended.values("node", self.defaults).items():
+            if self.recommendations[key] == "disabled":
+                flags.append(flag(f"no_{key}") if isinstance(value, bool) else f"{flag(key)}=0")
+        return flags
 
     @property
     def cluster_id(self) -> int:
@@ -213,9 +224,7 @@ def load_config(
 def reloaded(running: ServerConfig, found: ServerConfig) -> ServerConfig:
     """Returns the configuration to use after a reload. Raises ConfigError if a key outside `RELOADABLE` has
     changed."""
-    changed = {
-        each.name for each in fields(running) if getattr(running, each.name) != getattr(found, each.name)
-    }
+    changed = {key for key in KEYS if getattr(running, key) != getattr(found, key)}
     if others := sorted(changed - RELOADABLE):
         raise ConfigError(f"{', '.join(others)} changed, which needs a restart; no setting was applied")
     return found
@@ -327,7 +336,8 @@ class _Found:
                 ids = ", ".join(map(str, members))
                 self._refuse("node_id", f"is {node_id}, which is not a member; the members are {ids}")
             self._default("initial_members", members[node_id], "client_address", "peer_address")
-        config = ServerConfig(**values)
+        self._select_defaults()
+        config = ServerConfig(**values, recommendations=advice.states("node", values))
         self._check_timing(config)
         self._check_links(config)
         self._check_archive(config)
@@ -344,6 +354,19 @@ class _Found:
         if config.transport == "nghttp2" and why_unavailable():
             self._refuse("transport", f"is nghttp2, but {why_unavailable()}")
         return config
+
+    def _select_defaults(self) -> None:
+        """Adds the recommended values that neither override an explicit key nor lack a prerequisite."""
+        given = set(self._values)
+        release = self._values.get("defaults")
+        can_archive = "backup_key_file" in given and given & {"backup_directory", "backup_archive_store"}
+        for key, value in recommended.values("node", release).items():
+            if key in given or (key == "backup_archive_interval_ms" and not can_archive):
+                continue
+            if key == "flush_replay_ms" and "flush_interval_ms" in given:  # it would postpone those flushes
+                self._values[key], self.sources[key] = 0, self.sources["flush_interval_ms"]
+            else:
+                self._read(f'defaults = "{release}"', key, value, KEYS[key].from_toml)
 
     def _check_archive(self, config: ServerConfig) -> None:
         for key in ("backup_s3_endpoint", "backup_s3_region"):

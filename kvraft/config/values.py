@@ -13,7 +13,7 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, get_args
 
-from kvraft.api import text_files
+from kvraft.api import recommended, text_files
 from kvraft.api.addresses import MemberAddresses, parse_address
 from kvraft.api.invitation import Invitation
 from kvraft.api.limits import LEASE_TTL_MS_MAX, MEDIA_BYTES_MAX
@@ -167,6 +167,13 @@ def _read_boolean(value: object) -> bool:
     return value
 
 
+def _read_release(value: object) -> str:
+    try:
+        return recommended.parse_release(value)
+    except ValueError as error:
+        raise ConfigError(str(error)) from None
+
+
 def _read_ratio(value: object) -> float:
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 <= value <= 1:
         raise ValueError(value)
@@ -221,6 +228,7 @@ _PEM_FILE = _string("the path of a PEM file", "FILE", _read_file_path)
 _MEMBER_KEYS = {"id": _NODE_ID, "client_address": _ADDRESS, "peer_address": _ADDRESS}
 
 KEYS: Mapping[str, ValueKind] = {
+    "defaults": ValueKind(" or ".join(recommended.RELEASES), "RELEASE", _read_release, _read_release),
     "node_id": _NODE_ID,
     "cluster_name": _text(
         r"[A-Za-z0-9._-]{1,64}", "NAME", "1 to 64 letters, digits, dots, underscores and hyphens"

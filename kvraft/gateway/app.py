@@ -32,7 +32,6 @@ from kvraft.gateway.settings import GatewaySettings
 from kvraft.gateway.streaming import sockets
 from kvraft.gateway.tickets import Tickets
 from kvraft.proxy.backend import Backend
-from kvraft.proxy.policy import Policy, read_policy
 from kvraft.proxy.problems import TYPE, Problem, stopping
 from kvraft.proxy.web import STOP_GRACE_S, links_of
 
@@ -98,7 +97,7 @@ class Gateway:
         if self._hook is not None:
             self._hook.reload()
         try:
-            self._backend.follow(_policy_of(self._settings))
+            self._backend.follow(self._settings.read_policy())
         except ValueError as error:
             _log.error("not reloaded", error=str(error))
         else:
@@ -191,13 +190,9 @@ def _handshake_refusal(scope: Scope, origins: Collection[str]) -> Problem | None
     return origin_refusal(scope, origins)
 
 
-def _policy_of(settings: GatewaySettings) -> Policy:
-    return Policy() if settings.policy_file is None else read_policy(settings.policy_file)
-
-
 def application(settings: GatewaySettings) -> Gateway:
     """Returns what serves HTTP. Raises ValueError, TlsError."""
-    policy = _policy_of(settings)
+    policy = settings.read_policy()
     cached = [prefix.encode() for prefix in settings.cached]
     backend = Backend(
         settings.endpoints, settings.tls, settings.timeout_s, policy, cached, insecure=settings.insecure

@@ -5,19 +5,22 @@ from __future__ import annotations
 import math
 import sys
 from collections.abc import Sequence
-from dataclasses import replace
-from typing import Any
+from dataclasses import asdict, replace
+from typing import TYPE_CHECKING, Any
 
 import click
 import structlog
 
-from kvraft.api import origins
-from kvraft.api.addresses import AddressError, listen
+from kvraft.api import advice, origins, recommended
+from kvraft.api.addresses import AddressError, listen, parse_address
 from kvraft.gateway.config_file import config_option
 from kvraft.process import exit_codes, signals
 from kvraft.process.usage import EXISTING_FILE, refuse, refuse_missing_extra
 from kvraft.proxy.web import Seconds, begin, web_flags
 from kvraft.tls.files import TlsError, WatchedFiles
+
+if TYPE_CHECKING:
+    from kvraft.gateway.settings import GatewaySettings
 
 
 def allowed_origins(texts: Sequence[str]) -> tuple[str, ...]:
@@ -32,8 +35,39 @@ def allowed_origins(texts: Sequence[str]) -> tuple[str, ...]:
     return tuple(allowed)
 
 
+def _given(flags: dict[str, Any]) -> dict[str, Any]:
+    """Returns the flags that the user or `--defaults` has set."""
+    source_of = click.get_current_context().get_parameter_source
+    selected = recommended.values("gateway", flags["defaults"])
+    return {key: value for key, value in selected.items() if key in flags} | {
+        key: value for key, value in flags.items() if source_of(key) is not click.core.ParameterSource.DEFAULT
+    }
+
+
+def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
+    """Prints the result of `--check` for settings with which the application was built. Raises ValueError."""
+    if settings.metrics_address is not None:
+        parse_address(settings.metrics_address)
+    given = given | asdict(settings.read_policy()) | ({"require_auth": True} if settings.has_hook else {})
+    for line in advice.lines("gateway", advice.states("gateway", given), settings.defaults):
+        click.echo(line, err=True)
+    click.echo(f"good: gateway on {settings.listen}, nodes at {settings.endpoints}")
+
+
 @click.command()
 @config_option
+@click.option(
+    "--defaults",
+    type=recommended.parse_release,
+    metavar="RELEASE",
+    envvar="KVRAFT_DEFAULTS",
+    help=advice.DEFAULTS_HELP,
+)
+@click.option(
+    "--check",
+    is_flag=True,
+    help="Validate the settings, name the recommended ones that they lack, and exit without connecting.",
+)
 @web_flags(listen="127.0.0.1:8080")
 @click.option(
     "--allow-origin",
@@ -44,8 +78,7 @@ def allowed_origins(texts: Sequence[str]) -> tuple[str, ...]:
     "https://app.example.org, or * for any. Repeatable. Default: same origin only.",
 )
 @click.option(
-    "--require-auth",
-    is_flag=True,
+    "--require-auth/--no-require-auth",
     envvar="KVRAFT_REQUIRE_AUTH",
     help="Refuse requests and report not ready while the cluster's auth is disabled, which is checked "
     "every second. Default: $KVRAFT_REQUIRE_AUTH, or false.",
@@ -110,7 +143,7 @@ def allowed_origins(texts: Sequence[str]) -> tuple[str, ...]:
     "separately, and accepts an equal part of --connections-max.",
 )
 @click.option("--stop-at-eof", is_flag=True, help="Shut down when standard input is closed.")
-def gateway(*, workers: int, stop_at_eof: bool, **flags: Any) -> None:
+def gateway(*, workers: int, stop_at_eof: bool, check: bool, **flags: Any) -> None:
     """Run the gRPC, REST and WebSocket gateway.
 
     One port serves gRPC, Connect, REST, server-sent events (SSE) and WebSocket. The gateway is stateless
@@ -129,15 +162,19 @@ def gateway(*, workers: int, stop_at_eof: bool, **flags: Any) -> None:
     except ModuleNotFoundError as error:
         refuse_missing_extra(error, "gateway")
     inherited = become_worker()
-    if stop_at_eof and inherited is None:
+    if stop_at_eof and inherited is None and not check:
         signals.stop_at_eof()
     flags["connections_max"] = math.ceil(flags["connections_max"] / workers)
-    settings = GatewaySettings(**flags)
+    given = _given(flags)
+    settings = GatewaySettings(**flags | given)
     begin(settings)
     settings = replace(settings, origins=allowed_origins(settings.origins))
     try:
         WatchedFiles(settings.server_tls)  # the parent checks everything, so that an error is printed once
         app = application(settings)
+        if check:
+            _check(settings, given)
+            return
         address = settings.metrics_address
         sockets = inherited or Sockets(listen(settings.listen), None if address is None else listen(address))
     except (ValueError, TlsError) as error:

@@ -22,7 +22,7 @@ def _load(context: click.Context, own: click.Parameter, path: Path | None) -> No
     options = {
         each.opts[0].removeprefix("--").replace("-", "_"): each
         for each in context.command.params
-        if each is not own
+        if each is not own and each.name != "check"
     }
     context.default_map = {}
     for key, value in table.items():

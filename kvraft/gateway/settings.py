@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvraft.api import recommended
+from kvraft.proxy.policy import Policy, read_policy
 from kvraft.proxy.web import WebSettings
 
 
@@ -12,6 +14,8 @@ from kvraft.proxy.web import WebSettings
 class GatewaySettings(WebSettings):
     """The values of the flags."""
 
+    defaults: str | None = None
+    """The release whose recommended values apply."""
     origins: tuple[str, ...]
     """The allowed CORS origins."""
     policy_file: Path | None
@@ -29,6 +33,10 @@ class GatewaySettings(WebSettings):
     hook_timeout_s: float = 2.0
     hook_content: bool = False
     hook_fail_open: bool = False
+
+    def read_policy(self) -> Policy:
+        """Raises ValueError."""
+        return read_policy(self.policy_file, recommended.values("gateway", self.defaults))
 
     @property
     def has_hook(self) -> bool:

@@ -2,18 +2,20 @@
 
     methods = ["SendMessage", "PullMessages", "AcknowledgeMessages"]   # all others are refused
     requests_per_second = 50       # of one token
-    streams_max = 5                # of one token, at a time
+    streams_max = 5                # of one token, at a time; 0: unlimited
     request_bytes_max = "64KiB"    # or a number of bytes
 
-What is left out is not limited by the gateway. Callers without a token count as one.
+What is left out is not limited, unless `defaults` has a value for it. Callers without a token count as one.
 """
 
 from __future__ import annotations
 
 import tomllib
+from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from functools import cache
 from pathlib import Path
+from typing import Any
 
 import structlog
 
@@ -102,7 +104,7 @@ class Allowance:
 
     def check_streams(self, count: int) -> None:
         """Admits a stream in addition to `count` open ones. Raises ResourceExhausted."""
-        if self._policy.streams_max is not None and count >= self._policy.streams_max:
+        if self._policy.streams_max and count >= self._policy.streams_max:
             raise _too_much(
                 Reason.OVERLOADED, f"the gateway's limit is reached: this caller has {count} streams open"
             )
@@ -112,16 +114,19 @@ def _too_much(reason: Reason, what: str) -> ResourceExhausted:
     return ResourceExhausted(what, reason=reason.name, retry_after_s=reason.retry_after_ms / 1_000)
 
 
-def read_policy(path: Path) -> Policy:
-    """Reads a policy file. Raises ValueError, which names what is wrong."""
+def read_policy(path: Path | None, defaults: Mapping[str, Any] | None = None) -> Policy:
+    """Reads a policy file, if there is one, and takes the omitted settings from `defaults`. Raises
+    ValueError, which names what is wrong."""
     try:
-        found = tomllib.loads(text_files.read_text(path))
+        found = {} if path is None else tomllib.loads(text_files.read_text(path))
     except OSError as error:
         raise ValueError(f"{path}: {error.strerror}") from None
     except ValueError as error:
         raise ValueError(f"{path}: {error}") from None
-    if unknown := found.keys() - {field.name for field in fields(Policy)}:
+    keys = {field.name for field in fields(Policy)}
+    if unknown := found.keys() - keys:
         raise ValueError(f"{path}: unknown setting {min(unknown)}")
+    found = {key: value for key, value in (defaults or {}).items() if key in keys} | found
     methods = found.pop("methods", None)
     if methods is not None:
         if not isinstance(methods, list):
@@ -134,8 +139,9 @@ def read_policy(path: Path) -> Policy:
         except ValueError as error:
             raise ValueError(f"{path}: request_bytes_max: {error}") from None
     for name, value in found.items():
-        if type(value) is not int or value < 1:
-            raise ValueError(f"{path}: {name} must be a positive integer")
+        may_be_off = name == "streams_max"
+        if type(value) is not int or value < (0 if may_be_off else 1):
+            raise ValueError(f"{path}: {name} must be a positive integer{' or 0' * may_be_off}")
     policy = Policy(methods=None if methods is None else tuple(methods), **found)
     _warn_about_pipeline(policy)
     return policy

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import sys
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from kvraft.api import advice, recommended
 from kvraft.api.addresses import AddressError, listen
 from kvraft.process import exit_codes
 from kvraft.process.logs import configure_logs
@@ -21,18 +23,22 @@ if TYPE_CHECKING:
     from kvraft.push.config import Config
 
 _config_option = click.option("--config", "file", type=EXISTING_FILE, help="The TOML file. Required.")
+_defaults_option = partial(
+    click.option, "--defaults", type=recommended.parse_release, metavar="RELEASE", help=advice.DEFAULTS_HELP
+)
 
 
-def _load(file: Path | None, token_file: Path | None = None) -> tuple[Config, Client]:
+def _load(file: Path | None, defaults: str | None, token_file: Path | None = None) -> tuple[Config, Client]:
     """Exits if the extra is missing or a setting is wrong."""
     try:
         from kvraft.push import config, https, process
     except ModuleNotFoundError as error:
         refuse_missing_extra(error, "push")
-    if (file := file or click.get_current_context().meta.get("push.config")) is None:
+    of_group = click.get_current_context().meta
+    if (file := file or of_group.get("push.config")) is None:
         raise click.UsageError("Missing option '--config'.")
     try:
-        settings = config.read(file)
+        settings = config.read(file, defaults or of_group.get("push.defaults"))
         https.check_authorities()
         return settings, process.client_of(replace(settings, token_file=token_file or settings.token_file))
     except (ValueError, OSError, TlsError) as error:
@@ -41,22 +47,24 @@ def _load(file: Path | None, token_file: Path | None = None) -> tuple[Config, Cl
 
 @click.group(invoke_without_command=True, subcommand_metavar="[COMMAND [ARGS]...]")
 @_config_option
+@_defaults_option(envvar="KVRAFT_DEFAULTS")
 @click.pass_context
-def push(context: click.Context, file: Path | None) -> None:
+def push(context: click.Context, file: Path | None, defaults: str | None) -> None:
     """Send push notifications through APNs, FCM and Web Push.
 
     The worker is stateless, so you can run any number of instances. It needs the permission write:push-feed.
     `kvraft init --add push` writes its configuration. Relative paths start at the file's directory.
 
     \b
+    defaults = "0.8"                    # the recommended settings; default: none
     endpoints = "10.0.0.1:7001,10.0.0.2:7001"  # default: $KVRAFT_ENDPOINTS
     ca_file = "ca.pem"                  # for TLS; cert_file and key_file for mTLS
     token_file = "token"                # reloaded when it changes
     metrics_address = "127.0.0.1:9601"  # /metrics, /livez, /readyz; default: none
     ttl = "1d"                          # how long providers store an alert
-    per_conversation = false            # one notification for each unread chat
-    badge_excludes_muted = false
-    fast_recovery = false               # in an outage, retry every 15 s
+    per_conversation = true             # one notification for each unread chat
+    badge_excludes_muted = true         # these three are false without `defaults`
+    fast_recovery = true                # in an outage, retry every 15 s
     log_level = "info"
     log_format = "text"
 
@@ -80,9 +88,9 @@ def push(context: click.Context, file: Path | None) -> None:
     allowed_hosts = ["push.example.org"]  # with subdomains; default: the browsers' services
     """
     if context.invoked_subcommand is not None:
-        context.meta["push.config"] = file
+        context.meta.update({"push.config": file, "push.defaults": defaults})
         return
-    config, client = _load(file)
+    config, client = _load(file, defaults)
     import uvloop
 
     from kvraft.push import process
@@ -97,11 +105,17 @@ def push(context: click.Context, file: Path | None) -> None:
 
 @push.command()
 @_config_option
-def check(file: Path | None) -> None:
-    """Validate the configuration and its keys, without connecting."""
-    config, _ = _load(file)
+@_defaults_option()
+def check(file: Path | None, defaults: str | None) -> None:
+    """Validate the configuration and its keys, without connecting.
+
+    It names the recommended settings that the configuration lacks, which are no error.
+    """
+    config, _ = _load(file, defaults)
     for warning in config.warnings():
         click.echo(f"warning: {warning}", err=True)
+    for line in advice.lines("push", config.recommendations, config.defaults):
+        click.echo(line, err=True)
     click.echo(f"good: providers {', '.join(config.providers)}")
 
 
@@ -120,7 +134,7 @@ def test(user_id: str, device_id: str, file: Path | None, token_file: Path | Non
 
     Deletes no token. Exits with 1 unless the providers accepted all alerts.
     """
-    config, client = _load(file, token_file)
+    config, client = _load(file, None, token_file)
     from kvraft.client import KvraftError, PermissionDenied
     from kvraft.push import process
     from kvraft.push.provider import Result

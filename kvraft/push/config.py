@@ -12,7 +12,7 @@ from typing import Any, TypeVar, cast, get_args
 
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from kvraft.api import text_files
+from kvraft.api import advice, recommended, text_files
 from kvraft.api.addresses import parse_address
 from kvraft.api.units import parse_duration_ms
 from kvraft.process.logs import LogFormat, LogLevel
@@ -87,6 +87,10 @@ class Policy:
 class Config:
     """The settings of a worker."""
 
+    defaults: str | None = None
+    """The release whose recommended values apply."""
+    recommendations: Mapping[str, advice.State] = field(default_factory=dict)
+    """The state of each recommended setting."""
     endpoints: str | None
     """None: the environment names the cluster, as for kvctl."""
     tls: TlsFiles | None
@@ -154,21 +158,29 @@ class _Table:
             raise ValueError(f"unknown key {self.prefix}{key}; valid keys are {', '.join(self.known)}")
 
 
-def read(path: Path) -> Config:
-    """Relative paths in the file start at its directory. Raises ValueError, OSError."""
+def read(path: Path, defaults: str | None = None) -> Config:
+    """Relative paths in the file start at its directory. `defaults` overrides the key of that name. Raises
+    ValueError, OSError."""
     text = text_files.read_text(path)
     try:
-        return _config(_Table(tomllib.loads(text), path.parent))
+        return _config(_Table(tomllib.loads(text), path.parent), defaults)
     except ValueError as error:
         raise ValueError(f"{path}: {error}") from None
 
 
-def _config(table: _Table) -> Config:
+def _config(table: _Table, defaults: str | None) -> Config:
+    table.known.append("defaults")
+    if "defaults" in table.values:
+        own = recommended.parse_release(table.values["defaults"])
+        defaults = defaults or own
+    table.values = {**recommended.values("push", defaults), **table.values}
     files = {key: table.optional_path(key) for key in ("ca_file", "cert_file", "key_file")}
     if isinstance(listed := table.values.get("endpoints"), list):
         table.values = {**table.values, "endpoints": ",".join(map(str, listed))}
     providers = _Table(table.get("providers", dict, {}), table.directory, "providers.")
     config = Config(
+        defaults=defaults,
+        recommendations=advice.states("push", table.values),
         endpoints=table.get("endpoints", str, "") or None,
         tls=TlsFiles(**files) if any(files.values()) else None,
         token_file=table.optional_path("token_file"),

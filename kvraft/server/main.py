@@ -349,7 +349,8 @@ class _Server:
             self._log,
             address_book=self._address_book,
             cell=self._config.cell,
-            serve_flags=self._config.transport_flags,
+            serve_flags=self._config.join_flags,
+            recommended_settings=self._config.recommendations,
             transport=transports.select(self._config.transport),
             is_compiled=compiled.in_use(),
         )

@@ -66,9 +66,9 @@ class LocalCluster:
         flags: Sequence[str] = (),
     ) -> None:
         """`secure` enables mTLS on all connections; clients need `tls`. `gateway` starts an HTTP gateway,
-        which needs the `gateway` extra. `auth` is the production configuration: both of these, RBAC and a
-        local JWT issuer; clients also need `service_token`, `admin_token` or a `user_token`. `flags` are
-        further flags of `kvraft serve` for every node, such as `--media-quota-bytes=1000000`."""
+        which needs the `gateway` extra. `auth` adds both of these, RBAC and a local JWT issuer; clients also
+        need `service_token`, `admin_token` or a `user_token`. `flags` are further flags of `kvraft serve`
+        for every node, such as `--media-quota-bytes=1000000`."""
         if nodes < 1:
             raise ValueError(f"nodes is {nodes}: expected at least one")
         if cells < 1:

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import fields
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import click
 
@@ -21,6 +21,7 @@ import kvctl
 import kvraft
 from kvctl.exit_codes import ExitCode
 from kvctl.root import kvctl as kvctl_command
+from kvraft.api import recommended
 from kvraft.api.reasons import Reason
 from kvraft.commands.main import main as kvraft_command
 from kvraft.config.settings import environment_variable
@@ -46,6 +47,7 @@ def facts() -> set[str]:
         *_command("kvraft", kvraft_command),
         *_command("kvctl", kvctl_command),
         *_settings(),
+        *_defaults(),
         *_gateway_settings(),
         *_chart(),
         *_errors(),
@@ -97,6 +99,14 @@ def _settings() -> Iterator[str]:
         yield f"config {key}"
         yield f"variable {environment_variable(key)}"
     yield from (f"policy {each.name}" for each in fields(Policy))
+
+
+def _defaults() -> Iterator[str]:
+    """All values of a release are one fact, so that an added one is a change too."""
+    for release in recommended.RELEASES:
+        selected = {each: recommended.values(each, release) for each in get_args(recommended.Component)}
+        text = json.dumps({name: values for name, values in selected.items() if values}, sort_keys=True)
+        yield f"defaults {release} {text}"
 
 
 def _gateway_settings() -> Iterator[str]:

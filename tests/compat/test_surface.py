@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import click
 import pytest
 
+from kvraft.api import recommended
 from kvraft.gateway import chat_module
 from kvraft.gateway.devices import endpoints, json_frames
 from kvraft.proxy import problems
@@ -37,6 +39,16 @@ def test_a_removed_flag_and_a_new_required_flag_are_detected(monkeypatch: pytest
         "new: command kvraft serve requires --zone",
         "removed: command kvraft serve --segment-bytes VALUE",
     ]
+
+
+@pytest.mark.parametrize("key", ["flush_replay_ms", "lease_reads"], ids=["changed", "added"])
+def test_other_defaults_of_a_release_are_detected(monkeypatch: pytest.MonkeyPatch, key: str) -> None:
+    released, rows = set(surface._defaults()), recommended.SETTINGS
+    row = replace(rows[0], component="node", key=key, value=1, release="0.8")
+    monkeypatch.setattr(recommended, "SETTINGS", (*rows, replace(row, release="99.0")))
+    assert surface.breaks(released, surface.facts()) == []
+    monkeypatch.setattr(recommended, "SETTINGS", (*rows, row))
+    assert surface.breaks(released, surface.facts())[0].startswith("removed: defaults 0.8 ")
 
 
 def test_a_removed_config_key_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,8 +1,9 @@
 """Access to a cluster and its backups.
 
-connection      the client, with its errors as exit codes
-endpoints       the status of each node
-log_comparison  compares the nodes' logs and states
-audit_log       reads and exports the audit log
-restore_points  the contents of a backup directory
+connection       the client, with its errors as exit codes
+endpoints        the status of each node
+log_comparison   compares the nodes' logs and states
+audit_log        reads and exports the audit log
+recommendations  the recommended settings that a deployment lacks
+restore_points   the contents of a backup directory
 """

@@ -105,7 +105,7 @@ def _size(_context: click.Context, _option: click.Parameter, size: int | None) -
     "absent_after_s",
     type=Duration(at_most=ABSENT_AFTER_MS_MAX / 1_000, may_be_off=True),
     help="Inactivity after which the queue of a device that synchronizes omits what history can supply, such "
-    "as 7d, or off. `kvraft init` sets 7d; --defaults does not change it.",
+    "as 7d, or off. --defaults does not change it.",
 )
 @click.option("--defaults", is_flag=True, help="Set the omitted quotas to their defaults.")
 @click.option(

@@ -140,8 +140,11 @@ class Existing:
         )
         model = self._push_files[0].parent if self._push_files else None
         contact = f"https://{(self.gateways[0] if self.gateways else worker).address}".rpartition(":")[0]
+        defaults = settings_of(self.nodes[0]).get("defaults")
         with _creating(worker.directory):
-            files.write_push_worker(self._authorities, worker, self._endpoints(), model, contact)
+            files.write_push_worker(
+                self._authorities, worker, self._endpoints(), model, contact=contact, defaults=defaults
+            )
             files.write_token(worker, asyncio.run(self._push_token(worker, token_days)))
         return worker
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import click
 
-from kvraft.api import origins, text_files
+from kvraft.api import origins, recommended, text_files
 from kvraft.api.limits import TOKEN_DAYS_MAX
 from kvraft.api.shards import CELL_ID_MAX
 from kvraft.commands.init.deployment import (
@@ -31,7 +31,7 @@ from kvraft.config.values import KEYS, read_directory
 from kvraft.process.usage import EXISTING_FILE, refuse
 from kvraft.restore.commands import parse_history_ids, parse_until, skip_later_option
 
-_USER_RATE = 100
+_ISSUER = recommended.values("issuer", recommended.LATEST)
 _SOURCE_FLAGS = {"source", "encryption_key", "s3_endpoint", "s3_region"}
 _RESTORE_FLAGS = {"ssh_user", "history", "skip_later", "dry_run", *_SOURCE_FLAGS}
 _SITE_FLAGS = {
@@ -128,7 +128,9 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
 @click.option("--subject-claim", metavar="CLAIM", help="Claim that identifies the user (default: sub).")
 @click.option("--user-id-prefix", metavar="PREFIX", help="Start the IDs of the issuer's users with this.")
 @click.option(
-    "--login-time-claim", metavar="CLAIM", help="Claim with the time of the login (default: auth_time)."
+    "--login-time-claim",
+    metavar="CLAIM",
+    help=f"Claim with the time of the login (default: {_ISSUER['login_time_claim']}).",
 )
 @click.option(
     "--require-claim",
@@ -146,7 +148,8 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
     "--operations-per-second",
     type=click.IntRange(0, 1_000_000),
     metavar="N",
-    help=f"Rate limit for each end user of the issuer on each node (default: {_USER_RATE}; 0: unlimited).",
+    help=f"Rate limit for each end user of the issuer on each node "
+    f"(default: {_ISSUER['operations_per_second']}; 0: unlimited).",
 )
 @click.option(
     "--metrics-port",
@@ -443,11 +446,8 @@ def _issuer(cluster_name: str, flags: dict[str, Any]) -> dict[str, Any] | None:
                 )
         return None
     audience, *others = flags["audiences"] or [cluster_name]
-    issuer = {"name": flags["issuer"], "audience": audience, "additional_audiences": others}
-    rate = flags["operations_per_second"]
-    issuer["operations_per_second"] = _USER_RATE if rate is None else rate
-    issuer["login_time_claim"] = "auth_time"
-    issuer |= {each: flags[each] for each in fields if flags[each] is not None}
+    issuer = {"name": flags["issuer"], "audience": audience, "additional_audiences": others, **_ISSUER}
+    issuer |= {each: flags[each] for each in (*fields, "operations_per_second") if flags[each] is not None}
     if flags["require_claim"]:
         issuer["required_claims"] = list(flags["require_claim"])
     if flags["jwks_file"] is not None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from kvraft.api.errors import RequestError
 from kvraft.api.invitation import Invitation
@@ -56,6 +56,7 @@ class ClusterServicer:
         address_book: AddressBook,
         cell: int = 0,
         serve_flags: Sequence[str] = (),
+        recommended_settings: Mapping[str, str] | None = None,
         transport: str = "",
         is_compiled: bool = False,
         reader_timeout_s: float = READER_TIMEOUT_S,
@@ -65,6 +66,7 @@ class ClusterServicer:
         self._log = log
         self._cell = cell
         self._serve_flags = serve_flags
+        self._recommended_settings = recommended_settings or {}
         self._transport = transport
         self._is_compiled = is_compiled
         self._address_book = address_book
@@ -82,6 +84,7 @@ class ClusterServicer:
         response.version = __version__
         response.auth_enabled = rbac.is_enabled(self._node.state)
         response.transport, response.compiled = self._transport, self._is_compiled
+        response.recommended_settings.update(self._recommended_settings)
         response.cluster_name = self._log.identity.cluster_name
         response.log_bytes = self._log.size_bytes
         response.uptime_ms = int(1000 * (time.monotonic() - self._started_s))

@@ -1,4 +1,4 @@
-"""`kvraft dev --auth` and `LocalCluster(auth=True)`: the production configuration from one flag."""
+"""`kvraft dev --auth` and `LocalCluster(auth=True)`: mTLS, RBAC and an issuer from one flag."""
 
 import shlex
 import stat

@@ -16,7 +16,14 @@ class Correction(NamedTuple):
     """Words of its entry in CHANGELOG.md."""
 
 
-CORRECTIONS: dict[str, dict[str, Correction]] = {}
+_MORE_LINES = Correction(
+    "Only text for people is added. The public API is the exit code and the JSON.",
+    "`kvctl upgrade status` also lists the recommended settings",
+)
+
+CORRECTIONS: dict[str, dict[str, Correction]] = {
+    "transcripts": {f"upgrade.txt: kvctl upgrade status{nth}": _MORE_LINES for nth in ("", " (2)", " (3)")},
+}
 """By the group and the name that `test_last_release` reports. A Python test that is listed without
 parameters does not run."""
 

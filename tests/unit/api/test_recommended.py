@@ -4,6 +4,7 @@ import pytest
 
 from kvraft.api import recommended
 from kvraft.api.recommended import Setting
+from kvraft.version import __version__
 from tools.codegen import recommended_settings
 
 
@@ -21,6 +22,10 @@ def test_spellings_of_a_release(value):
 def test_an_unknown_release_is_refused_with_the_known_ones(value):
     with pytest.raises(ValueError, match=r'no defaults of release .*; it has "0\.8"'):
         recommended.parse_release(value)
+
+
+def test_this_version_is_a_value_of_defaults():
+    assert recommended.parse_release(__version__) == recommended.LATEST, "add it to RELEASES"
 
 
 def test_a_later_row_does_not_change_an_earlier_release(monkeypatch):

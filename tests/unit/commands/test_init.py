@@ -11,10 +11,12 @@ import tomllib
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from click.testing import CliRunner, Result
 
+from kvraft.api import recommended
 from kvraft.commands.init import additions, files, new_site, restoring
 from kvraft.commands.main import main
 from kvraft.config.settings import load_config
@@ -101,7 +103,9 @@ def test_nodes_on_one_machine_have_a_valid_secured_configuration(tmp_path: Path)
     assert config.avoid_slow_nodes
     assert config.tls_client_ca_file is not None
     gateway = tomllib.loads((directory / "gateway" / "gateway.toml").read_text("utf-8"))
-    assert (gateway["listen"], gateway["require_auth"]) == ("localhost:7007", True)
+    assert (gateway["listen"], gateway["defaults"]) == ("localhost:7007", recommended.LATEST)
+    assert (config.flush_replay_ms, config.backup_archive_interval_ms) == (5_000, 10_000)
+    assert "recommended" not in checked.output
 
 
 @pytest.mark.parametrize(
@@ -127,9 +131,11 @@ def test_every_process_serves_metrics(tmp_path: Path, words: str, addresses: str
 def test_a_public_gateway_has_limits_and_listens_on_ipv6_too(tmp_path: Path) -> None:
     init(tmp_path / "chat", "localhost", "--gateway=chat.example.org:8443", "--issuer=login")
     gateway = tomllib.loads((tmp_path / "chat/gateway/gateway.toml").read_text())
-    policy = read_policy(Path(gateway["policy_file"]))
+    policy = read_policy(Path(gateway["policy_file"]), recommended.values("gateway", gateway["defaults"]))
     assert (gateway["listen"], policy.streams_max) == ("[::]:8443", 100)
-    *_, update, _ = initial_auth.read(tmp_path / "chat/node1/initial-auth.json")
+    absence, *_, update, _ = initial_auth.read(tmp_path / "chat/node1/initial-auth.json")
+    assert absence.update_quotas.absent_after.seconds == 7 * 86_400
+    assert update.update_issuer.issuer.login_time_claim == "auth_time"
     assert update.update_issuer.issuer.operations_per_second == 100
 
 
@@ -290,6 +296,22 @@ def edit(file: Path, old: str, new: str) -> None:
     file.write_text(file.read_text().replace(old, new))
 
 
+def test_additions_to_a_directory_without_defaults_keep_its_settings(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(additions.Existing, "_push_token", AsyncMock(return_value="token"))
+    directory = tmp_path / "chat"
+    init(directory, "localhost")
+    for file in ("node1/kvraft.toml", "gateway/gateway.toml"):
+        edit(directory / file, f'defaults = "{recommended.LATEST}"', "require_auth = true")
+    for kind in ("cell", "gateway", "push"):
+        assert init(directory, f"--add={kind}", "localhost").exit_code == 0
+    node, gateway, push = (
+        tomllib.loads((directory / each).read_text())
+        for each in ("cell1/node1/kvraft.toml", "gateway2/gateway.toml", "push/push.toml")
+    )
+    assert (node["require_auth"], gateway["require_auth"], push["per_conversation"]) == (True, True, True)
+    assert not {"defaults", "pace_writes"} & {*node, *gateway, *push}
+
+
 def test_an_addition_uses_the_key_and_policy_that_the_settings_name(tmp_path: Path) -> None:
     directory = tmp_path / "chat"
     init(directory, "a")
@@ -372,7 +394,7 @@ def test_added_push_worker_is_installed_with_the_same_provider_keys(tmp_path: Pa
     directory, hosts = tmp_path / "chat", Hosts(tmp_path / "hosts")
     init(directory, "10.0.0.1", "--gateway=chat.example.org")
     init(directory, "--add=push", "10.0.3.1")
-    assert tomllib.loads((directory / "push" / "push.toml").read_text())["per_conversation"]
+    assert push_config.read(directory / "push/push.toml").policy == push_config.Policy(True, True, True)
     edit(directory / "push/push.toml", "\n# ", "\n")
     edit(directory / "push/push.toml", '[providers.fcm]\nkey_file = "service-account.json"', "# my note")
     keys.create_p256(directory / "push/AuthKey.p8")

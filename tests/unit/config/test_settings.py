@@ -98,7 +98,7 @@ def test_every_setting_but_the_node_identity_has_a_default() -> None:
         log_format="text",
         insecure=False,
     )
-    assert set(KEYS) == set(ServerConfig.__dataclass_fields__)
+    assert {*KEYS, "recommendations"} == set(ServerConfig.__dataclass_fields__)
 
 
 @pytest.mark.parametrize("key", FLAGS)

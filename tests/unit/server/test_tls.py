@@ -212,7 +212,7 @@ def test_config_check_validates_certificates(files: Files) -> None:
 
 def test_a_new_member_gets_the_transport_settings(files: Files) -> None:
     config, _ = load_config(file=None, environment={}, flags=files.flags)
-    assert config.transport_flags == [f"{flag(key)}={files.flags[key]}" for key in NODE_FILES]
+    assert config.join_flags == [f"{flag(key)}={files.flags[key]}" for key in NODE_FILES]
     plaintext = {key: value for key, value in files.flags.items() if key not in NODE_FILES}
     config, _ = load_config(file=None, environment={}, flags={**plaintext, "insecure": "true"})
-    assert config.transport_flags == ["--insecure"]
+    assert config.join_flags == ["--insecure"]

@@ -727,8 +727,8 @@ type AddMemberResponse struct {
 	Member *Member `protobuf:"bytes,2,opt,name=member,proto3" json:"member,omitempty"`
 	// Value for `kvraft serve --join`, valid for one data directory.
 	Invitation string `protobuf:"bytes,3,opt,name=invitation,proto3" json:"invitation,omitempty"`
-	// Further flags of `kvraft serve` that the new node needs: the TLS settings of the responding
-	// node, or `--insecure`. Install the new node's own certificates at these paths.
+	// Further flags of `kvraft serve` that the new node needs: the responding node's TLS settings or
+	// `--insecure`, and its `defaults`. Install the new node's own certificates at these paths.
 	ServeFlags    []string `protobuf:"bytes,4,rep,name=serve_flags,json=serveFlags,proto3" json:"serve_flags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1610,8 +1610,11 @@ type StatusResponse struct {
 	// Active alarms that need attention, but do not make a restart or a shard move unsafe. They are
 	// not in `alarms`.
 	AdvisoryAlarms []*Alarm `protobuf:"bytes,28,rep,name=advisory_alarms,json=advisoryAlarms,proto3" json:"advisory_alarms,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The state of each recommended setting that the node knows, by key: `set`, `missing`, or
+	// `disabled` if its configuration turns it off explicitly. Empty for versions before 0.8.0.
+	RecommendedSettings map[string]string `protobuf:"bytes,29,rep,name=recommended_settings,json=recommendedSettings,proto3" json:"recommended_settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -1836,6 +1839,13 @@ func (x *StatusResponse) GetAuthEnabled() bool {
 func (x *StatusResponse) GetAdvisoryAlarms() []*Alarm {
 	if x != nil {
 		return x.AdvisoryAlarms
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetRecommendedSettings() map[string]string {
+	if x != nil {
+		return x.RecommendedSettings
 	}
 	return nil
 }
@@ -2158,7 +2168,7 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x0ecommand_counts\x18\x03 \x03(\x04R\rcommandCounts\x12.\n" +
 	"\x13command_seconds_max\x18\x04 \x03(\x01R\x11commandSecondsMax\x12\x1c\n" +
 	"\treceivers\x18\x05 \x01(\rR\treceivers\x12\x18\n" +
-	"\awatches\x18\x06 \x01(\rR\awatches\"\xd4\t\n" +
+	"\awatches\x18\x06 \x01(\rR\awatches\"\x83\v\n" +
 	"\x0eStatusResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12!\n" +
@@ -2189,10 +2199,14 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\bcompiled\x18\x19 \x01(\bR\bcompiled\x12N\n" +
 	"\rbytes_by_kind\x18\x1a \x03(\v2*.kvraft.v1.StatusResponse.BytesByKindEntryR\vbytesByKind\x12&\n" +
 	"\fauth_enabled\x18\x1b \x01(\bH\x01R\vauthEnabled\x88\x01\x01\x129\n" +
-	"\x0fadvisory_alarms\x18\x1c \x03(\v2\x10.kvraft.v1.AlarmR\x0eadvisoryAlarms\x1a>\n" +
+	"\x0fadvisory_alarms\x18\x1c \x03(\v2\x10.kvraft.v1.AlarmR\x0eadvisoryAlarms\x12e\n" +
+	"\x14recommended_settings\x18\x1d \x03(\v22.kvraft.v1.StatusResponse.RecommendedSettingsEntryR\x13recommendedSettings\x1a>\n" +
 	"\x10BytesByKindEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B\x12\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1aF\n" +
+	"\x18RecommendedSettingsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x12\n" +
 	"\x10_compacted_bytesB\x0f\n" +
 	"\r_auth_enabled\"\xd5\x03\n" +
 	"\x06Member\x12\x0e\n" +
@@ -2277,7 +2291,7 @@ func file_kvraft_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kvraft_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_kvraft_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_kvraft_v1_cluster_proto_goTypes = []any{
 	(Role)(0),                          // 0: kvraft.v1.Role
 	(AlarmKind)(0),                     // 1: kvraft.v1.AlarmKind
@@ -2311,69 +2325,71 @@ var file_kvraft_v1_cluster_proto_goTypes = []any{
 	nil,                                // 29: kvraft.v1.AddMemberRequest.LabelsEntry
 	nil,                                // 30: kvraft.v1.UpdateMemberRequest.LabelsEntry
 	nil,                                // 31: kvraft.v1.StatusResponse.BytesByKindEntry
-	nil,                                // 32: kvraft.v1.Member.LabelsEntry
-	(*ResponseHeader)(nil),             // 33: kvraft.v1.ResponseHeader
-	(*timestamppb.Timestamp)(nil),      // 34: google.protobuf.Timestamp
-	(*BackupRequest)(nil),              // 35: kvraft.v1.BackupRequest
-	(*BackupResponse)(nil),             // 36: kvraft.v1.BackupResponse
+	nil,                                // 32: kvraft.v1.StatusResponse.RecommendedSettingsEntry
+	nil,                                // 33: kvraft.v1.Member.LabelsEntry
+	(*ResponseHeader)(nil),             // 34: kvraft.v1.ResponseHeader
+	(*timestamppb.Timestamp)(nil),      // 35: google.protobuf.Timestamp
+	(*BackupRequest)(nil),              // 36: kvraft.v1.BackupRequest
+	(*BackupResponse)(nil),             // 37: kvraft.v1.BackupResponse
 }
 var file_kvraft_v1_cluster_proto_depIdxs = []int32{
-	33, // 0: kvraft.v1.HashLogResponse.header:type_name -> kvraft.v1.ResponseHeader
-	33, // 1: kvraft.v1.ListLargestOwnersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 0: kvraft.v1.HashLogResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 1: kvraft.v1.ListLargestOwnersResponse.header:type_name -> kvraft.v1.ResponseHeader
 	6,  // 2: kvraft.v1.ListLargestOwnersResponse.users:type_name -> kvraft.v1.OwnerSize
 	6,  // 3: kvraft.v1.ListLargestOwnersResponse.groups:type_name -> kvraft.v1.OwnerSize
 	28, // 4: kvraft.v1.OwnerSize.bytes_by_kind:type_name -> kvraft.v1.OwnerSize.BytesByKindEntry
-	33, // 5: kvraft.v1.CompactStateResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 5: kvraft.v1.CompactStateResponse.header:type_name -> kvraft.v1.ResponseHeader
 	29, // 6: kvraft.v1.AddMemberRequest.labels:type_name -> kvraft.v1.AddMemberRequest.LabelsEntry
-	33, // 7: kvraft.v1.AddMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 7: kvraft.v1.AddMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
 	26, // 8: kvraft.v1.AddMemberResponse.member:type_name -> kvraft.v1.Member
 	30, // 9: kvraft.v1.UpdateMemberRequest.labels:type_name -> kvraft.v1.UpdateMemberRequest.LabelsEntry
-	33, // 10: kvraft.v1.UpdateMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 10: kvraft.v1.UpdateMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
 	26, // 11: kvraft.v1.UpdateMemberResponse.member:type_name -> kvraft.v1.Member
-	33, // 12: kvraft.v1.PromoteMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	33, // 13: kvraft.v1.ReseedMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	33, // 14: kvraft.v1.RemoveMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	33, // 15: kvraft.v1.TransferLeadershipResponse.header:type_name -> kvraft.v1.ResponseHeader
-	33, // 16: kvraft.v1.FinalizeUpgradeResponse.header:type_name -> kvraft.v1.ResponseHeader
-	33, // 17: kvraft.v1.StatusResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 12: kvraft.v1.PromoteMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 13: kvraft.v1.ReseedMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 14: kvraft.v1.RemoveMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 15: kvraft.v1.TransferLeadershipResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 16: kvraft.v1.FinalizeUpgradeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	34, // 17: kvraft.v1.StatusResponse.header:type_name -> kvraft.v1.ResponseHeader
 	0,  // 18: kvraft.v1.StatusResponse.role:type_name -> kvraft.v1.Role
 	26, // 19: kvraft.v1.StatusResponse.members:type_name -> kvraft.v1.Member
 	27, // 20: kvraft.v1.StatusResponse.alarms:type_name -> kvraft.v1.Alarm
 	24, // 21: kvraft.v1.StatusResponse.load:type_name -> kvraft.v1.Load
 	31, // 22: kvraft.v1.StatusResponse.bytes_by_kind:type_name -> kvraft.v1.StatusResponse.BytesByKindEntry
 	27, // 23: kvraft.v1.StatusResponse.advisory_alarms:type_name -> kvraft.v1.Alarm
-	32, // 24: kvraft.v1.Member.labels:type_name -> kvraft.v1.Member.LabelsEntry
-	1,  // 25: kvraft.v1.Alarm.kind:type_name -> kvraft.v1.AlarmKind
-	34, // 26: kvraft.v1.Alarm.since:type_name -> google.protobuf.Timestamp
-	23, // 27: kvraft.v1.ClusterService.Status:input_type -> kvraft.v1.StatusRequest
-	2,  // 28: kvraft.v1.ClusterService.HashLog:input_type -> kvraft.v1.HashLogRequest
-	35, // 29: kvraft.v1.ClusterService.Backup:input_type -> kvraft.v1.BackupRequest
-	4,  // 30: kvraft.v1.ClusterService.ListLargestOwners:input_type -> kvraft.v1.ListLargestOwnersRequest
-	7,  // 31: kvraft.v1.ClusterService.CompactState:input_type -> kvraft.v1.CompactStateRequest
-	9,  // 32: kvraft.v1.ClusterService.AddMember:input_type -> kvraft.v1.AddMemberRequest
-	11, // 33: kvraft.v1.ClusterService.UpdateMember:input_type -> kvraft.v1.UpdateMemberRequest
-	13, // 34: kvraft.v1.ClusterService.PromoteMember:input_type -> kvraft.v1.PromoteMemberRequest
-	15, // 35: kvraft.v1.ClusterService.ReseedMember:input_type -> kvraft.v1.ReseedMemberRequest
-	17, // 36: kvraft.v1.ClusterService.RemoveMember:input_type -> kvraft.v1.RemoveMemberRequest
-	19, // 37: kvraft.v1.ClusterService.TransferLeadership:input_type -> kvraft.v1.TransferLeadershipRequest
-	21, // 38: kvraft.v1.ClusterService.FinalizeUpgrade:input_type -> kvraft.v1.FinalizeUpgradeRequest
-	25, // 39: kvraft.v1.ClusterService.Status:output_type -> kvraft.v1.StatusResponse
-	3,  // 40: kvraft.v1.ClusterService.HashLog:output_type -> kvraft.v1.HashLogResponse
-	36, // 41: kvraft.v1.ClusterService.Backup:output_type -> kvraft.v1.BackupResponse
-	5,  // 42: kvraft.v1.ClusterService.ListLargestOwners:output_type -> kvraft.v1.ListLargestOwnersResponse
-	8,  // 43: kvraft.v1.ClusterService.CompactState:output_type -> kvraft.v1.CompactStateResponse
-	10, // 44: kvraft.v1.ClusterService.AddMember:output_type -> kvraft.v1.AddMemberResponse
-	12, // 45: kvraft.v1.ClusterService.UpdateMember:output_type -> kvraft.v1.UpdateMemberResponse
-	14, // 46: kvraft.v1.ClusterService.PromoteMember:output_type -> kvraft.v1.PromoteMemberResponse
-	16, // 47: kvraft.v1.ClusterService.ReseedMember:output_type -> kvraft.v1.ReseedMemberResponse
-	18, // 48: kvraft.v1.ClusterService.RemoveMember:output_type -> kvraft.v1.RemoveMemberResponse
-	20, // 49: kvraft.v1.ClusterService.TransferLeadership:output_type -> kvraft.v1.TransferLeadershipResponse
-	22, // 50: kvraft.v1.ClusterService.FinalizeUpgrade:output_type -> kvraft.v1.FinalizeUpgradeResponse
-	39, // [39:51] is the sub-list for method output_type
-	27, // [27:39] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	32, // 24: kvraft.v1.StatusResponse.recommended_settings:type_name -> kvraft.v1.StatusResponse.RecommendedSettingsEntry
+	33, // 25: kvraft.v1.Member.labels:type_name -> kvraft.v1.Member.LabelsEntry
+	1,  // 26: kvraft.v1.Alarm.kind:type_name -> kvraft.v1.AlarmKind
+	35, // 27: kvraft.v1.Alarm.since:type_name -> google.protobuf.Timestamp
+	23, // 28: kvraft.v1.ClusterService.Status:input_type -> kvraft.v1.StatusRequest
+	2,  // 29: kvraft.v1.ClusterService.HashLog:input_type -> kvraft.v1.HashLogRequest
+	36, // 30: kvraft.v1.ClusterService.Backup:input_type -> kvraft.v1.BackupRequest
+	4,  // 31: kvraft.v1.ClusterService.ListLargestOwners:input_type -> kvraft.v1.ListLargestOwnersRequest
+	7,  // 32: kvraft.v1.ClusterService.CompactState:input_type -> kvraft.v1.CompactStateRequest
+	9,  // 33: kvraft.v1.ClusterService.AddMember:input_type -> kvraft.v1.AddMemberRequest
+	11, // 34: kvraft.v1.ClusterService.UpdateMember:input_type -> kvraft.v1.UpdateMemberRequest
+	13, // 35: kvraft.v1.ClusterService.PromoteMember:input_type -> kvraft.v1.PromoteMemberRequest
+	15, // 36: kvraft.v1.ClusterService.ReseedMember:input_type -> kvraft.v1.ReseedMemberRequest
+	17, // 37: kvraft.v1.ClusterService.RemoveMember:input_type -> kvraft.v1.RemoveMemberRequest
+	19, // 38: kvraft.v1.ClusterService.TransferLeadership:input_type -> kvraft.v1.TransferLeadershipRequest
+	21, // 39: kvraft.v1.ClusterService.FinalizeUpgrade:input_type -> kvraft.v1.FinalizeUpgradeRequest
+	25, // 40: kvraft.v1.ClusterService.Status:output_type -> kvraft.v1.StatusResponse
+	3,  // 41: kvraft.v1.ClusterService.HashLog:output_type -> kvraft.v1.HashLogResponse
+	37, // 42: kvraft.v1.ClusterService.Backup:output_type -> kvraft.v1.BackupResponse
+	5,  // 43: kvraft.v1.ClusterService.ListLargestOwners:output_type -> kvraft.v1.ListLargestOwnersResponse
+	8,  // 44: kvraft.v1.ClusterService.CompactState:output_type -> kvraft.v1.CompactStateResponse
+	10, // 45: kvraft.v1.ClusterService.AddMember:output_type -> kvraft.v1.AddMemberResponse
+	12, // 46: kvraft.v1.ClusterService.UpdateMember:output_type -> kvraft.v1.UpdateMemberResponse
+	14, // 47: kvraft.v1.ClusterService.PromoteMember:output_type -> kvraft.v1.PromoteMemberResponse
+	16, // 48: kvraft.v1.ClusterService.ReseedMember:output_type -> kvraft.v1.ReseedMemberResponse
+	18, // 49: kvraft.v1.ClusterService.RemoveMember:output_type -> kvraft.v1.RemoveMemberResponse
+	20, // 50: kvraft.v1.ClusterService.TransferLeadership:output_type -> kvraft.v1.TransferLeadershipResponse
+	22, // 51: kvraft.v1.ClusterService.FinalizeUpgrade:output_type -> kvraft.v1.FinalizeUpgradeResponse
+	40, // [40:52] is the sub-list for method output_type
+	28, // [28:40] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_cluster_proto_init() }
@@ -2392,7 +2408,7 @@ func file_kvraft_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_cluster_proto_rawDesc), len(file_kvraft_v1_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,209 @@
+"""`defaults` in the node, the gateway and the push worker, and the checks of their configuration."""
+
+import re
+import tomllib
+
+import pytest
+from click.testing import CliRunner
+
+from kvraft.client.errors import ResourceExhausted
+from kvraft.commands.main import main
+from kvraft.config.settings import load_config
+from kvraft.gateway import app
+from kvraft.proxy import web
+from kvraft.push import config as push_config
+from kvraft.push import keys
+
+DEFAULTS = 'defaults = "0.8"\n'
+BASES = {
+    "node": 'node_id = 1\ncluster_name = "chat"\ndata_dir = "/data"\n'
+    'initial_members = [{id = 1, client_address = "127.0.0.1:1", peer_address = "127.0.0.1:2"}]\n',
+    "gateway": 'endpoints = "127.0.0.1:1"\n',
+    "push": 'endpoints = "127.0.0.1:1"\n'
+    'providers.webpush = {key_file = "vapid.pem", subject = "mailto:ops@example.org"}\n',
+}
+CHECKS = {"node": "config check", "gateway": "gateway --check", "push": "push check"}
+BACKUPS = 'backup_directory = "/backups"\nbackup_key_file = "vapid.pem"\n'
+NODE_KEYS = ("require_auth", "pace_writes", "avoid_slow_nodes", "flush_replay_ms")
+BACKUP_KEYS = ("backup_directory", "backup_key_file", "backup_archive_interval_ms")
+PUSH_KEYS = ("per_conversation", "badge_excludes_muted", "fast_recovery")
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    """Runs a command on a configuration file with further lines."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(web, "configure_logs", lambda **_: None)
+    keys.create_p256(tmp_path / "vapid.pem")
+
+    def run(component, text, *flags, command=None, **variables):
+        (tmp_path / "config.toml").write_text(BASES[component] + text)
+        words = [*(command or CHECKS[component]).split(), "--config=config.toml", *flags]
+        return CliRunner().invoke(main, words, env=variables, catch_exceptions=False)
+
+    return run
+
+
+def named(result, state="is not set"):
+    assert (result.exit_code, result.stdout[:6], result.stdout.count("\n")) == (0, "good: ", 1), result.output
+    return set(re.findall(rf"(?m)^recommended: (\w+) {state}", result.stderr))
+
+
+def node(run, text, *flags, keys=NODE_KEYS, **variables):
+    shown = tomllib.loads(run("node", text, *flags, command="config show", **variables).stdout)
+    return [shown[key] for key in keys]
+
+
+@pytest.mark.parametrize(
+    ("component", "selected", "manual"),
+    [
+        ("node", NODE_KEYS, BACKUP_KEYS),
+        ("gateway", ("require_auth", "streams_max"), ()),
+        ("push", PUSH_KEYS, ()),
+    ],
+)
+def test_a_check_names_what_is_missing_with_and_without_defaults(run, component, selected, manual):
+    plain = run(component, "")
+    assert named(plain) == {*selected, *manual}
+    assert DEFAULTS.strip() in plain.stderr
+    for result in (
+        run(component, DEFAULTS),
+        run(component, "defaults = 0.8"),
+        run(component, "", "--defaults=0.8.0"),
+        run(component, "", KVRAFT_DEFAULTS="0.8"),
+    ):
+        assert (named(result), result.stdout) == (set(manual), plain.stdout)
+        assert DEFAULTS.strip() not in result.stderr
+
+
+@pytest.mark.parametrize("component", CHECKS)
+def test_an_unknown_release_is_an_error(run, component):
+    for result in (
+        run(component, 'defaults = "99.1"'),
+        run(component, "", "--defaults=99.1"),
+        run(component, "", KVRAFT_DEFAULTS="99.1"),
+    ):
+        assert result.exit_code == 2
+        assert "has no defaults of release '99.1'; it has \"0.8\"" in result.stderr
+
+
+def test_a_missing_setting_has_its_reason_and_remedy(run):
+    (line,) = (each for each in run("node", "").stderr.splitlines() if "pace_writes" in each)
+    assert "large groups" in line
+    assert "`pace_writes = true`" in line
+
+
+def test_a_node_gets_the_values_only_with_the_key(run):
+    assert node(run, "") == [False, False, False, 0]
+    assert node(run, DEFAULTS) == [True, True, True, 5_000]
+    assert 'pace_writes = true   # defaults = "0.8"\n' in run("node", DEFAULTS, command="config show").stdout
+
+
+def test_explicit_node_settings_win_from_every_source(run):
+    off = "require_auth = false\npace_writes = false\navoid_slow_nodes = false\nflush_replay_ms = 0\n"
+    flags = ["--no-require-auth", "--no-pace-writes", "--no-avoid-slow-nodes", "--flush-replay-ms=0"]
+    variables = {f"KVRAFT_{key.upper()}": "0" for key in NODE_KEYS}
+    assert node(run, off, "--defaults=0.8") == [False, False, False, 0]
+    assert node(run, DEFAULTS, *flags) == [False, False, False, 0]
+    assert node(run, DEFAULTS, **variables) == [False, False, False, 0]
+    checked = run("node", DEFAULTS + BACKUPS + off)
+    assert (named(checked), named(checked, "is disabled explicitly$")) == (set(), set(NODE_KEYS))
+
+
+def test_an_explicit_flush_interval_is_not_postponed(run):
+    text = DEFAULTS + "flush_interval_ms = 500\n"
+    assert node(run, text, keys=["flush_replay_ms"]) == [0]
+    assert node(run, text, "--flush-replay-ms=1s", keys=["flush_replay_ms"]) == [1_000]
+
+
+@pytest.mark.parametrize(
+    ("text", "interval_ms"),
+    [
+        (BACKUPS, 10_000),
+        ('backup_archive_store = "/archive"\nbackup_key_file = "vapid.pem"', 10_000),
+        (BACKUPS + "backup_archive_interval_ms = 0", 0),
+        ('backup_directory = "/backups"', 0),
+        ('backup_key_file = "vapid.pem"', 0),
+    ],
+)
+def test_the_archive_needs_a_place_and_a_key(run, text, interval_ms):
+    assert node(run, DEFAULTS + text, keys=["backup_archive_interval_ms"]) == [interval_ms]
+
+
+def test_a_new_member_gets_the_defaults_and_the_opt_outs(run, tmp_path):
+    run("node", DEFAULTS + "require_auth = false\nflush_interval_ms = 500")
+    flags = load_config(file=tmp_path / "config.toml", environment={}, flags={})[0].join_flags
+    assert node(run, "", *flags) == [False, True, True, 0]
+
+
+@pytest.fixture
+def gateway(run, monkeypatch):
+    """Returns the settings with which a gateway would start."""
+    built = []
+    monkeypatch.setattr(app, "application", built.append)
+
+    def gateway(text, *flags, **variables):
+        named(run("gateway", text, *flags, **variables))
+        return built.pop()
+
+    return gateway
+
+
+def test_a_gateway_requires_auth_unless_any_source_opts_out(gateway):
+    assert not gateway("").require_auth
+    assert gateway(DEFAULTS).require_auth
+    assert not gateway("require_auth = false", "--defaults=0.8").require_auth
+    assert not gateway(DEFAULTS, "--no-require-auth").require_auth
+    assert not gateway(DEFAULTS, KVRAFT_REQUIRE_AUTH="false").require_auth
+
+
+@pytest.mark.parametrize(
+    ("text", "policy", "limit"),
+    [
+        ("", None, None),
+        (DEFAULTS, None, 100),
+        (DEFAULTS, "requests_per_second = 5", 100),
+        (DEFAULTS, "streams_max = 500", 500),
+        (DEFAULTS, "streams_max = 0", None),
+    ],
+)
+def test_the_stream_limit_of_a_gateway(gateway, tmp_path, text, policy, limit):
+    if policy is not None:
+        (tmp_path / "policy.toml").write_text(policy)
+        text += 'policy_file = "policy.toml"'
+    allowance = gateway(text).read_policy().allowance()
+    allowance.check_streams((limit or 1_000_000) - 1)
+    if limit:
+        with pytest.raises(ResourceExhausted):
+            allowance.check_streams(limit)
+
+
+def test_a_hook_counts_as_require_auth(run, tmp_path):
+    (tmp_path / "secret").write_text("whsec_" + "A" * 44)
+    flags = ["--hook-url=http://127.0.0.1:1/hook", "--hook-secret-file=secret"]
+    assert named(run("gateway", "", *flags)) == {"streams_max"}
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ('listen = "0.0.0.0:8080"', "plaintext"),
+        ('metrics_address = "9601"', "host:port"),
+        ('policy_file = "config.toml"', "unknown setting"),
+        ("hook_content = true", "--hook-url"),
+        ("check = true", "unknown key 'check'"),
+    ],
+)
+def test_the_gateways_check_refuses_what_a_start_refuses(run, text, problem):
+    result = run("gateway", text)
+    assert (result.exit_code, result.stdout, problem in result.stderr) == (2, "", True), result.stderr
+
+
+def test_explicit_push_settings_win(run, tmp_path):
+    checked = run("push", "fast_recovery = false", command="push --defaults=0.8 check")
+    assert (named(checked), named(checked, "is disabled")) == (set(), {"fast_recovery"})
+    file = tmp_path / "config.toml"
+    assert push_config.read(file).policy == push_config.Policy()
+    assert push_config.read(file, "0.8").policy == push_config.Policy(
+        per_conversation=True, badge_excludes_muted=True
+    )
