@@ -25,7 +25,7 @@ import click
 import grpc.aio
 
 from bench import cpu_share
-from bench.kvraft_cluster import SENDER, Cells, cells, leader_address, register
+from bench.kvraft_cluster import PERIODIC_FLUSHES, SENDER, Cells, cells, leader_address, register
 from bench.load import PATIENCE_S, PAYLOAD_BYTES, machine
 from bench.processes import resident_bytes
 from kvraft.api.shards import shard_of
@@ -51,7 +51,10 @@ Limit = Callable[[Sequence[int]], AbstractContextManager[str]]
 
 @contextmanager
 def running(count: int, nodes: int) -> Iterator[Cells]:
-    with TemporaryDirectory("kvraft-bench-") as directory, cells(directory, [nodes] * count) as cluster:
+    with (
+        TemporaryDirectory("kvraft-bench-") as directory,
+        cells(directory, [nodes] * count, flags=[PERIODIC_FLUSHES]) as cluster,
+    ):
         yield cluster
 
 

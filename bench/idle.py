@@ -2,7 +2,7 @@
 
 Each user has a device and a connection. Another caller reads and writes a key, before the streams open and
 while they wait. Then a random user is sent a message every 20 ms, and the time until it arrives is measured.
-The run with auth uses the production configuration: mTLS to the nodes, RBAC and a least-privilege sender.
+The run with auth uses mTLS to the nodes, RBAC and a least-privilege sender.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ import yaml
 from rich.console import Console
 from rich.table import Table
 
-from bench.kvraft_cluster import DEVICE, SENDER
+from bench.kvraft_cluster import DEVICE, SENDER, recommended_flags
 from bench.load import Times, machine
 from bench.processes import cpu_seconds, running
 from kvraft.client import Client
@@ -160,6 +160,7 @@ async def _measure(
                 node_id=n, cluster_name="bench", data_directory=directory / f"n{n}", members=members
             ),
             *([] if certificates is None else certificates.flags(n)),
+            *recommended_flags(),
         ]
         for n in members
     ]

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import cache
 from itertools import islice
 from pathlib import Path
 
@@ -14,8 +16,10 @@ import grpc.aio
 
 from bench.cpu_share import cpu_time_s
 from bench.processes import START_S, running
+from kvraft.api import recommended
 from kvraft.api.addresses import MemberAddresses
 from kvraft.client import Client
+from kvraft.config.settings import flag
 from kvraft.local.cells import Members, join_cells
 from kvraft.local.certs import LocalCertificates
 from kvraft.local.child_nodes import PROGRAM, loopback_members, serve_command, start_node
@@ -24,6 +28,9 @@ from kvraft.v1 import cluster_pb2, cluster_pb2_grpc
 
 DEVICE = "phone"
 SENDER = "sender"
+DEFAULTS = f"--defaults={recommended.LATEST}"
+PERIODIC_FLUSHES = "--flush-interval-ms=2000"
+"""For a benchmark that waits for a flush, which the recommended settings would postpone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +52,24 @@ class Cells:
 
     def cpu_s(self) -> float:
         return sum(map(cpu_time_s, self.pids))
+
+
+def recommended_flags(program: Sequence[str] = PROGRAM) -> list[str]:
+    """Returns the flags that give a node the recommended settings. A benchmark enables auth later, if at all.
+    A release without `--defaults` gets the settings that it knows, so that a comparison is fair."""
+    if tuple(program) == PROGRAM or "--defaults" in (usage := _usage(*program)):
+        return [DEFAULTS, "--no-require-auth"]
+    values = recommended.values("node", recommended.LATEST)
+    return [
+        flag(key) if value is True else f"{flag(key)}={value}"
+        for key, value in values.items()
+        if flag(key) in usage and key not in ("require_auth", "backup_archive_interval_ms")
+    ]
+
+
+@cache
+def _usage(*program: str) -> str:
+    return subprocess.check_output([*program, "serve", "--help"], text=True)
 
 
 @contextlib.contextmanager
@@ -69,6 +94,7 @@ def cluster(
                 program=program,
             ),
             f"--ops-address={ops_address}",
+            *recommended_flags(program),
             *flags(node_id),
         ]
         for node_id, ops_address in zip(members, ops_addresses, strict=True)
@@ -96,7 +122,11 @@ def cells(
             cell=cell,
             directory=directory,
             members=members,
-            flags=[*(certificates.flags(node_id) if certificates else ()), *flags],
+            flags=[
+                *(certificates.flags(node_id) if certificates else ()),
+                *recommended_flags(program),
+                *flags,
+            ],
             program=program,
         )
         for cell, members in enumerate(layout)
@@ -131,13 +161,9 @@ def gateway(
 
 
 def archive_flags(directory: Path) -> list[str]:
-    """Creates a key, and returns the flags with which nodes archive their log every 10 s."""
+    """Creates a key, and returns the flags with which nodes with `DEFAULTS` archive their log."""
     (key := directory / "backup.key").write_bytes(bytes(range(32)))
-    return [
-        f"--backup-key-file={key}",
-        f"--backup-archive-store={directory}",
-        "--backup-archive-interval-ms=10s",
-    ]
+    return [f"--backup-key-file={key}", f"--backup-archive-store={directory}"]
 
 
 async def leader_address(addresses: Sequence[str]) -> str:

@@ -85,14 +85,14 @@ class Cell:
     def client(self, timeout_s: float = START_S) -> SyncClient:
         return SyncClient(endpoints_of(self.members), tls=self._admin_tls, timeout_s=timeout_s)
 
-    def start(self, *node_ids: int) -> None:
+    def start(self, *node_ids: int, flags: Sequence[str] = ()) -> None:
         for node_id in node_ids:
             process = self.processes[node_id] = start_node(
                 node_id=node_id,
                 cluster_name="bench",
                 directory=self.directory,
                 members=self.members,
-                flags=self.certificates.flags(node_id),
+                flags=[*self.certificates.flags(node_id), *kvraft_cluster.recommended_flags(), *flags],
             )
             self.groups[node_id].add(process.pid)
 
@@ -139,7 +139,7 @@ def _are_equal(statuses: list[Status]) -> bool:
 
 def _measure(options: Options, directory: Path, groups: Sequence[MemoryGroup], peers: int) -> Figures:
     with closing(Cell(directory, groups)) as cell:
-        cell.start(*cell.members)
+        cell.start(*cell.members, flags=[kvraft_cluster.PERIODIC_FLUSHES])
         join_cells([cell.members], cell.certificates.caller, timeout_s=START_S)
         pids: list[int] = []
         cluster = kvraft.Cluster(directory, kvraft_cluster.Cells([cell.members], pids), cell.certificates)

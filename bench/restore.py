@@ -20,7 +20,7 @@ import click
 from bench import chat_state
 from bench.chat_state import PAYLOAD_BYTES, Template, user_id
 from bench.cpu import prepare
-from bench.kvraft_cluster import archive_flags
+from bench.kvraft_cluster import PERIODIC_FLUSHES, archive_flags, recommended_flags
 from bench.load import machine
 from kvraft.backup.archive import catalog
 from kvraft.backup.archive.names import File, Kind
@@ -46,7 +46,11 @@ class Host:
     def node(self, name: str, flags: Sequence[str] = ()) -> Iterator[SyncClient]:
         (directory := self.directory / name).mkdir(exist_ok=True)
         node = start_node(
-            node_id=1, cluster_name="bench", directory=directory, members=self._members, flags=flags
+            node_id=1,
+            cluster_name="bench",
+            directory=directory,
+            members=self._members,
+            flags=[*recommended_flags(), *flags],
         )
         try:
             join_cells([self._members], None, timeout_s=_PATIENCE_S)
@@ -101,7 +105,7 @@ async def _chat(endpoint: str, users: int, peers: int, messages: int) -> None:
 
 
 def _measure(site: Host, users: int, peers: int, messages: int) -> dict[str, float]:
-    with site.node("old") as client:
+    with site.node("old", [PERIODIC_FLUSHES]) as client:
         client.kv.put(b"key", b"")
         index = client.cluster.status().applied_index
         wait(lambda: client.cluster.status().flushed_index >= index)

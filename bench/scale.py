@@ -94,14 +94,18 @@ async def _measure_all(place: Place, counts: Sequence[int], console: Console) ->
 
 async def measure(place: Place, before: int, users: int) -> Size:
     """Registers the users from number `before` on up to `users`, and measures."""
-    with kvraft_cluster.cluster(place.directory, place.ports) as cluster:
+    with kvraft_cluster.cluster(
+        place.directory, place.ports, flags=lambda _: [kvraft_cluster.PERIODIC_FLUSHES]
+    ) as cluster:
         registrations_per_s = await _load(cluster, before, users)
         await asyncio.sleep(SETTLING_SECONDS)
         loaded_bytes = max(map(resident_bytes, cluster.pids))
         for pid in cluster.pids:
             os.kill(pid, signal.SIGKILL)
     began = time.perf_counter()
-    with kvraft_cluster.cluster(place.directory, place.ports) as cluster:
+    with kvraft_cluster.cluster(
+        place.directory, place.ports, flags=lambda _: [kvraft_cluster.PERIODIC_FLUSHES]
+    ) as cluster:
         await _serving(cluster)
         serving_s = time.perf_counter() - began
         await asyncio.sleep(SETTLING_SECONDS)

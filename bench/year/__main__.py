@@ -12,13 +12,19 @@ import click
 
 from bench.year import copies, village
 from bench.year.costs import Site
+from kvraft.api import recommended
+from kvraft.api.units import parse_duration_ms
 from kvraft.process.heap import collect_rarely
 from kvraft.storage.chunks import Rows
 from kvraft.storage.state import FIRST_GENERATION, open_state
 
 START_MS = 1_800_000_000_000
-ABSENT_AFTER_S = 7 * 86_400
-"""As `kvraft init` sets it."""
+ABSENT_AFTER_S = int(
+    parse_duration_ms(
+        str(recommended.values("cluster", recommended.LATEST)["absent_after"]), default_unit="s"
+    )
+    / 1_000
+)
 
 
 def age(
