@@ -154,5 +154,3 @@ JOURNAL_WATCHES = 6
 """A connected device can ask for an event when its conversations change without a delivery."""
 LABELS_AFTER_COMMIT = 6
 """A committed move does not block a change of region labels."""
-AUTH_WITHOUT_TOKENS = 7
-"""Auth can be enabled when the only administrators authenticate by certificate or admin socket."""

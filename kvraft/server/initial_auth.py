@@ -1,7 +1,7 @@
 """`initial_auth_file`: the roles, principals, token digests and issuers with which a new cluster starts.
 
-The leader of cell 0 proposes them in one log entry that also enables auth, unless auth has ever been
-configured. Until then, `require_auth` keeps every node from serving clients. The same entry can set the
+A node of cell 0 proposes them in one log entry that also enables auth, unless auth has ever been
+configured. Until then, `require_auth` keeps the node from serving clients. The same entry can set the
 policy for absent devices, which is stored among the auth rows.
 """
 
@@ -12,9 +12,10 @@ import base64
 import bisect
 import json
 import re
+import secrets
 from collections.abc import Iterator
 from contextlib import suppress
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -29,13 +30,14 @@ from kvraft.api.units import parse_duration_ms
 from kvraft.config.settings import ServerConfig
 from kvraft.config.values import ConfigError
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch
-from kvraft.machine import features
+from kvraft.machine import features, shards
 from kvraft.machine.caller import Caller
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Failed, ListResult
 from kvraft.machine.users.auth.issuers import has_identity_options
 from kvraft.machine.users.auth.rbac import BUILT_IN
 from kvraft.machine.users.core import calendar_time, keys
+from kvraft.machine.users.core.rows import users_after
 from kvraft.node.connection_limits import CALLER
 from kvraft.node.serving import Serving
 from kvraft.node.writes.refusals import request_error
@@ -45,8 +47,10 @@ from kvraft.storage.data_directory import has_format
 from kvraft.v1.user_data_pb2 import UserDataCommand
 
 POLL_S = 0.05
+LEADER_FIRST_S = 3.0
+"""How long a follower leaves the entry to its leader. In a rolling restart, the leader lacks the file."""
 _SECTIONS = ("roles", "principals", "tokens", "issuers")
-_KEYS = (*_SECTIONS, "absent_after")
+_KEYS = (*_SECTIONS, "absent_after", "admin_certificate")
 _ANONYMOUS = Caller(rights_revision=1)
 """Enabling auth rejects this caller's commands, so a delayed copy of the entry cannot undo later changes."""
 
@@ -92,13 +96,25 @@ def commands_of(document: Any) -> list[UserDataCommand]:
         if not isinstance(entries := document.get(section, []), list):
             raise ValueError(f"{section} must be a list")
         commands += [_command(section, number, entry) for number, entry in enumerate(entries, 1)]
+    bootstrap = _bootstrap_token(document["admin_certificate"]) if "admin_certificate" in document else []
+    commands += bootstrap[:1]
     _check_references(commands)
     _check_repeats(commands)
     if "absent_after" in document:
         commands.insert(0, _absence_command(document["absent_after"]))
-    commands.append(UserDataCommand(enable_auth={}))
+    commands += [UserDataCommand(enable_auth={}), *bootstrap[1:]]
     _rehearse(commands)
     return commands
+
+
+def _bootstrap_token(principal: object) -> list[UserDataCommand]:
+    """Returns the commands that create and revoke a token that nobody has. Enabling auth needs one, even if
+    the administrator authenticates with a client certificate."""
+    if not isinstance(principal, str):
+        raise ValueError("admin_certificate must be the name of a principal")
+    digest, expire_time = secrets.token_bytes(32), datetime.now(UTC) + timedelta(days=30)
+    token = {"principal": principal, "sha256": digest, "expire_time": expire_time}
+    return [UserDataCommand(create_token=token), UserDataCommand(delete_token={"token_id": digest[:8].hex()})]
 
 
 def _command(section: str, number: int, entry: object) -> UserDataCommand:
@@ -151,7 +167,9 @@ def _check_references(commands: list[UserDataCommand]) -> None:
     if unknown := set(holders) - principals.keys():
         raise ValueError(f"the principal {min(unknown)!r} is not defined")
     if not any("admin" in principals[name].roles for name in holders):
-        raise ValueError("no token belongs to a principal with the role admin")
+        raise ValueError(
+            "no token belongs to a principal with the role admin, and admin_certificate names none"
+        )
 
 
 def _subject(command: UserDataCommand) -> str:
@@ -244,16 +262,19 @@ def _level_of(commands: list[UserDataCommand]) -> int:
     return features.DURABLE_REVOCATION
 
 
-def _supported(commands: list[UserDataCommand], level: int) -> list[UserDataCommand]:
-    """Omits the policy for absent devices below its feature level, so that it never delays auth."""
-    kept = [
-        each for each in commands if level >= features.ABSENT_DEVICES or not each.HasField("update_quotas")
-    ]
+def _applicable(commands: list[UserDataCommand], node: Serving) -> list[UserDataCommand]:
+    """Omits the policy for absent devices if it would delay auth, or delete existing users' data."""
+    kept = [each for each in commands if not each.HasField("update_quotas")]
+    if node.members.level < features.ABSENT_DEVICES:
+        problem = f"it needs feature level {features.ABSENT_DEVICES}. Run `kvctl upgrade finalize`, and then"
+    elif shards.cell(node.state) is not None or any(users_after(node.state, "")):
+        problem = "the cluster is not new, and the policy deletes queued messages. To enable it, run"
+    else:
+        return commands
     if len(kept) < len(commands):
         _log.warning(
             "absent_after in initial_auth_file is ignored",
-            error=f"it needs feature level {features.ABSENT_DEVICES}. Run `kvctl upgrade finalize`, and then "
-            "`kvctl quota set --absent-after`",
+            error=f"{problem} `kvctl quota set --absent-after`",
         )
     return kept
 
@@ -261,7 +282,7 @@ def _supported(commands: list[UserDataCommand], level: int) -> list[UserDataComm
 async def apply(node: Serving, commands: list[UserDataCommand]) -> None:
     """Returns once auth has been configured, by any node or administrator, or the commands have failed."""
     CALLER.set(_ANONYMOUS)
-    level, has_warned = _level_of(commands), False
+    level, has_warned, followed_s = _level_of(commands), False, 0.0
     while node.state.get(keys.AUTH) is None:
         if 0 < node.members.level < level and not has_warned:
             has_warned = True
@@ -271,25 +292,33 @@ async def apply(node: Serving, commands: list[UserDataCommand]) -> None:
                 "Clients are refused until you run `kvctl upgrade finalize` over local_socket, or restart "
                 "without initial_auth_file and require_auth",
             )
-        if node.knows_all_committed and node.members.level >= level:
-            if problem := _expiry_problem(commands, calendar_time.at(node.state, node.time_ms())):
-                _log.error("initial_auth_file was not applied", problem=problem)
-                return
-            entry = _entry(_supported(commands, node.members.level))
+        followed_s = 0 if node.leader_id is None else followed_s + POLL_S
+        if (node.knows_all_committed or followed_s >= LEADER_FIRST_S) and node.members.level >= level:
             try:
-                result = (await node.write(entry, grows_state=False)).result
+                await _propose(node, commands)
             except RequestError as error:
                 _log.warning("initial_auth_file is not applied yet", error=str(error))
                 await asyncio.sleep(1)
                 continue
-            assert isinstance(result, ListResult)
-            failures = [each.result for each in result.answers if isinstance(each.result, Failed)]
-            if failures:
-                _log.error("initial_auth_file was applied in part", problem=str(request_error(failures[0])))
-            else:
-                _log.info("initial_auth_file was applied")
             return
         await asyncio.sleep(POLL_S)
+
+
+async def _propose(node: Serving, commands: list[UserDataCommand]) -> None:
+    """Raises RequestError if it should be tried again."""
+    if not node.knows_all_committed:
+        await node.fresh()
+        if node.state.get(keys.AUTH) is not None:
+            return
+    if problem := _expiry_problem(commands, calendar_time.at(node.state, node.time_ms())):
+        _log.error("initial_auth_file was not applied", problem=problem)
+        return
+    result = (await node.write(_entry(_applicable(commands, node)), grows_state=False)).result
+    assert isinstance(result, ListResult)
+    if failures := [each.result for each in result.answers if isinstance(each.result, Failed)]:
+        _log.error("initial_auth_file was applied in part", problem=str(request_error(failures[0])))
+    else:
+        _log.info("initial_auth_file was applied")
 
 
 def _expiry_problem(commands: list[UserDataCommand], now_ms: int) -> str:

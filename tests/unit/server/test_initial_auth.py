@@ -180,3 +180,27 @@ def test_waiting_for_a_feature_level_is_logged() -> None:
         assert rbac.is_enabled(node.state)
 
     asyncio.run(story())
+
+
+def test_an_administrator_with_a_certificate_needs_no_token() -> None:
+    document = {"principals": [{"name": "root", "roles": ["admin"]}, {"name": "app", "roles": ["service"]}]}
+    for others in (
+        {},
+        {"admin_certificate": "app"},
+        {"admin_certificate": "nobody"},
+        {"admin_certificate": 1},
+    ):
+        with pytest.raises(ValueError, match=r"admin_certificate|'nobody' is not defined"):
+            initial_auth.commands_of(document | others)
+    node = new_leader()
+    asyncio.run(initial_auth.apply(node, initial_auth.commands_of(document | {"admin_certificate": "root"})))
+    assert (rbac.is_enabled(node.state), list(node.state.scan(*keys.TOKENS))) == (True, [])
+
+
+def test_a_cluster_with_users_gets_auth_but_no_policy_that_deletes_their_data() -> None:
+    node = new_leader()
+    node.do(register_device={"user_id": "ann", "device_id": "phone"})
+    with capture_logs() as lines:
+        asyncio.run(initial_auth.apply(node, COMMANDS))
+    assert (rbac.is_enabled(node.state), quotas.absent_after_ms(node.state)) == (True, 0)
+    assert "kvctl quota set --absent-after" in lines[0]["error"]
