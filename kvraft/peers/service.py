@@ -300,7 +300,8 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
 def _lost(node_id: int) -> str:
     return (
         f"node {node_id} is not using the data directory registered with the cluster, so its votes are "
-        f"lost: restore the original directory, or run `kvctl member reseed {node_id}`"
+        f"lost: restore the original directory, or run `kvctl member reseed {node_id}`. If most members have "
+        "lost their data, see quorum loss in docs/operating/recovery.md"
     )
 
 

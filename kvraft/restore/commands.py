@@ -17,7 +17,7 @@ from kvraft.api import text_files
 from kvraft.api.shard_ranges import parse_ranges
 from kvraft.config.flags import config_flags, read_flags_or_refuse
 from kvraft.config.settings import ServerConfig
-from kvraft.process.usage import check_python, refuse
+from kvraft.process.usage import EXISTING_FILE, check_python, refuse
 
 if TYPE_CHECKING:
     from kvraft.restore.options import Options
@@ -137,7 +137,14 @@ def inspect(directories: tuple[Path, ...], check: bool, output: str) -> None:
     metavar="WORDS",
     help="Skip the prompt by passing the confirmation phrase, 'acknowledged writes may be lost'.",
 )
-def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> None:
+@click.option(
+    "--config",
+    "file",
+    type=EXISTING_FILE,
+    help="Configuration with which the node will start. The new cluster then expects its other "
+    "initial_members, which need no invitation.",
+)
+def recover(directory: Path, unsafe_new_cluster: bool, words: str | None, file: Path | None) -> None:
     """Rebuild a cluster from one node after quorum loss.
 
     Use this only if a majority of the voters is permanently lost. Stop the surviving nodes and choose the
@@ -152,9 +159,12 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None) -> Non
     check_python()
     if not unsafe_new_cluster:
         refuse("--unsafe-new-cluster is required: recovery after quorum loss can lose acknowledged writes")
+    config = file and read_flags_or_refuse({"file": file, "initial_members": (), "insecure": False})[0]
+    if config and not config.initial_members:
+        refuse("--config requires initial_members")
     from kvraft.restore import terminal
 
-    sys.exit(terminal.recover(directory, words))
+    sys.exit(terminal.recover(directory, words, config))
 
 
 @click.command()

@@ -17,13 +17,14 @@ from pathlib import Path
 
 from kvraft.api.limits import NUMBER_MAX
 from kvraft.backup.origin import Origin
+from kvraft.config.settings import ServerConfig
 from kvraft.machine import features, shards
 from kvraft.machine.cells import directory as shard_maps
 from kvraft.machine.machine import Machine, read_memory, read_revision
 from kvraft.machine.restored_state import await_rejoin, begin_anew, begin_incarnation
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import calendar_time, policy
-from kvraft.node.membership.initial_members import new_incarnation
+from kvraft.node.membership.initial_members import first_members, new_incarnation
 from kvraft.node.protocols import levels
 from kvraft.raft.configuration import Configuration, Member, NodeId
 from kvraft.raft.types import Entry, EntryKind, HardState, SnapshotMetadata, Standing, Term
@@ -47,7 +48,7 @@ class NewCluster:
 
     identity: Identity
     member: Member
-    """Its one node."""
+    """Its one voter."""
     revision: int
     replaced: Path
     """The data directory of the old node."""
@@ -55,9 +56,10 @@ class NewCluster:
     """Its cell, if that has to rejoin a sharded cluster."""
 
 
-def found_cluster(path: Path) -> NewCluster:
-    """Makes the node whose data directory this is the one node of a new cluster. Raises DataDirectoryError,
-    CorruptionError and UnknownCommandError, all without having changed anything, StorageError, OSError."""
+def found_cluster(path: Path, config: ServerConfig | None = None) -> NewCluster:
+    """Makes the node whose data directory this is the one voter of a new cluster. With `config`, that has the
+    initial members, and the node takes its ID. Raises DataDirectoryError, CorruptionError and
+    UnknownCommandError, all without having changed anything, StorageError, OSError."""
     with contextlib.closing(DataDirectory.open(path)) as directory:
         if not directory.is_initialised:
             raise DataDirectoryError(f"{path} holds no node data")
@@ -68,14 +70,25 @@ def found_cluster(path: Path) -> NewCluster:
                 generation = FIRST_GENERATION if installed is None else installed.generation
                 state = open_state(directory.state_directory, generation, configuration=log.identity.founders)
                 with contextlib.closing(state):
-                    founded = _found(log, state, target)
+                    if config is not None:
+                        _check_owner(config, directory, log.identity, state)
+                    founded = _found(log, state, target, config)
         except BaseException:
             directory.abandon_exchange()
             raise
         return replace(founded, replaced=directory.exchange())
 
 
-def _found(log: SegmentedLog, state: LayeredState, target: Path) -> NewCluster:
+def _check_owner(config: ServerConfig, directory: DataDirectory, old: Identity, state: StateStore) -> None:
+    cell_id = directory.cell_id if (cell := shards.cell(state)) is None else cell.cell_id
+    if (old.cluster_name, cell_id) != (config.cluster_name, config.cell):
+        raise DataDirectoryError(
+            f"{directory.path} belongs to cell {cell_id} of cluster {old.cluster_name!r}, but the "
+            f"configuration to cell {config.cell} of {config.cluster_name!r}"
+        )
+
+
+def _found(log: SegmentedLog, state: LayeredState, target: Path, config: ServerConfig | None) -> NewCluster:
     old = log.identity
     if log.recovered.hard_state.standing is Standing.DIVERGED:
         raise DataDirectoryError(
@@ -84,6 +97,10 @@ def _found(log: SegmentedLog, state: LayeredState, target: Path) -> NewCluster:
     _apply_all(log, state)
     incarnation = new_incarnation()
     configuration = _alone(state.applied.configuration, NodeId(old.node_id), incarnation)
+    if config is not None:
+        members = initial_members(config, incarnation)
+        configuration = replace(members, level=configuration.level, origin=configuration.origin)
+    (survivor,) = (each for each in configuration.records if each.is_voter)
     if (cell := shards.cell(state)) is None:  # the other cells of a sharded cluster may run an older version
         configuration = replace(configuration, level=levels.OWN.level_max)
     cluster_id, parent = secrets.randbelow(NUMBER_MAX), Origin.of(configuration.origin, old.cluster_id)
@@ -96,7 +113,9 @@ def _found(log: SegmentedLog, state: LayeredState, target: Path) -> NewCluster:
         number=parent.number + 1,
     )
     configuration = replace(configuration, origin=origin.encode())
-    identity = replace(old, cluster_id=cluster_id, incarnation=incarnation, founders=configuration)
+    identity = replace(
+        old, cluster_id=cluster_id, node_id=survivor.node_id, incarnation=incarnation, founders=configuration
+    )
     generation = _copy(state, target / "state")
     has_others = len(shard_maps.live_cells(shard_maps.read(state))) > 1
     rejoins = has_others and configuration.level >= features.CELL_RESTORE
@@ -106,7 +125,7 @@ def _found(log: SegmentedLog, state: LayeredState, target: Path) -> NewCluster:
     )
     return NewCluster(
         identity=identity,
-        member=configuration.records[0],
+        member=survivor,
         revision=revision,
         replaced=target,
         waiting_cell=cell.cell_id if cell is not None and rejoins else None,
@@ -174,6 +193,18 @@ def apply_entry(machine: Machine, state: StateStore, entry: Entry) -> None:
         levels.check(members, levels.OWN)
         machine.initialize(members.level, state.applied.configuration.level)
     state.mark_applied(entry.index, entry.term, members)
+
+
+def initial_members(config: ServerConfig, incarnation: int) -> Configuration:
+    """Returns the initial members, of which this node is the only voter until the others join."""
+    founders = first_members(config.initial_members)
+    records = tuple(
+        replace(each, incarnation=incarnation)
+        if each.node_id == config.node_id
+        else replace(each, is_voter=False)
+        for each in founders.records
+    )
+    return replace(founders, records=records)
 
 
 def _alone(configuration: Configuration, node_id: NodeId, incarnation: int) -> Configuration:

@@ -42,13 +42,13 @@ from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import users_after
 from kvraft.machine.users.queues import push_feed
-from kvraft.node.membership.initial_members import first_members, new_incarnation
+from kvraft.node.membership.initial_members import new_incarnation
 from kvraft.node.protocols import levels
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, SnapshotMetadata, Term
 from kvraft.restore import cells, moved_shards
 from kvraft.restore.later_access import Change
-from kvraft.restore.new_cluster import begin_cluster
+from kvraft.restore.new_cluster import begin_cluster, initial_members
 from kvraft.restore.options import Options
 from kvraft.restore.repairs import Repairs, users_in
 from kvraft.storage.data_directory import FORMAT_VERSION, MIGRATED_FORMATS, DataDirectory
@@ -378,16 +378,10 @@ def _new_tokens(
 def _identity(config: ServerConfig, level: int, origin: Origin) -> Identity:
     """Returns the identity of the first node, which is the only voter until the others join."""
     incarnation = new_incarnation()
-    founders = first_members(config.initial_members)
-    learners = tuple(replace(each, is_voter=False) for each in founders.records)
-    members = tuple(
-        replace(each, is_voter=True, incarnation=incarnation) if each.node_id == config.node_id else each
-        for each in learners
-    )
     return Identity(
         cluster_id=origin.history_id,
         cluster_name=config.cluster_name,
         node_id=config.node_id,
         incarnation=incarnation,
-        founders=replace(founders, records=members, level=level, origin=origin.encode()),
+        founders=replace(initial_members(config, incarnation), level=level, origin=origin.encode()),
     )

@@ -150,7 +150,7 @@ def _print_table(rows: Iterable[Mapping[str, str]]) -> None:
         Console(file=sys.stdout, width=10_000).print(table)
 
 
-def recover(path: Path, words: str | None) -> int:
+def recover(path: Path, words: str | None, config: ServerConfig | None) -> int:
     """Creates a new cluster from a survivor, once the operator confirms the risk. Returns the exit code."""
     node = inspect(path)
     if isinstance(node, Unreadable):
@@ -161,7 +161,7 @@ def recover(path: Path, words: str | None) -> int:
     if words.strip() != WORDS:
         return _refused(f"the confirmation '{WORDS}' was not entered; nothing was changed", exit_codes.USAGE)
     try:
-        founded = found_cluster(path)
+        founded = found_cluster(path, config)
     except DataDirectoryError as error:
         return _refused(str(error), exit_codes.DATA_DIRECTORY_REFUSED)
     except CorruptionError as error:
@@ -323,6 +323,14 @@ def _what_next(founded: NewCluster) -> str:
         client_address=member.client_address,
         peer_address=member.peer_address,
     )
+    if others := ", ".join(map(str, identity.founders.learners)):
+        start = "Start this node with the configuration that you have given."
+        add = f"Start the other initial members ({others}) with empty data directories."
+    else:
+        start = f"""Start this node with its usual configuration, including TLS. If it uses `join`, replace \
+only that value:
+   --join {invitation.encode()}"""
+        add = "Add the others as new nodes: kvctl member add CLIENT_ADDRESS PEER_ADDRESS"
     cell_id = founded.waiting_cell
     rejoin = "" if cell_id is None else f"{_how_to_rejoin(cell_id)}\nDo so before step 3.\n\n"
     return f"""\
@@ -330,7 +338,6 @@ Cluster {identity.cluster_name} ({identity.cluster_id:016x}) starts with node {i
 {founded.revision}.
 
 {rejoin}1. Move the data directories of all other old nodes aside, so that the old cluster cannot restart.
-2. Start this node with its usual configuration, including TLS. If it uses `join`, replace only that value:
-   --join {invitation.encode()}
-3. Add the others as new nodes: kvctl member add CLIENT_ADDRESS PEER_ADDRESS
+2. {start}
+3. {add}
 4. Delete {founded.replaced}, which holds the previous data, when you no longer need it."""

@@ -74,3 +74,25 @@ def test_recover_refuses_an_ineligible_data_directory(tmp_path: Path) -> None:
     (running / "replaced").mkdir()
     assert "replaced by an earlier recovery" in recover(running, *words).stderr
     assert found_in(running).identity.cluster_id == 7
+
+
+def test_with_a_configuration_the_other_initial_members_need_no_invitation(tmp_path: Path) -> None:
+    path, file = make_node(tmp_path / "node", 2, last=10, applied=5, term=3), tmp_path / "kvraft.toml"
+    name = found_in(path).identity.cluster_name
+    members = ",".join(
+        f'{{id={each}, client_address="127.0.0.1:{each}1", peer_address="127.0.0.1:{each}2"}}'
+        for each in (4, 5, 6)
+    )
+
+    def recover_with(settings: str) -> Result:
+        file.write_text(f'data_dir="{path}"\nnode_id=5\ninitial_members=[{members}]\n{settings}')
+        return recover(path, "--unsafe-new-cluster", f"--yes={WORDS}", f"--config={file}")
+
+    for other in ('cluster_name="other"', f'cluster_name="{name}"\ncell=1'):
+        assert recover_with(other).exit_code == exit_codes.DATA_DIRECTORY_REFUSED
+        assert found_in(path).identity.cluster_id == 7
+    result = recover_with(f'cluster_name="{name}"')
+    assert "initial members (4, 6) with empty data directories" in result.output
+    new = found_in(path)
+    assert (new.identity.node_id, new.configuration.voters, new.configuration.learners) == (5, (5,), (4, 6))
+    assert (new.rows, new.applied.index) == (13, 10)
