@@ -199,7 +199,7 @@ SETTINGS = (
         value=True,
         release="0.8",
         reason="Without TLS, other pods can read the traffic and impersonate a node.",
-        remedy="Set `tls.enabled` to true when you install the release.",
+        remedy="Set `tls.enabled` to true. All nodes of an existing release must restart together.",
     ),
     Setting(
         component="chart",
@@ -216,6 +216,30 @@ SETTINGS = (
         release="0.8",
         reason="Browsers and apps need a gateway, and a second one serves while the first restarts.",
         remedy="Set `gateway.replicas` to 2 or more.",
+    ),
+    Setting(
+        component="chart",
+        key="gateway.inheritScheduling",
+        value=True,
+        release="0.8",
+        reason="Without it, gateways ignore `nodeSelector`, `tolerations` and `priorityClassName`.",
+        remedy="Set `gateway.inheritScheduling` to true, or give the gateway its own values.",
+    ),
+    Setting(
+        component="chart",
+        key="resources.requests.cpu",
+        value="250m",
+        release="0.8",
+        reason="With a core for each node, a first installation does not fit on a small cluster.",
+        remedy="Set `resources.requests.cpu` to a node's usage at peak load.",
+    ),
+    Setting(
+        component="chart",
+        key="setupJob",
+        value=True,
+        release="0.8",
+        reason="Without it, the backup key and a restored claim are manifests that some tools prune.",
+        remedy="Set `setupJob` to true.",
     ),
 )
 

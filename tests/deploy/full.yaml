@@ -5,10 +5,10 @@ kind: NetworkPolicy
 metadata:
   name: chat
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
   podSelector:
     matchLabels:
@@ -42,10 +42,10 @@ kind: PodDisruptionBudget
 metadata:
   name: chat-gateway
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
   maxUnavailable: 1
   # No gateway is ready while the cluster is down, which would block every drain.
@@ -59,10 +59,10 @@ kind: PodDisruptionBudget
 metadata:
   name: chat
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
   maxUnavailable: 1
   selector:
@@ -72,15 +72,16 @@ spec:
 
 ---
 # Source: kvraft/templates/config.yaml
+# WARNING: this release gives anonymous callers full access, also through its gateway, until auth is enabled and again if all volumes are lost. Set auth.enabled (docs/operating/kubernetes.md).
 apiVersion: v1
 kind: Secret
 metadata:
   name: chat-config
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
   annotations: {kvraft.dev/postpones-flushes: "true"}
 stringData:
   pod-1.toml: |
@@ -190,10 +191,10 @@ kind: Service
 metadata:
   name: chat-gateway
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
   selector: {kvraft/gateway: "chat"}
   ports: [{name: http, port: 80, targetPort: http}]
@@ -205,10 +206,10 @@ kind: Service
 metadata:
   name: chat
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
   selector:
     app.kubernetes.io/name: kvraft
@@ -223,10 +224,10 @@ kind: Service
 metadata:
   name: chat-nodes
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
     kvraft/scraped: "true"
 spec:
   clusterIP: None
@@ -245,55 +246,113 @@ kind: Deployment
 metadata:
   name: chat-gateway
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
+  # A gateway is ready only after it has reached a leader, so one that cannot replaces none.
+  strategy: {rollingUpdate: {maxUnavailable: 0}}
   selector:
     matchLabels: {kvraft/gateway: "chat"}
   template:
     metadata:
-      labels: {kvraft/gateway: "chat"}
+      labels:
+        kvraft/gateway: chat
     spec:
       automountServiceAccountToken: false
+      containers:
+      - args:
+        - gateway
+        - --listen=[::]:8080
+        - --insecure
+        - --metrics-address=[::]:9601
+        - --log-format=json
+        - --connections-max=40960
+        - --ca-file=/etc/kvraft/clients/ca.crt
+        - --allow-origin=https://chat.example.org
+        env:
+        - name: KVRAFT_ENDPOINTS
+          value: chat-1.chat-nodes.messages.svc:7001,chat-2.chat-nodes.messages.svc:7001,chat-3.chat-nodes.messages.svc:7001,chat-4.chat-nodes.messages.svc:7001
+        image: registry.example.org/kvraft:0.8.0
+        lifecycle:
+          preStop:
+            exec:
+              command:
+              - sleep
+              - "5"
+        livenessProbe:
+          httpGet:
+            path: /livez
+            port: metrics
+          timeoutSeconds: 5
+        name: gateway
+        ports:
+        - containerPort: 8080
+          name: http
+        - containerPort: 9601
+          name: metrics
+        readinessProbe:
+          httpGet:
+            path: /readyz
+            port: metrics
+          periodSeconds: 2
+          timeoutSeconds: 5
+        resources:
+          limits:
+            memory: 1Gi
+          requests:
+            cpu: 500m
+            memory: 512Mi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+        startupProbe:
+          failureThreshold: 150
+          httpGet:
+            path: /livez
+            port: metrics
+          periodSeconds: 2
+          timeoutSeconds: 5
+        volumeMounts:
+        - mountPath: /etc/kvraft/clients
+          name: clients
+          readOnly: true
       enableServiceLinks: false
       imagePullSecrets:
-        - name: registry
-      securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
-      containers:
-        - name: gateway
-          image: "registry.example.org/kvraft:0.7.0"
-          args:
-            - gateway
-            - --listen=[::]:8080
-            - --insecure # the ingress terminates TLS
-            - --metrics-address=[::]:9601
-            - --log-format=json
-            - --connections-max=40960
-            - --ca-file=/etc/kvraft/clients/ca.crt
-            - --allow-origin=https://chat.example.org
-          env:
-            - name: KVRAFT_ENDPOINTS
-              value: "chat-1.chat-nodes.messages.svc:7001,chat-2.chat-nodes.messages.svc:7001,chat-3.chat-nodes.messages.svc:7001,chat-4.chat-nodes.messages.svc:7001"
-          ports: [{name: http, containerPort: 8080}, {name: metrics, containerPort: 9601}]
-          # The metrics port stays reachable while clients hold every connection. A busy gateway can need over a second.
-          livenessProbe: {httpGet: {path: /livez, port: metrics}, timeoutSeconds: 5}
-          readinessProbe: {httpGet: {path: /readyz, port: metrics}, periodSeconds: 2, timeoutSeconds: 5}
-          # Lets the ingress drop the pod first, so that its devices reconnect to the others.
-          lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
-          resources:
-            limits:
-              memory: 1Gi
-            requests:
-              cpu: 500m
-              memory: 512Mi
-          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          volumeMounts:
-            - {name: clients, mountPath: /etc/kvraft/clients, readOnly: true}
+      - name: registry
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            kvraft/gateway: chat
+        maxSkew: 1
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: ScheduleAnyway
+      - labelSelector:
+          matchLabels:
+            kvraft/gateway: chat
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
       volumes:
-        - name: clients
-          secret: {secretName: chat-clients-tls, defaultMode: 0440, items: [{key: ca.crt, path: ca.crt}]}
+      - name: clients
+        secret:
+          defaultMode: 288
+          items:
+          - key: ca.crt
+            path: ca.crt
+          secretName: chat-clients-tls
 ---
 # Source: kvraft/templates/autoscaler.yaml
 apiVersion: autoscaling/v2
@@ -301,10 +360,10 @@ kind: HorizontalPodAutoscaler
 metadata:
   name: chat-gateway
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
   scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: chat-gateway}
   minReplicas: 2
@@ -329,10 +388,10 @@ kind: StatefulSet
 metadata:
   name: chat
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
   replicas: 4
   serviceName: chat-nodes
@@ -348,102 +407,155 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: kvraft
-        app.kubernetes.io/instance: "chat"
-        app.kubernetes.io/version: "0.7.0"
+        app.kubernetes.io/instance: chat
         app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: kvraft
+        app.kubernetes.io/version: 0.8.0
       annotations:
-        # A configuration change triggers a rolling restart.
-        kvraft/config: "d6f00d5a59aa6013"
+        kvraft/config: 6e6e32e4e9b00ec9
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
-      imagePullSecrets:
-        - name: registry
-      nodeSelector:
-        disk: ssd
-      tolerations:
-        - effect: NoSchedule
-          key: dedicated
-          operator: Equal
-          value: kvraft
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
-            - podAffinityTerm:
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/instance: chat
-                    app.kubernetes.io/name: kvraft
-                topologyKey: kubernetes.io/hostname
-              weight: 100
-      topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor # a tainted control plane would count as an empty machine
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: kvraft
-              app.kubernetes.io/instance: "chat"
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: kvraft
-              app.kubernetes.io/instance: "chat"
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/instance: chat
+                  app.kubernetes.io/name: kvraft
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+      automountServiceAccountToken: false
       containers:
-        - name: kvraft
-          image: "registry.example.org/kvraft:0.7.0"
-          args: [serve]
-          env:
-            - name: POD
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
-            - {name: KVRAFT_CONFIG, value: /etc/kvraft/config/pod-$(POD).toml}
-            # Lets `kubectl exec chat-1 -- kvctl status` work without a certificate or token.
-            - {name: KVRAFT_ENDPOINTS, value: "unix:/run/kvraft/admin.sock"}
-          envFrom: [{secretRef: {name: "media-key"}}]
-          ports:
-            - {name: clients, containerPort: 7001}
-            - {name: peers, containerPort: 7002}
-            - {name: ops, containerPort: 9601}
-          startupProbe: {httpGet: {path: /startupz, port: ops}, periodSeconds: 5, failureThreshold: 360}
-          livenessProbe: {httpGet: {path: /livez, port: ops}, periodSeconds: 10, failureThreshold: 3}
-          readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 5, timeoutSeconds: 3}
-          resources:
-            limits:
-              memory: 2Gi
-            requests:
-              cpu: "1"
-              memory: 1Gi
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          volumeMounts:
-            - {name: data, mountPath: /data}
-            - {name: run, mountPath: /run/kvraft}
-            - {name: config, mountPath: /etc/kvraft/config, readOnly: true}
-            - {name: clients, mountPath: /etc/kvraft/clients, readOnly: true}
-            - {name: peers, mountPath: /etc/kvraft/peers, readOnly: true}
-            - {name: backups, mountPath: /backups}
-            - {name: backup-key, mountPath: /etc/kvraft/backups, readOnly: true}
+      - args:
+        - serve
+        env:
+        - name: POD
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+        - name: KVRAFT_CONFIG
+          value: /etc/kvraft/config/pod-$(POD).toml
+        - name: KVRAFT_ENDPOINTS
+          value: unix:/run/kvraft/admin.sock
+        envFrom:
+        - secretRef:
+            name: media-key
+        image: registry.example.org/kvraft:0.8.0
+        livenessProbe:
+          failureThreshold: 3
+          httpGet:
+            path: /livez
+            port: ops
+          periodSeconds: 10
+        name: kvraft
+        ports:
+        - containerPort: 7001
+          name: clients
+        - containerPort: 7002
+          name: peers
+        - containerPort: 9601
+          name: ops
+        readinessProbe:
+          httpGet:
+            path: /readyz
+            port: ops
+          periodSeconds: 5
+          timeoutSeconds: 3
+        resources:
+          limits:
+            memory: 2Gi
+          requests:
+            cpu: "1"
+            memory: 1Gi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+        startupProbe:
+          failureThreshold: 360
+          httpGet:
+            path: /startupz
+            port: ops
+          periodSeconds: 5
+        volumeMounts:
+        - mountPath: /data
+          name: data
+        - mountPath: /run/kvraft
+          name: run
+        - mountPath: /etc/kvraft/config
+          name: config
+          readOnly: true
+        - mountPath: /etc/kvraft/clients
+          name: clients
+          readOnly: true
+        - mountPath: /etc/kvraft/peers
+          name: peers
+          readOnly: true
+        - mountPath: /backups
+          name: backups
+        - mountPath: /etc/kvraft/backups
+          name: backup-key
+          readOnly: true
+      enableServiceLinks: false
+      imagePullSecrets:
+      - name: registry
+      nodeSelector:
+        disk: ssd
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      terminationGracePeriodSeconds: 60
+      tolerations:
+      - effect: NoSchedule
+        key: dedicated
+        operator: Equal
+        value: kvraft
+      topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/instance: chat
+            app.kubernetes.io/name: kvraft
+        maxSkew: 1
+        nodeTaintsPolicy: Honor
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: DoNotSchedule
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/instance: chat
+            app.kubernetes.io/name: kvraft
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
       volumes:
-        - {name: run, emptyDir: {medium: Memory}}
-        - {name: config, secret: {secretName: chat-config, defaultMode: 0440}}
-        - {name: clients, secret: {secretName: chat-clients-tls, defaultMode: 0440}}
-        - {name: peers, secret: {secretName: chat-peers-tls, defaultMode: 0440}}
-        - {name: backups, persistentVolumeClaim: {claimName: backups}}
-        - {name: backup-key, secret: {secretName: backup-key, defaultMode: 0440}}
+      - emptyDir:
+          medium: Memory
+        name: run
+      - name: config
+        secret:
+          defaultMode: 288
+          secretName: chat-config
+      - name: clients
+        secret:
+          defaultMode: 288
+          secretName: chat-clients-tls
+      - name: peers
+        secret:
+          defaultMode: 288
+          secretName: chat-peers-tls
+      - name: backups
+        persistentVolumeClaim:
+          claimName: backups
+      - name: backup-key
+        secret:
+          defaultMode: 288
+          secretName: backup-key
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
@@ -458,10 +570,10 @@ kind: Certificate
 metadata:
   name: chat-clients
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
   secretName: chat-clients-tls
   issuerRef:
@@ -484,10 +596,10 @@ kind: Certificate
 metadata:
   name: chat-peers
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
   secretName: chat-peers-tls
   issuerRef:
@@ -504,10 +616,10 @@ kind: PodMonitor
 metadata:
   name: chat-gateway
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
     release: prometheus
 spec:
   selector:
@@ -521,10 +633,10 @@ kind: PrometheusRule
 metadata:
   name: chat
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
     release: prometheus
 spec:
   groups:
@@ -849,10 +961,10 @@ kind: ServiceMonitor
 metadata:
   name: chat
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
     release: prometheus
 spec:
   # Alerts group by job, so each cluster gets its own.

@@ -5,10 +5,10 @@ kind: NetworkPolicy
 metadata:
   name: chat
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
   podSelector:
     matchLabels:
@@ -34,10 +34,10 @@ kind: PodDisruptionBudget
 metadata:
   name: chat
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
   maxUnavailable: 1
   selector:
@@ -47,15 +47,16 @@ spec:
 
 ---
 # Source: kvraft/templates/config.yaml
+# WARNING: this release gives anonymous callers full access, also through its gateway, until auth is enabled and again if all volumes are lost. Set auth.enabled (docs/operating/kubernetes.md).
 apiVersion: v1
 kind: Secret
 metadata:
   name: chat-config
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
   annotations: {kvraft.dev/postpones-flushes: "true"}
 stringData:
   pod-1.toml: |
@@ -115,10 +116,10 @@ kind: Service
 metadata:
   name: chat
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
   selector:
     app.kubernetes.io/name: kvraft
@@ -133,10 +134,10 @@ kind: Service
 metadata:
   name: chat-nodes
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
     kvraft/scraped: "true"
 spec:
   clusterIP: None
@@ -155,10 +156,10 @@ kind: StatefulSet
 metadata:
   name: chat
   labels:
-    app.kubernetes.io/name: kvraft
-    app.kubernetes.io/instance: "chat"
-    app.kubernetes.io/version: "0.7.0"
+    app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 0.8.0
 spec:
   replicas: 3
   serviceName: chat-nodes
@@ -174,84 +175,117 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: kvraft
-        app.kubernetes.io/instance: "chat"
-        app.kubernetes.io/version: "0.7.0"
+        app.kubernetes.io/instance: chat
         app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: kvraft
+        app.kubernetes.io/version: 0.8.0
       annotations:
-        # A configuration change triggers a rolling restart.
-        kvraft/config: "8b14ff3fabdd1af3"
+        kvraft/config: 854d30193807c085
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
-            - podAffinityTerm:
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/instance: chat
-                    app.kubernetes.io/name: kvraft
-                topologyKey: kubernetes.io/hostname
-              weight: 100
-      topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor # a tainted control plane would count as an empty machine
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: kvraft
-              app.kubernetes.io/instance: "chat"
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: kvraft
-              app.kubernetes.io/instance: "chat"
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/instance: chat
+                  app.kubernetes.io/name: kvraft
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+      automountServiceAccountToken: false
       containers:
-        - name: kvraft
-          image: "kvraft:0.7.0"
-          args: [serve]
-          env:
-            - name: POD
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
-            - {name: KVRAFT_CONFIG, value: /etc/kvraft/config/pod-$(POD).toml}
-            # Lets `kubectl exec chat-1 -- kvctl status` work without a certificate or token.
-            - {name: KVRAFT_ENDPOINTS, value: "unix:/run/kvraft/admin.sock"}
-          ports:
-            - {name: clients, containerPort: 7001}
-            - {name: peers, containerPort: 7002}
-            - {name: ops, containerPort: 9601}
-          startupProbe: {httpGet: {path: /startupz, port: ops}, periodSeconds: 5, failureThreshold: 360}
-          livenessProbe: {httpGet: {path: /livez, port: ops}, periodSeconds: 10, failureThreshold: 3}
-          readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 5, timeoutSeconds: 3}
-          resources:
-            limits:
-              memory: 2Gi
-            requests:
-              cpu: "1"
-              memory: 1Gi
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          volumeMounts:
-            - {name: data, mountPath: /data}
-            - {name: run, mountPath: /run/kvraft}
-            - {name: config, mountPath: /etc/kvraft/config, readOnly: true}
+      - args:
+        - serve
+        env:
+        - name: POD
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+        - name: KVRAFT_CONFIG
+          value: /etc/kvraft/config/pod-$(POD).toml
+        - name: KVRAFT_ENDPOINTS
+          value: unix:/run/kvraft/admin.sock
+        image: kvraft:0.8.0
+        livenessProbe:
+          failureThreshold: 3
+          httpGet:
+            path: /livez
+            port: ops
+          periodSeconds: 10
+        name: kvraft
+        ports:
+        - containerPort: 7001
+          name: clients
+        - containerPort: 7002
+          name: peers
+        - containerPort: 9601
+          name: ops
+        readinessProbe:
+          httpGet:
+            path: /readyz
+            port: ops
+          periodSeconds: 5
+          timeoutSeconds: 3
+        resources:
+          limits:
+            memory: 2Gi
+          requests:
+            cpu: "1"
+            memory: 1Gi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+        startupProbe:
+          failureThreshold: 360
+          httpGet:
+            path: /startupz
+            port: ops
+          periodSeconds: 5
+        volumeMounts:
+        - mountPath: /data
+          name: data
+        - mountPath: /run/kvraft
+          name: run
+        - mountPath: /etc/kvraft/config
+          name: config
+          readOnly: true
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      terminationGracePeriodSeconds: 60
+      topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/instance: chat
+            app.kubernetes.io/name: kvraft
+        maxSkew: 1
+        nodeTaintsPolicy: Honor
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: DoNotSchedule
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/instance: chat
+            app.kubernetes.io/name: kvraft
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
       volumes:
-        - {name: run, emptyDir: {medium: Memory}}
-        - {name: config, secret: {secretName: chat-config, defaultMode: 0440}}
+      - emptyDir:
+          medium: Memory
+        name: run
+      - name: config
+        secret:
+          defaultMode: 288
+          secretName: chat-config
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

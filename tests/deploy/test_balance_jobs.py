@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.served import run_at
-from tests.deploy.test_chart import rendered_with
+from tests.deploy.rendering import rendered_with
 from tests.fakes.cell_service import fake_cells
 from tests.requirements import program
 

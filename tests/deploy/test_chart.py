@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import base64
 import re
-import shutil
-import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -23,13 +21,12 @@ from kvraft.config.values import KEYS
 from kvraft.push import config as push_config
 from kvraft.push import keys
 from kvraft.restore.commands import restore
+from tests.deploy.rendering import KUBERNETES, OF_OPERATORS, notes, rendered_with, template
 
 HERE = Path(__file__).parent
-CHART = HERE.parents[1] / "deploy" / "helm" / "kvraft"
 VALUES = sorted(HERE.glob("*.values.yaml"))
-OF_OPERATORS = {"Certificate", "PodMonitor", "PrometheusRule", "ServiceMonitor"}
-KUBERNETES = "1.34"
 IDLE_DEVICE_KIB = 14
+KEPT = {"helm.sh/resource-policy": "keep", "argocd.argoproj.io/sync-options": "Prune=false,Delete=false"}
 SCALED = "gateway.replicas=2,gateway.autoscaling.maxReplicas=8"
 
 
@@ -39,11 +36,6 @@ def made_of(values: Path) -> Path:
 
 def objects(values: Path) -> list[dict[str, Any]]:
     return [each for each in yaml.safe_load_all(made_of(values).read_text()) if each]
-
-
-def template(*words: str, release: str = "chat") -> subprocess.CompletedProcess[str]:
-    command = ["helm", "template", release, str(CHART), "--namespace", "messages", *words]
-    return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
 @pytest.mark.needs("helm")
@@ -62,7 +54,26 @@ def test_checked_in_manifests_match_the_chart(values: Path) -> None:
             "replicas=4",
             "pod 4 joins an existing cluster: set invitations.4 to what `kvctl member add chat-4.chat",
         ),
-        ("tls.enabled=true", "tls needs two issuers"),
+        ("tls.enabled=true,tls.clients.issuer.name=a,tls.peers.issuer.name=a", "tls needs two issuers"),
+        ("defaults=0.9", "has no defaults of release 0.9"),
+        ("defaults=0.8,image.tag=0.7.0", "need an image of 0.8.0 or later"),
+        ("defaults=0.8,tls.enabled=false", "auth.enabled needs tls.enabled"),
+        ("defaults=0.8,tls.clients.callersNeedCertificate=false", "auth.enabled needs tls.enabled"),
+        ("auth.issuer.name=login,auth.issuer.generateKey=true", "auth.issuer needs auth.enabled"),
+        ("defaults=0.8,auth.issuer.name=login", "one of generateKey, jwks and jwksUrl"),
+        ("defaults=0.8,auth.issuer.generateKey=true", "auth.issuer needs a name"),
+        ("defaults=0.8,auth.issuer.name=a,auth.issuer.generateKey=true,setupJob=false", "needs setupJob"),
+        ("gateway.replicas=1,gateway.ingress.host=chat.test", "can serve anonymous callers"),
+        ("gateway.replicas=1,gateway.config.listen=:80", "gateway.config.listen is set by the chart"),
+        ("serviceAccount.annotations.role=a", "needs serviceAccount.create"),
+        ("replicas=0", "To stop the nodes, set stopped=true"),
+        ("defaults=0.8,replicas=1", "run `kvctl member remove` for each pod that leaves"),
+        ("defaults=0.8,invitations.4=kvraft1-a", "invitations.4 is set, but replicas is 3"),
+        ("stopped={1}", "names cell 1, but cells is 1"),
+        ("restore.dryRun=true", "needs restore.until or restore.file"),
+        ("recover.pod=4", "the cell has 3 pods"),
+        ("recover.pod=1,recover.acceptDataLoss=true,invitations.3=kvraft1-a", "remove invitations"),
+        ("recover.pod=1,restore.file=monday,backups.claimName=saved", "set recover or restore, not both"),
         ("media.bucket=s3://chat,media.claimName=media", "set media.bucket or media.claimName, not both"),
         ("config.state_quota_bytes=10h", "config.state_quota_bytes must be a number of bytes or a size"),
         ("config.history_age_ms_max=1GiB", "must be a number of milliseconds or a duration"),
@@ -169,24 +180,6 @@ def test_chart_configures_peer_discovery_probes_and_a_disruption_budget(values: 
         assert each["selector"].items() <= labels.items()
 
 
-def rendered_with(*settings: str, release: str = "chat") -> dict[str, Any]:
-    """Renders and validates the chart. Keys are KIND/NAME."""
-    rendered = template("--set", ",".join(settings), release=release)
-    assert rendered.returncode == 0, rendered.stderr
-    found = [each for each in yaml.safe_load_all(rendered.stdout) if each]
-    for each in found:
-        if each["kind"] in {
-            "StatefulSet",
-            "Deployment",
-            "Job",
-            "CronJob",
-            "HorizontalPodAutoscaler",
-            "PersistentVolumeClaim",
-        }:
-            kubernetes_validate.validate(each, KUBERNETES, strict=True)
-    return {f"{each['kind']}/{each['metadata']['name']}": each for each in found}
-
-
 @pytest.mark.needs("helm")
 def test_command_line_values_reach_the_node(tmp_path: Path) -> None:
     found = rendered_with(
@@ -285,7 +278,7 @@ def test_a_restore_fills_the_first_volume_while_no_node_runs() -> None:
     claim = found["PersistentVolumeClaim/data-chat-1"]
     assert nodes["replicas"] == 0
     assert claim["spec"] == nodes["volumeClaimTemplates"][0]["spec"]
-    assert claim["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
+    assert claim["metadata"]["annotations"].items() >= KEPT.items()
     (container,) = pod["containers"]
     assert {each["name"] for each in container["volumeMounts"]} == {each["name"] for each in pod["volumes"]}
     assert container["args"] == [
@@ -499,7 +492,7 @@ def test_one_value_archives_every_cell_under_one_key(archive: str, location: str
     found = rendered_with(f"cells=2,backups.archive={archive}")
     secret = found["Secret/chat-backup-key"]
     assert len(base64.b64decode(secret["data"]["key"])) >= 32
-    assert secret["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
+    assert secret["metadata"]["annotations"].items() >= KEPT.items()
     for name in ("chat", "chat-cell1"):
         config = _loaded(found[f"Secret/{name}-config"]["stringData"]["pod-1.toml"], 1, tmp_path)
         assert (config.archive_location, config.backup_archive_interval_ms) == (location, 10_000)
@@ -529,10 +522,58 @@ def test_a_bucket_is_restored_to_a_time(cells: str, flags: list[str]) -> None:
 @pytest.mark.needs("helm")
 @pytest.mark.parametrize("archive", ["", "saved"])
 def test_an_installation_without_backups_warns(archive: str, tmp_path: Path) -> None:
-    """`helm template` does not print the notes, so a copy of the chart renders them as an object."""
-    chart = shutil.copytree(CHART, tmp_path / "chart")
-    shutil.copy(chart / "templates" / "NOTES.txt", chart)
-    (chart / "templates" / "notes.yaml").write_text('notes: {{ tpl (.Files.Get "NOTES.txt") . | toJson }}')
-    command = ["helm", "template", "chat", chart, "-s", "templates/notes.yaml"]
-    notes = subprocess.check_output([*command, f"--set=backups.archive={archive}"], text=True)
-    assert ("has no backups" in notes, "Keep a copy" in notes) == (not archive, bool(archive))
+    text = notes(tmp_path, f"--set=backups.archive={archive}")
+    assert ("has no backups" in text, "Keep a copy" in text) == (not archive, bool(archive))
+
+
+@pytest.mark.needs("helm")
+@pytest.mark.parametrize(
+    ("values", "is_open"),
+    [
+        ("tls.enabled=true,gateway.replicas=1", True),
+        ("defaults=0.8,auth.enabled=false", True),
+        ("config.require_auth=true", False),
+        ("defaults=0.8", False),
+    ],
+)
+def test_an_open_release_warns_also_without_helm_install(values: str, is_open: bool, tmp_path: Path) -> None:
+    for text in (notes(tmp_path, f"--set={values}"), template("--set", values).stdout):
+        assert ("gives anonymous callers full access" in text) == is_open
+
+
+@pytest.mark.needs("helm")
+@pytest.mark.parametrize(
+    ("values", "replicas", "jobs"),
+    [
+        ("restore.until=latest,restore.dryRun=true", [3, 3], {"chat-dry-run", "chat-cell1-dry-run"}),
+        ("restore.until=latest,restore.dryRun=true,restore.cell=1", [3, 3], {"chat-cell1-dry-run"}),
+        ("restore.until=latest,stopped=true", [0, 0], set()),
+        ("restore.until=latest", [0, 0], {"chat-restore", "chat-cell1-restore"}),
+        ("stopped={0}", [0, 3], set()),
+        ("recover.pod=2,recover.cell=1", [3, 0], {"chat-cell1-inspect-2"}),
+        ("recover.pod=2,recover.acceptDataLoss=true", [0, 3], {"chat-recover"}),
+        ("restore.cell=,restore.until=,recover.pod=0,invitations.4=", [3, 3], {"chat-configure"}),
+    ],
+)
+def test_no_step_of_a_restore_or_recovery_has_a_manifest_with_data_or_a_key(
+    values: str, replicas: list[int], jobs: set[str]
+) -> None:
+    found = rendered_with(
+        "defaults=0.8,cells=2,backups.archive=saved,auth.issuer.name=login,auth.issuer.generateKey=true",
+        values,
+    )
+    assert [found[f"StatefulSet/{each}"]["spec"]["replicas"] for each in ("chat", "chat-cell1")] == replicas
+    names = {re.sub(r"-[0-9a-f]{5}$", "", name) for name in found}
+    assert {name[4:] for name in names if name.startswith("Job/")} == {"chat-setup", *jobs}
+    stored = {name for name in names if name.startswith(("Secret/", "PersistentVolumeClaim/"))}
+    assert stored == {"Secret/chat-config", "Secret/chat-cell1-config"}
+    for job in (each for name, each in found.items() if "dry-run" in name):
+        pod = job["spec"]["template"]["spec"]
+        assert "--dry-run" in pod["containers"][0]["args"]
+        assert "ephemeral" in next(each for each in pod["volumes"] if each["name"] == "data")
+
+
+@pytest.mark.needs("helm")
+def test_a_gateway_that_is_not_ready_replaces_none() -> None:
+    gateways = rendered_with("gateway.replicas=8")["Deployment/chat-gateway"]["spec"]
+    assert gateways["strategy"]["rollingUpdate"]["maxUnavailable"] == 0

@@ -1,17 +1,25 @@
 # See docs/operating/kubernetes.md.
 
+# Selects a release's recommended settings for the chart, nodes, gateways and push workers, such as "0.8"
+# (docs/reference/recommended-settings.md). Values that you set win. Without it, a null value is false or 0.
+defaults: ""
+
 image:
   # There is no public image yet: build deploy/container/Dockerfile and push it to your registry.
   repository: kvraft
   tag: "" # defaults to the chart's appVersion
+  digest: "" # such as sha256:...
+  pullPolicy: "" # Always, IfNotPresent or Never
   pullSecrets: []
 
-# Number of initial members, capped at `replicas`. When scaling, keep it at the size the cluster was created with.
+# Number of initial members. Never raise it for an existing cluster.
 founders: 3
 # Number of pods. Each pod beyond the founders needs an invitation from `kvctl member add`, keyed by pod ordinal.
 replicas: 3
 invitations: {}
 #  4: kvraft1-...
+# Stops the nodes and any restore, and keeps the volumes: true, or a list of cells such as [1].
+stopped: false
 
 # Number of cells (docs/operating/sharding.md). `replicas` and `invitations` apply to cell 0; each further cell
 # is a StatefulSet of `founders` pods. Drain and remove a cell with kvctl before you lower this.
@@ -33,22 +41,55 @@ balance:
 config: {}
 #  state_quota_bytes: 7GiB
 #  backup_interval_ms: 12h
+#  backup_s3_endpoint: https://s3.example.org
 
 storage:
   # Enough for about 7 GB of state: a year of history at 1 message/s (docs/operating/capacity.md).
   size: 20Gi
   className: "" # the default storage class
 resources:
-  requests: {cpu: "1", memory: 1Gi}
+  requests: {cpu: "", memory: 1Gi} # an empty cpu is 250m with `defaults`, and otherwise 1
   limits: {memory: 2Gi}
 
 tls:
-  # TLS on both ports, with cert-manager. The issuers must use separate CAs, or a client could impersonate a member.
-  enabled: false
-  clients: {issuer: {name: "", kind: Issuer}, callersNeedCertificate: true}
+  # TLS on both ports, with cert-manager. The chart creates a CA for each port, unless you name an issuer. Yours must
+  # use separate CAs, or a client could impersonate a member, and whoever can use the clients' issuer can be any principal.
+  enabled: null
+  clients:
+    issuer: {name: "", kind: Issuer}
+    callersNeedCertificate: true
+    dnsNames: [] # further names of the client port, such as that of a load balancer
   peers: {issuer: {name: "", kind: Issuer}}
 # DNS suffix of the fully qualified names in the certificates.
 clusterDomain: cluster.local
+
+auth:
+  # RBAC from the first request. The principals RELEASE-admin, -service, -push and -balance authenticate with the
+  # certificates in the Secrets RELEASE-admin-tls and so on.
+  enabled: null
+  # The issuer of end users' JWTs (docs/guides/jwts.md). Each upgrade sets it again, so change it here and not with kvctl.
+  issuer:
+    name: "" # the tokens' `iss`; empty: none
+    # Its keys, from one of these three:
+    generateKey: false # for your own login service: ES256 with the ID "1", as key.pem in the Secret RELEASE-signing-key
+    jwks: "" # a public key set
+    jwksUrl: ""
+    # The options of `kvctl issuer set`:
+    audiences: [chat]
+    audienceClaim: ""
+    subjectClaim: ""
+    loginTimeClaim: ""
+    requiredClaims: [] # such as [typ=Bearer]
+    userIdPrefix: ""
+    sharedUsers: false
+    operationsPerSecond: null # 0: no limit
+
+# A Job that creates the generated keys and the claim of a restore, so that no tool regenerates or prunes them.
+# Its role can create Secrets and claims, but not read any.
+setupJob: null
+
+# Further CAs for connections to the object store, the identity provider, the hook and the push providers.
+trustedCa: {configMap: "", key: ca.crt}
 
 networkPolicy:
   enabled: true
@@ -83,7 +124,10 @@ media:
   # Instead of a bucket: a ReadWriteMany claim.
   claimName: ""
 
+# See docs/operating/recovery.md.
 restore:
+  # Only tests the restore on a temporary volume, while the nodes keep running.
+  dryRun: false
   # A file on the backup volume, or the directory of a sharded backup.
   # While set, no node runs and a Job restores it into a new volume for pod 1.
   file: ""
@@ -99,14 +143,33 @@ restore:
   skipLater: []
   # Restore each cell as far as it can, even if the cells then disagree.
   acceptInconsistency: false
+  # Delete all push tokens, because the archive was stalled and has lost logouts.
+  deletePushTokens: false
   # Restore only this cell, while the others keep running.
   cell: null
   # With `cell`: the shards that `kvctl cell rejoin` asks for, such as "512-575,600".
   takeShards: ""
 
+# Recovery from quorum loss. While `pod` is set, no node of the cell runs, and a Job inspects that pod's volume.
+recover:
+  pod: 0 # the survivor's ordinal; 0: none
+  cell: 0
+  # Makes the survivor the first node of a new cluster instead. Acknowledged writes may be lost.
+  acceptDataLoss: false
+
 # The HTTP gateway (docs/clients/rest.md). It serves plaintext; terminate TLS at an ingress.
 gateway:
-  replicas: 0 # with autoscaling, the minimum
+  replicas: null # with autoscaling, the minimum
+  ingress:
+    host: "" # such as chat.example.org; empty: no Ingress
+    className: ""
+    annotations: {} # such as {cert-manager.io/cluster-issuer: letsencrypt}
+    tlsSecret: "" # the host's certificate; defaults to RELEASE-ingress-tls
+  service: {type: "", annotations: {}}
+  # Limits for each token (docs/clients/rest.md#policy).
+  policy: {} # such as {streams_max: 20, request_bytes_max: 128KiB}
+  # Further keys of `kvraft gateway --help`.
+  config: {} # such as {sse_online: true}
   autoscaling:
     maxReplicas: 0 # 0: no autoscaler
     # Targets as averages over the pods; 0 disables one. The percentages are of resources.requests.
@@ -125,8 +188,11 @@ gateway:
     timeout: 2s
     content: false # whether the back end also receives the content
     failOpen: false # whether to allow requests while the back end fails
-  # For 10,000 streams: 80 MiB, plus 60 KiB per SSE stream or 80 KiB per WebSocket, plus buffered request bodies.
+  # For 10,000 streams. docs/reference/benchmarks.md has the memory of each kind of connection.
   resources: {requests: {cpu: 500m, memory: 512Mi}, limits: {memory: 1Gi}}
+  # Whether nodeSelector, tolerations and priorityClassName default to the nodes' values.
+  inheritScheduling: null
+  # It also takes the pod values at the end of this file, and serviceAccountName.
   podAnnotations: {}
 
 # Workers that send push notifications (docs/guides/push.md).
@@ -139,15 +205,55 @@ push:
   # With RBAC: a Secret whose `token` entry has write:push-feed. With mTLS, the principal RELEASE-push needs none.
   tokenSecret: ""
   ttl: 1d # how long the providers store an alert
-  # Further keys of `kvraft push --help`. Recommended for apps that call `planNotifications`:
-  settings: {} # {per_conversation: true, badge_excludes_muted: true, fast_recovery: true}
+  settings: {} # further keys of `kvraft push --help`, such as {per_conversation: false}
+  # It also takes the pod values at the end of this file, and serviceAccountName. Its scheduling defaults to the nodes'.
   env: [] # such as [{name: HTTPS_PROXY, value: "http://proxy.example.org:3128"}]
   resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 256Mi}}
 
-podAnnotations: {}
+# The Service of the client port.
+service: {type: "", annotations: {}}
+# The account of the nodes and of a restore, for a cloud role that reaches the object store.
+serviceAccount:
+  create: false
+  name: "" # if created, defaults to the release's name
+  annotations: {} # such as {eks.amazonaws.com/role-arn: "arn:aws:iam::111122223333:role/kvraft"}
+# For the pods of the chart's Jobs, which also take the nodes' nodeSelector, tolerations, priorityClassName and podLabels.
+jobs:
+  podAnnotations: {} # such as {sidecar.istio.io/inject: "false"}
+  resources: {} # except those of a restore or recovery
+# Further manifests to install with the release.
+extraObjects: []
+
+# For all objects and pods.
+commonLabels: {}
+# For all pods. Set a key to null to remove it, as OpenShift needs for the user and group IDs.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+containerSecurityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+
 # `required` never places two nodes on one machine; `preferred` does if there are too few machines.
 podAntiAffinity: preferred
-# Further affinity rules. A `podAntiAffinity` entry here replaces the generated one.
-affinity: {}
+
+# The pod values. Here they apply to the nodes.
+podLabels: {}
+podAnnotations: {}
 nodeSelector: {}
 tolerations: []
+priorityClassName: ""
+# Further affinity rules. A `podAntiAffinity` entry here replaces the generated one.
+affinity: {}
+topologySpreadConstraints: [] # replace those that spread the pods over machines and zones
+env: []
+envFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+extraContainers: []
+podSpec: {} # any other field of the pod, such as {runtimeClassName: gvisor} or initContainers

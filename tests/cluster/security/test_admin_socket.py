@@ -21,7 +21,7 @@ from kvraft.client import Client, KvraftError, PermissionDenied, Unavailable
 from kvraft.local.child_nodes import loopback_members
 from kvraft.tls.authority import Authorities
 from tests.cluster.support.harness import Cluster, eventually, run, until
-from tests.deploy.test_chart import template
+from tests.deploy.rendering import template
 
 
 @pytest.fixture

@@ -28,11 +28,16 @@
 {{- range $secrets }}envFrom: [{secretRef: {name: {{ . | quote }}}}]{{ end }}
 {{- end }}
 
-{{/* The value that has started a restore, or empty. */}}
-{{- define "kvraft.restoring" -}}
-{{- if and (.Values.restore).file (.Values.restore).until }}
+{{/* The value that names what to restore, or empty. */}}
+{{- define "kvraft.restoreSource" -}}
+{{- if and .Values.restore.file .Values.restore.until }}
 {{- fail "set restore.file or restore.until, not both" }}
-{{- else if (.Values.restore).file }}restore.file
-{{- else if (.Values.restore).until }}restore.until
+{{- else if .Values.restore.file }}restore.file
+{{- else if .Values.restore.until }}restore.until
 {{- end }}
+{{- end }}
+
+{{/* The same, but empty for a dry run, and while the cell is stopped so that its claims can be deleted. */}}
+{{- define "kvraft.restoring" -}}
+{{ if not (or .Values.restore.dryRun (include "kvraft.isStopped" .)) }}{{ include "kvraft.restoreSource" . }}{{ end }}
 {{- end }}

@@ -5,6 +5,7 @@ cell's values as `.Values`.
 {{- define "kvraft.eachCell" }}
 {{- $root := first . }}
 {{- $template := last . }}
+{{- include "kvraft.complete" $root }}
 {{- $count := int ($root.Values.cells | default 1) }}
 {{- $perCell := $root.Values.perCell | default dict }}
 {{- range $key, $_ := $perCell }}
@@ -19,7 +20,10 @@ cell's values as `.Values`.
 {{- range $cell := until $count }}
 {{- $values := deepCopy $root.Values }}
 {{- if and $only (ne (int $only) $cell) }}
-{{- $_ := unset $values "restore" }}
+{{- $_ := set $values "restore" dict }}
+{{- end }}
+{{- if ne (int $values.recover.cell) $cell }}
+{{- $_ := set $values "recover" dict }}
 {{- end }}
 {{- if $cell }}
 {{- $own := get $perCell (toString $cell) | default dict }}
@@ -29,7 +33,9 @@ cell's values as `.Values`.
 {{- $values = mergeOverwrite $values (deepCopy $own) }}
 ---
 {{ end }}
-{{- include $template (dict "Values" $values "Release" $root.Release "Chart" $root.Chart "cell" $cell) }}
+{{- /* An empty invitation is none, because `--reuse-values` cannot remove a key. */}}
+{{- range $pod, $invitation := $values.invitations }}{{ if not $invitation }}{{ $_ := unset $values.invitations $pod }}{{ end }}{{ end }}
+{{- include $template (dict "Values" $values "Release" $root.Release "Chart" $root.Chart "Files" $root.Files "cell" $cell) }}
 {{- end }}
 {{- end }}
 
@@ -40,7 +46,7 @@ cell's values as `.Values`.
 
 {{/* The ID of the cell that is restored alone, or empty. */}}
 {{- define "kvraft.restoredCell" -}}
-{{ if and (include "kvraft.restoring" .) (not (kindIs "invalid" .Values.restore.cell)) }}{{ .Values.restore.cell }}{{ end }}
+{{ if and (include "kvraft.restoreSource" .) (not (has .Values.restore.cell (list nil ""))) }}{{ .Values.restore.cell }}{{ end }}
 {{- end }}
 
 {{/* Prefix of the values that apply to this cell only. */}}

@@ -20,6 +20,10 @@
 {{- if .cell }}
 {{- $_ := set $own "cell" .cell }}
 {{- end }}
+{{- if .Values.auth.enabled }}
+{{- $_ := set $own "require_auth" true }}
+{{- $_ := set $own "initial_auth_file" "/etc/kvraft/config/initial-auth.json" }}
+{{- end }}
 {{- if .Values.tls.enabled }}
 {{- $_ := set $own "tls_cert_file" "/etc/kvraft/clients/tls.crt" }}
 {{- $_ := set $own "tls_key_file" "/etc/kvraft/clients/tls.key" }}
@@ -62,4 +66,18 @@
 {{- end }}
 {{- end }}
 {{- with $ignored }}WARNING: managed by the chart and ignored: {{ join ", " . }}{{ end }}
+{{- end }}
+
+{{/* The file with which a new cluster starts. Its principals authenticate with the certificates of the same names. */}}
+{{- define "kvraft.initialAuth" -}}
+{{- $name := include "kvraft.name" (dict "Release" .Release) }}
+{{- $principals := list }}
+{{- range $caller, $roles := dict "admin" (list "admin") "service" (list "service" "user-admin") "push" (list "push") "balance" (list "operator") }}
+{{- $principals = append $principals (dict "name" (printf "%s-%s" $name $caller) "roles" $roles) }}
+{{- end }}
+{{- $roles := list
+  (dict "name" "user-admin" "grants" (list (dict "access" "ACCESS_ADMIN" "users" "")))
+  (dict "name" "push" "grants" (list (dict "access" "ACCESS_WRITE" "resource" "RESOURCE_PUSH_FEED"))) }}
+{{- $file := dict "roles" $roles "principals" $principals "admin_certificate" (printf "%s-admin" $name) }}
+{{- merge $file (include "kvraft.recommended" (list . "cluster") | fromJson) | toJson }}
 {{- end }}

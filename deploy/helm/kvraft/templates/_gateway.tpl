@@ -20,3 +20,95 @@ the limit is a quarter above its targets, even for the cheapest connections: idl
 {{- max 12000 (div (mul $mebibytes 1024) 14) (div (mul ($scaling.streamsPerPod | default 0) 125) 100) }}
 {{- end }}
 {{- end }}
+
+{{/* The gateway's flags, as a JSON object with the list `flags`. */}}
+{{- define "kvraft.gatewayFlags" -}}
+{{- $gateway := .Values.gateway }}
+{{- $hook := $gateway.hook | default dict }}
+{{- if ne (empty $hook.url) (empty $hook.secret) }}
+{{- fail "gateway.hook needs both url and secret" }}
+{{- end }}
+{{- /* The ingress terminates TLS. */}}
+{{- $flags := list "--listen=[::]:8080" "--insecure" "--metrics-address=[::]:9601" }}
+{{- if not ($gateway.config).log_format }}{{ $flags = append $flags "--log-format=json" }}{{ end }}
+{{- if gt (int $gateway.workers) 1 }}{{ $flags = append $flags (printf "--workers=%d" (int $gateway.workers)) }}{{ end }}
+{{- with include "kvraft.connectionsMax" . }}{{ $flags = append $flags (print "--connections-max=" .) }}{{ end }}
+{{- if .Values.tls.enabled }}{{ $flags = append $flags "--ca-file=/etc/kvraft/clients/ca.crt" }}{{ end }}
+{{- if include "kvraft.isMutual" . }}
+{{- $flags = concat $flags (list "--cert-file=/etc/kvraft/clients/tls.crt" "--key-file=/etc/kvraft/clients/tls.key") }}
+{{- end }}
+{{- range $gateway.origins }}{{ $flags = append $flags (print "--allow-origin=" .) }}{{ end }}
+{{- if $hook.url }}
+{{- $flags = concat $flags (list (print "--hook-url=" $hook.url) "--hook-secret-file=/etc/kvraft/hook/secret" (print "--hook-timeout=" ($hook.timeout | default "2s"))) }}
+{{- if $hook.content }}{{ $flags = append $flags "--hook-content" }}{{ end }}
+{{- if $hook.failOpen }}{{ $flags = append $flags "--hook-fail-open" }}{{ end }}
+{{- end }}
+{{- $managed := list "endpoints" "policy_file" }}
+{{- range $flags }}{{ $managed = append $managed (regexFind "[a-z][a-z-]*" . | replace "-" "_") }}{{ end }}
+{{- range $key, $_ := $gateway.config }}
+{{- if has $key $managed }}{{ fail (printf "gateway.config.%s is set by the chart: use the values of gateway" $key) }}{{ end }}
+{{- end }}
+{{- toJson (dict "flags" $flags) }}
+{{- end }}
+
+{{/* The entries of the gateway's ConfigMap, or empty if it needs none. */}}
+{{- define "kvraft.gatewayFiles" -}}
+{{- $config := dict }}
+{{- $files := dict }}
+{{- with .Values.defaults }}{{ $_ := set $config "defaults" . }}{{ end }}
+{{- if or .Values.defaults .Values.auth.enabled }}
+{{- $_ := set $config "require_auth" (not (empty (include "kvraft.requiresAuth" .))) }}
+{{- end }}
+{{- with .Values.gateway.policy }}
+{{- $_ := set $config "policy_file" "/etc/kvraft/gateway/policy.toml" }}
+{{- $_ := set $files "policy.toml" (include "kvraft.toml" . | trim) }}
+{{- end }}
+{{- with mergeOverwrite $config (.Values.gateway.config | default dict) }}
+{{- set $files "gateway.toml" (include "kvraft.toml" . | trim) | toYaml }}
+{{- end }}
+{{- end }}
+
+{{- define "kvraft.gatewayPod" }}
+{{- $labels := dict "kvraft/gateway" .Release.Name }}
+{{- $files := include "kvraft.gatewayFiles" . }}
+{{- $args := prepend (include "kvraft.gatewayFlags" . | fromJson).flags "gateway" }}
+{{- $hookSecret := (.Values.gateway.hook).secret }}
+metadata:
+  labels: {{ toJson $labels }}
+  {{- if $files }}
+  {{- $args = append $args "--config=/etc/kvraft/gateway/gateway.toml" }}
+  annotations: {checksum/config: {{ sha256sum $files | quote }}}
+  {{- end }}
+spec:
+  topologySpreadConstraints: {{- include "kvraft.spread" $labels | trim | nindent 4 }}
+  containers:
+    - name: gateway
+      args: {{ toJson $args }}
+      env: [{name: KVRAFT_ENDPOINTS, value: {{ include "kvraft.endpoints" . | quote }}}]
+      ports: [{name: http, containerPort: 8080}, {name: metrics, containerPort: 9601}]
+      # The metrics port stays reachable while clients hold every connection. A busy gateway can need over a second.
+      startupProbe: {httpGet: {path: /livez, port: metrics}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
+      livenessProbe: {httpGet: {path: /livez, port: metrics}, timeoutSeconds: 5}
+      readinessProbe: {httpGet: {path: /readyz, port: metrics}, periodSeconds: 2, timeoutSeconds: 5}
+      # Lets the ingress drop the pod first, so that its devices reconnect to the others.
+      lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
+      resources: {{ toJson (.Values.gateway.resources | default dict) }}
+      volumeMounts:
+        {{- if $hookSecret }}
+        - {name: hook, mountPath: /etc/kvraft/hook, readOnly: true}
+        {{- end }}
+        {{- if .Values.tls.enabled }}
+        - {name: clients, mountPath: /etc/kvraft/clients, readOnly: true}
+        {{- end }}
+        {{- if $files }}
+        - {name: config, mountPath: /etc/kvraft/gateway, readOnly: true}
+        {{- end }}
+  volumes:
+    {{- with $hookSecret }}
+    - {name: hook, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+    {{- end }}
+    {{- include "kvraft.callerVolume" (list . "gateway") | nindent 4 }}
+    {{- if $files }}
+    - {name: config, configMap: {name: {{ include "kvraft.name" . }}-gateway}}
+    {{- end }}
+{{- end }}

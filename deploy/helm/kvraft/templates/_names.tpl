@@ -20,10 +20,44 @@ kvraft/cell: {{ include "kvraft.name" . }}
 {{- end }}
 {{- end }}
 
+{{/* Merges a list of maps, of which the last wins, and prints all values as strings. */}}
+{{- define "kvraft.strings" -}}
+{{- $all := dict }}
+{{- range . }}{{ range $key, $value := . }}{{ $_ := set $all $key (toString $value) }}{{ end }}{{ end }}
+{{- toYaml $all }}
+{{- end }}
+
 {{- define "kvraft.labels" -}}
-{{ include "kvraft.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- $release := dict "app.kubernetes.io/version" .Chart.AppVersion "app.kubernetes.io/managed-by" .Release.Service }}
+{{- include "kvraft.strings" (list .Values.commonLabels $release (include "kvraft.selector" . | fromYaml)) }}
+{{- end }}
+
+{{/* Annotations with which Helm, Argo CD, Flux and kapp never delete an object. */}}
+{{- define "kvraft.keep" -}}
+helm.sh/resource-policy: keep
+argocd.argoproj.io/sync-options: Prune=false,Delete=false
+argocd.argoproj.io/compare-options: IgnoreExtraneous
+kustomize.toolkit.fluxcd.io/prune: disabled
+kapp.k14s.io/delete-strategy: orphan
+{{- end }}
+
+{{/*
+A Job that runs again at each upgrade. A Job cannot change, so its name has a digest of its pod and of the revision.
+The argument is (list CONTEXT ROLE POD RETRIES).
+*/}}
+{{- define "kvraft.repeatedJob" -}}
+{{- $context := first . }}
+{{- $pod := index . 2 -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "kvraft.name" $context | trunc 47 | trimSuffix "-" }}-{{ index . 1 }}-{{ print $pod $context.Release.Revision | sha256sum | trunc 5 }}
+  labels:
+    {{- include "kvraft.labels" $context | nindent 4 }}
+    kvraft/{{ index . 1 }}: {{ $context.Release.Name | quote }}
+spec:
+  backoffLimit: {{ last . }}
+  template: {{- $pod | nindent 4 }}
 {{- end }}
 
 {{/* DNS domain of the per-pod names. */}}
@@ -31,20 +65,21 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{ include "kvraft.name" . }}-nodes.{{ .Release.Namespace }}.svc
 {{- end }}
 
+{{/* The addresses of a cell's pods, separated by commas. The argument is (list CONTEXT PORT). */}}
+{{- define "kvraft.nodeAddresses" -}}
+{{- $context := first . }}
+{{- range $pod := untilStep 1 (int (add1 $context.Values.replicas)) 1 }}
+{{- if gt $pod 1 }},{{ end }}{{ include "kvraft.name" $context }}-{{ $pod }}.{{ include "kvraft.domain" $context }}:{{ last $ }}
+{{- end }}
+{{- end }}
+
 {{/* The value of KVRAFT_ENDPOINTS for gateways and push workers. */}}
 {{- define "kvraft.endpoints" -}}
-{{- $name := include "kvraft.name" . }}
-{{- $endpoints := list }}
-{{- range $pod := untilStep 1 (int (add1 .Values.replicas)) 1 }}
-{{- $endpoints = append $endpoints (printf "%s-%d.%s:7001" $name $pod (include "kvraft.domain" $)) }}
-{{- end }}
+{{- include "kvraft.nodeAddresses" (list . 7001) }}
 {{- /* With the nodes of one more cell, they can start while cell 0 is down. */}}
 {{- if include "kvraft.isSharded" . }}
-{{- $cell := dict "Values" .Values "Release" .Release "cell" 1 }}
 {{- $own := get (.Values.perCell | default dict) "1" | default dict }}
-{{- range $pod := untilStep 1 (int (add1 ($own.replicas | default $own.founders | default (min .Values.founders .Values.replicas)))) 1 }}
-{{- $endpoints = append $endpoints (printf "%s-%d.%s:7001" (include "kvraft.name" $cell) $pod (include "kvraft.domain" $cell)) }}
+{{- $values := dict "replicas" ($own.replicas | default $own.founders | default (min .Values.founders .Values.replicas)) -}}
+,{{ include "kvraft.nodeAddresses" (list (dict "Values" $values "Release" .Release "cell" 1) 7001) }}
 {{- end }}
-{{- end }}
-{{- join "," $endpoints }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- include "kvraft.complete" . }}
 {{- $scaling := .Values.gateway.autoscaling | default dict }}
 {{- if $scaling.maxReplicas }}
 {{- $name := include "kvraft.name" . }}

@@ -1,7 +1,8 @@
-{{- if and .Values.backups.archive (not .Values.backups.keySecret) }}
+{{- include "kvraft.complete" . }}
+{{- if and .Values.backups.archive (not .Values.backups.keySecret) (not .Values.setupJob) }}
 {{- $name := include "kvraft.backupKeySecret" . }}
 {{- $key := dig "data" "key" "" (lookup "v1" "Secret" .Release.Namespace $name) }}
-{{- if and (not $key) (include "kvraft.restoring" .) }}
+{{- if and (not $key) (include "kvraft.restoreSource" .) }}
 {{- fail (printf "the Secret %s does not exist: create a Secret from your copy of the key, and set backups.keySecret" $name) }}
 {{- end }}
 apiVersion: v1
@@ -9,7 +10,7 @@ kind: Secret
 metadata:
   name: {{ $name }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
-  annotations: {helm.sh/resource-policy: keep}
+  annotations: {{- include "kvraft.keep" . | nindent 4 }}
 # A tool that cannot look up the existing key then fails, instead of replacing it.
 immutable: true
 data:

@@ -5,9 +5,9 @@
 {{- $name := include "kvraft.name" . }}
 {{- $domain := include "kvraft.domain" . }}
 {{- $suffix := .Values.clusterDomain | default "cluster.local" }}
-{{- $clients := .Values.tls.clients.issuer }}
-{{- $peers := .Values.tls.peers.issuer }}
-{{- if or (not $clients.name) (not $peers.name) (and (eq $clients.name $peers.name) (eq $clients.kind $peers.kind)) }}
+{{- $clients := include "kvraft.certificateIssuer" (list . "clients") | fromYaml }}
+{{- $peers := include "kvraft.certificateIssuer" (list . "peers") | fromYaml }}
+{{- if and (eq $clients.name $peers.name) (eq $clients.kind $peers.kind) }}
 {{- fail "tls needs two issuers with separate CAs: tls.clients.issuer.name and tls.peers.issuer.name" }}
 {{- end }}
 apiVersion: cert-manager.io/v1
@@ -27,6 +27,9 @@ spec:
     - "{{ . }}.{{ $.Release.Namespace }}.svc"
     - "{{ . }}.{{ $.Release.Namespace }}.svc.{{ $suffix }}"
     {{- end }}
+    {{- range .Values.tls.clients.dnsNames }}
+    - {{ quote . }}
+    {{- end }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -39,7 +42,7 @@ spec:
   usages: [server auth, client auth]
   privateKey: {algorithm: ECDSA, rotationPolicy: Always}
   dnsNames: ["*.{{ $domain }}", "*.{{ $domain }}.{{ $suffix }}"]
-{{- range $caller, $isUsed := dict "gateway" .Values.gateway.replicas "balance" (.Values.balance).schedule "push" (.Values.push).replicas }}
+{{- range $caller, $isUsed := dict "gateway" .Values.gateway.replicas "balance" (.Values.balance).schedule "push" (.Values.push).replicas "admin" .Values.auth.enabled "service" .Values.auth.enabled }}
 {{- if and (not $.cell) $isUsed $.Values.tls.clients.callersNeedCertificate }}
 ---
 apiVersion: cert-manager.io/v1

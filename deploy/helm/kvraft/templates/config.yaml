@@ -32,14 +32,20 @@
 {{- $_ := set $keys $key $value }}
 {{- end }}
 {{- end }}
+{{- if .Values.defaults }}
+{{- $keys = mergeOverwrite (dict "defaults" .Values.defaults "require_auth" false) $keys }}
+{{- end }}
 {{- /* A default of new installations, which an annotation carries through upgrades. Nodes before 0.7.0 refuse it. */}}
 {{- $installed := lookup "v1" "Secret" .Release.Namespace (printf "%s-config" (include "kvraft.name" (dict "Release" .Release "cell" 0))) }}
 {{- $postpones := or .Release.IsInstall (dig "metadata" "annotations" "kvraft.dev/postpones-flushes" "" $installed) }}
 {{- $isOlder := regexMatch `^v?0\.[0-6](\D|$)` (toString .Values.image.tag) }}
-{{- if and $postpones (not (or $isOlder (hasKey $keys "flush_replay_ms") (hasKey $keys "flush_interval_ms"))) }}
+{{- if and $postpones (not (or $isOlder $keys.defaults (hasKey $keys "flush_replay_ms") (hasKey $keys "flush_interval_ms"))) }}
 {{- $_ := set $keys "flush_replay_ms" "5s" }}
 {{- end }}
 {{- $founders := min .Values.founders .Values.replicas }}
+{{- with and (not .cell) (include "kvraft.openWarning" .) }}
+# {{ . }}
+{{- end }}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -49,6 +55,9 @@ metadata:
   annotations: {kvraft.dev/postpones-flushes: "true"}
   {{- end }}
 stringData:
+  {{- if .Values.auth.enabled }}
+  initial-auth.json: {{ include "kvraft.initialAuth" . | quote }}
+  {{- end }}
   {{- range $pod := untilStep 1 (int (add1 .Values.replicas)) 1 }}
   {{- $invitation := get $.Values.invitations (toString $pod) }}
   {{- if and (gt $pod (int $founders)) (not $invitation) }}
@@ -58,9 +67,7 @@ stringData:
     {{- with include "kvraft.configWarning" $ }}
     # {{ . }}
     {{- end }}
-    {{- range $key, $value := $keys }}
-    {{ $key }} = {{ toJson $value }}
-    {{- end }}
+    {{- include "kvraft.toml" $keys | trim | nindent 4 }}
     {{- if $invitation }}
     join = {{ toJson $invitation }}
     {{- else }}

@@ -1,3 +1,4 @@
+{{- include "kvraft.complete" . }}
 {{- define "kvraft.serviceMonitor" -}}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

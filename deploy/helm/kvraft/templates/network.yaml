@@ -35,6 +35,10 @@ spec:
         - podSelector:
             matchLabels: {kvraft/push: {{ .Release.Name | quote }}}
         {{- end }}
+        {{- if .Values.auth.enabled }}
+        - podSelector:
+            matchLabels: {kvraft/configure: {{ .Release.Name | quote }}}
+        {{- end }}
         {{- toYaml (.Values.networkPolicy.clients | default (list (dict "podSelector" dict))) | nindent 8 }}
     - ports: [{port: ops}]
       {{- with .Values.networkPolicy.monitoring }}

@@ -8,7 +8,13 @@ kind: Service
 metadata:
   name: {{ $name }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
+  {{- with (.Values.service).annotations }}
+  annotations: {{- include "kvraft.strings" (list .) | nindent 4 }}
+  {{- end }}
 spec:
+  {{- with (.Values.service).type }}
+  type: {{ . }}
+  {{- end }}
   selector: {{- include "kvraft.selector" . | nindent 4 }}
   ports:
     - {name: grpc, port: 7001, targetPort: clients}

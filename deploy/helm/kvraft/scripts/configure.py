@@ -1,0 +1,72 @@
+"""The configure Job: adds the release's cells to the cluster, and registers its JWT issuer.
+
+The issuer is not part of the initial auth. So its values can change, and a cluster that has lost all its
+volumes accepts no message from end users that its restore would discard.
+"""
+
+import json
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+from kvraft.client import KvraftError, SyncClient, TlsFiles, Unauthenticated
+
+TIMEOUT_S = 900
+
+
+def kvctl(*words: str) -> None:
+    """Runs a command, and exits if it fails."""
+    command = [sys.executable, "-m", "kvctl", f"--timeout={TIMEOUT_S}", *words]
+    if code := subprocess.run(command, check=False).returncode:
+        sys.exit(code)
+
+
+def await_auth(client: SyncClient, principal: str) -> None:
+    """An earlier change of the auth configuration would keep the nodes from applying their initial auth."""
+    deadline_s, problem = time.monotonic() + TIMEOUT_S, ""
+    while time.monotonic() < deadline_s:
+        try:
+            if client.with_timeout(5).auth.who_am_i().enabled:
+                return
+            found = "auth is not enabled"
+        except Unauthenticated:
+            sys.exit(
+                f"the cluster has no principal {principal}. Run `kvctl principal set {principal} admin` in a "
+                "pod, and upgrade the release again"
+            )
+        except KvraftError as error:
+            found = str(error)
+        if found != problem:
+            print("waiting:", problem := found, flush=True)
+        time.sleep(0.5)
+    sys.exit(f"the cluster is not available: {problem}")
+
+
+def add_cells(client: SyncClient, peers: dict[str, list[str]]) -> None:
+    """Also spreads the shards of a new cluster. Users' data moves only on request."""
+    known = {str(each.cell_id) for each in client.cells.shard_map().cells}
+    for cell_id in sorted(peers.keys() - known, key=int):
+        kvctl("cell", "add", cell_id, *peers[cell_id])
+    usages = (client.cells.usage(each.cell_id) for each in client.cells.shard_map().live_cells)
+    if not any(each.is_counting or any(shard.size_bytes for shard in each.shards) for each in usages):
+        kvctl("shard", "plan", "--shards-per-move=64", "--file=plan.json")
+        kvctl("shard", "apply", "--ignore-alarms", "plan.json")
+
+
+def main(settings: dict[str, Any]) -> None:
+    """The issuer comes last, so that no end user arrives before the shards are spread."""
+    tls = TlsFiles.from_environment()
+    with SyncClient(os.environ["KVRAFT_ENDPOINTS"], tls=tls, timeout_s=TIMEOUT_S) as client:
+        await_auth(client, settings["principal"])
+        if settings["cells"]:
+            add_cells(client, settings["cells"])
+    if settings["issuer"]:
+        Path("jwks.json").write_text(os.environ.get("JWKS", ""))
+        kvctl("issuer", "set", *settings["issuer"])
+
+
+if __name__ == "__main__":
+    main(json.loads(os.environ["SETTINGS"]))

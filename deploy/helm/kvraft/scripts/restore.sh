@@ -1,0 +1,17 @@
+#!/bin/sh
+# Runs `kvraft restore` in a subdirectory of the volume. A node refuses the volume until that is gone, so the
+# pods cannot bootstrap an empty cluster after a restore that has failed.
+set -eu
+staging=$KVRAFT_DATA_DIR/unfinished-restore
+if [ -e "$KVRAFT_DATA_DIR/FORMAT" ]; then
+  echo "this volume already holds a node: delete the cell's claims first (docs/operating/recovery.md)" >&2
+  exit 4
+fi
+mkdir -p "$staging"
+rm -rf "${staging:?}/data" "$KVRAFT_DATA_DIR/log" "$KVRAFT_DATA_DIR/state"
+kvraft "$@" --data-dir "$staging/data"
+mv "$staging/data/log" "$staging/data/state" "$KVRAFT_DATA_DIR"
+sync "$KVRAFT_DATA_DIR"
+mv "$staging/data/FORMAT" "$KVRAFT_DATA_DIR"
+rm -r "$staging"
+sync "$KVRAFT_DATA_DIR"

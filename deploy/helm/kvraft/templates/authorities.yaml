@@ -1,0 +1,48 @@
+{{- /* A CA for each port whose issuer the values do not name. */ -}}
+{{- include "kvraft.complete" . }}
+{{- $name := include "kvraft.name" . }}
+{{- $ports := list }}
+{{- range list "clients" "peers" }}
+{{- if and $.Values.tls.enabled (not ((get $.Values.tls .).issuer).name) }}{{ $ports = append $ports . }}{{ end }}
+{{- end }}
+{{- if $ports }}
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: {{ $name }}-self-signed
+  labels: {{- include "kvraft.labels" . | nindent 4 }}
+spec:
+  selfSigned: {}
+{{- end }}
+{{- range $ports }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ $name }}-{{ . }}-ca
+  labels: {{- include "kvraft.labels" $ | nindent 4 }}
+spec:
+  isCA: true
+  commonName: {{ $name }}-{{ . }}-ca
+  secretName: {{ $name }}-{{ . }}-ca
+  issuerRef: {name: {{ $name }}-self-signed, kind: Issuer}
+  duration: 87600h
+  # A renewal keeps the key, so that the certificates that it has signed stay valid.
+  privateKey: {algorithm: ECDSA, rotationPolicy: Never}
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: {{ $name }}-{{ . }}-ca
+  labels: {{- include "kvraft.labels" $ | nindent 4 }}
+spec:
+  ca: {secretName: {{ $name }}-{{ . }}-ca}
+{{- end }}
+
+{{- /* The issuerRef of a port's certificates. The argument is (list CONTEXT PORT). */}}
+{{- define "kvraft.certificateIssuer" -}}
+{{- $given := (get (first .).Values.tls (last .)).issuer }}
+{{- if ($given).name }}{{ toYaml $given }}
+{{- else }}{name: {{ include "kvraft.name" (dict "Release" (first .).Release) }}-{{ last . }}-ca, kind: Issuer}
+{{- end }}
+{{- end }}

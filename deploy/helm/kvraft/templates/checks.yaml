@@ -1,0 +1,98 @@
+{{- /* Refuses values that contradict each other, and changes that would stop the service or split the cluster. */ -}}
+{{- include "kvraft.complete" . }}
+{{- $values := .Values }}
+{{- $issuer := $values.auth.issuer }}
+{{- $sources := list $issuer.generateKey $issuer.jwks $issuer.jwksUrl | compact | len }}
+{{- if eq (int $values.replicas) 0 }}
+{{- fail "replicas is the number of members. To stop the nodes, set stopped=true" }}
+{{- else if and (or $values.defaults $values.auth.enabled) (regexMatch `^v?0\.[0-7](\D|$)` (toString $values.image.tag)) }}
+{{- fail (printf "defaults and auth.enabled need an image of 0.8.0 or later, but image.tag is %s" $values.image.tag) }}
+{{- else if and $values.auth.enabled (not (include "kvraft.isMutual" .)) }}
+{{- fail "auth.enabled needs tls.enabled and tls.clients.callersNeedCertificate, because its principals authenticate with certificates. To manage auth yourself, set auth.enabled=false" }}
+{{- else if and (or $issuer.name $sources) (not $values.auth.enabled) }}
+{{- fail "auth.issuer needs auth.enabled" }}
+{{- else if ne $sources (ternary 0 1 (empty $issuer.name)) }}
+{{- fail "auth.issuer needs a name, and one of generateKey, jwks and jwksUrl" }}
+{{- else if and $issuer.generateKey (not $values.setupJob) }}
+{{- fail "auth.issuer.generateKey needs setupJob" }}
+{{- else if and $values.recover.pod (include "kvraft.restoreSource" .) }}
+{{- fail "set recover or restore, not both" }}
+{{- else if and $values.restore.dryRun (not (include "kvraft.restoreSource" .)) }}
+{{- fail "restore.dryRun needs restore.until or restore.file" }}
+{{- end }}
+{{- range append (ternary $values.stopped list (kindIs "slice" $values.stopped)) $values.recover.cell }}
+{{- if ge (int .) (int ($values.cells | default 1)) }}
+{{- fail (printf "stopped or recover.cell names cell %v, but cells is %v" . $values.cells) }}
+{{- end }}
+{{- end }}
+{{- $_ := include "kvraft.eachCell" (list . "kvraft.checkMembers") }}
+{{- $_ := include "kvraft.eachCell" (list . "kvraft.checkNodes") }}
+{{- $_ := include "kvraft.eachCell" (list . "kvraft.checkVolumes") }}
+{{- $next := include "kvraft.name" (dict "Release" .Release "cell" (int ($values.cells | default 1))) }}
+{{- if dig "status" "readyReplicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $next) }}
+{{- fail (printf "%s is still serving. Before you lower cells, run `kvctl cell drain` and `kvctl cell remove`, and then `kubectl delete statefulset %s`" $next $next) }}
+{{- end }}
+
+{{- /* `helm template` cannot see the cluster, so with `defaults`, the values must show that a member was removed. */}}
+{{- define "kvraft.checkMembers" }}
+{{- $prefix := include "kvraft.valuesPrefix" . }}
+{{- $remove := "Before you lower replicas, run `kvctl member remove` for each pod that leaves, and then" }}
+{{- if and .Values.defaults (lt (int .Values.replicas) (int .Values.founders)) }}
+{{- fail (printf "%sreplicas is less than %sfounders. %s set both. For a new release, only set both" $prefix $prefix $remove) }}
+{{- end }}
+{{- range $pod, $_ := .Values.invitations }}
+{{- if and $.Values.defaults (gt (int $pod) (int $.Values.replicas)) }}
+{{- fail (printf "%sinvitations.%s is set, but replicas is %v. %s remove its invitation" $prefix $pod $.Values.replicas $remove) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Compares the values with the running nodes. */}}
+{{- define "kvraft.checkNodes" }}
+{{- $name := include "kvraft.name" . }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $before := dig "spec" "replicas" 0 $installed | int }}
+{{- $ready := dig "status" "readyReplicas" 0 $installed | int }}
+{{- if and .Values.recover.pod (gt (mul 2 $ready) $before) }}
+{{- fail (printf "%s has a quorum, so it needs no recovery: %d of %d nodes are ready" $name $ready $before) }}
+{{- end }}
+{{- if and $before (include "kvraft.runsNodes" .) }}
+{{- $hadTls := false }}
+{{- range $installed.spec.template.spec.volumes }}{{ $hadTls = or $hadTls (eq .name "peers") }}{{ end }}
+{{- if and (gt $before 1) (ne $hadTls (not (empty .Values.tls.enabled))) }}
+{{- fail "nodes with and without TLS cannot reach each other, so all must restart together. Upgrade with these values and stopped=true, and then without stopped (docs/operating/kubernetes.md)" }}
+{{- end }}
+{{- range $pod := untilStep (int (add1 .Values.replicas)) (int (add1 $before)) 1 }}
+{{- range dig "status" "conditions" list (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $pod)) }}
+{{- if and (eq .type "Ready") (eq .status "True") (or $.Values.defaults (le (mul 2 $.Values.replicas) $ready)) }}
+{{- fail (printf "%s-%d is still a member. Run `kvctl member remove %s-%d`, and lower replicas when that pod is no longer ready" $name $pod $name $pod) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* After a restore or recovery, one pod must have the new data, and no other pod any. */}}
+{{- define "kvraft.checkVolumes" }}
+{{- $name := include "kvraft.name" . }}
+{{- $restore := lookup "batch/v1" "Job" .Release.Namespace (printf "%s-restore" $name) }}
+{{- $recover := lookup "batch/v1" "Job" .Release.Namespace (printf "%s-recover" $name) }}
+{{- $starts := include "kvraft.runsNodes" . }}
+{{- if and $starts $restore (not (dig "status" "succeeded" 0 $restore)) }}
+{{- fail (printf "job/%s-restore has not succeeded, so the nodes would start without data. To try again, set stopped=true first" $name) }}
+{{- end }}
+{{- $source := 0 }}
+{{- if include "kvraft.restoring" . }}
+{{- $source = 1 }}
+{{- else if and $starts (dig "status" "succeeded" 0 $recover) }}
+{{- $source = get $recover.metadata.labels "kvraft/survivor" | int }}
+{{- else if and $starts (dig "status" "active" 0 $recover) }}
+{{- fail (printf "job/%s-recover is still running" $name) }}
+{{- end }}
+{{- range $pod := untilStep 1 (int (add1 .Values.replicas)) 1 }}
+{{- $claim := printf "data-%s-%d" $name $pod }}
+{{- if and $source (ne $pod $source) (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim) }}
+{{- fail (printf "the claim %s must be deleted first, because its data belongs to the earlier cluster (docs/operating/recovery.md)" $claim) }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,78 @@
+{{- include "kvraft.complete" . }}
+{{- if and .Values.auth.enabled (or .Values.auth.issuer.name (include "kvraft.isSharded" .)) (not (include "kvraft.isInMaintenance" .)) }}
+{{ include "kvraft.repeatedJob" (list . "configure" (include "kvraft.podOf" (list . (include "kvraft.jobValues" . | fromYaml) "kvraft.configurePod")) 2) }}
+{{- end }}
+
+{{- define "kvraft.configurePod" }}
+{{- $name := include "kvraft.name" . }}
+{{- $issuer := .Values.auth.issuer }}
+{{- $cells := include "kvraft.eachCell" (list . "kvraft.cellPeers") | replace "\n---\n" "\n" | fromYaml }}
+{{- $settings := dict "principal" (printf "%s-admin" $name) "cells" $cells "issuer" (include "kvraft.issuerArguments" . | fromYamlArray) }}
+metadata:
+  labels: {kvraft/configure: {{ .Release.Name | quote }}}
+spec:
+  restartPolicy: Never
+  containers:
+    - name: configure
+      command: [python, -c, {{ .Files.Get "scripts/configure.py" | include "kvraft.literal" }}]
+      workingDir: /tmp
+      env:
+        - {name: SETTINGS, value: {{ toJson $settings | include "kvraft.literal" }}}
+        - {name: KVRAFT_ENDPOINTS, value: {{ include "kvraft.nodeAddresses" (list . 7001) | quote }}}
+        {{- include "kvraft.callerEnv" . | nindent 8 }}
+        {{- if $issuer.generateKey }}
+        - {name: JWKS, valueFrom: {secretKeyRef: {name: {{ $name }}-signing-key, key: jwks.json}}}
+        {{- else if $issuer.jwks }}
+        - {name: JWKS, value: {{ ternary $issuer.jwks (toJson $issuer.jwks) (kindIs "string" $issuer.jwks) | include "kvraft.literal" }}}
+        {{- end }}
+      resources: {{ include "kvraft.jobResources" . }}
+      volumeMounts:
+        - {name: tmp, mountPath: /tmp}
+        - {name: clients, mountPath: /etc/kvraft/clients, readOnly: true}
+  volumes:
+    - {name: tmp, emptyDir: {}}
+    {{- include "kvraft.callerVolume" (list . "admin") | nindent 4 }}
+{{- end }}
+
+{{- define "kvraft.cellPeers" }}
+{{- if .cell }}
+"{{ .cell }}": {{ include "kvraft.nodeAddresses" (list . 7002) | splitList "," | toJson }}
+{{- end }}
+{{- end }}
+
+{{- /* The arguments of `kvctl issuer set`, as a YAML list. */}}
+{{- define "kvraft.issuerArguments" }}
+{{- $issuer := .Values.auth.issuer }}
+{{- if $issuer.name }}
+{{- $recommended := include "kvraft.recommended" (list . "issuer") | fromJson }}
+{{- $rate := ternary $recommended.operations_per_second $issuer.operationsPerSecond (kindIs "invalid" $issuer.operationsPerSecond) }}
+{{- $flags := dict
+  "jwks-url" $issuer.jwksUrl
+  "audience-claim" $issuer.audienceClaim
+  "subject-claim" $issuer.subjectClaim
+  "user-id-prefix" $issuer.userIdPrefix
+  "login-time-claim" ($issuer.loginTimeClaim | default $recommended.login_time_claim)
+  "operations-per-second" (int $rate) }}
+{{- range $flag, $value := $flags }}
+{{- with $value }}
+- {{ printf "--%s=%v" $flag . | toJson }}
+{{- end }}
+{{- end }}
+{{- range $issuer.audiences | default (list "chat") }}
+- {{ print "--audience=" . | toJson }}
+{{- end }}
+{{- range $issuer.requiredClaims }}
+- {{ print "--require-claim=" . | toJson }}
+{{- else }}
+- --no-required-claims
+{{- end }}
+{{- if $issuer.sharedUsers }}
+- --shared-users
+{{- end }}
+- --
+- {{ toJson $issuer.name }}
+{{- if or $issuer.generateKey $issuer.jwks }}
+- jwks.json
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,29 @@
+{{- include "kvraft.complete" . }}
+{{- $ingress := .Values.gateway.ingress | default dict }}
+{{- if $ingress.host }}
+{{- if not .Values.gateway.replicas }}
+{{- fail "gateway.ingress needs gateway.replicas" }}
+{{- else if not (include "kvraft.requiresAuth" .) }}
+{{- fail "gateway.ingress would publish a cluster that can serve anonymous callers: set auth.enabled, or config.require_auth" }}
+{{- end }}
+{{- $name := include "kvraft.name" . }}
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: {{ $name }}-gateway
+  labels: {{- include "kvraft.labels" . | nindent 4 }}
+  {{- with $ingress.annotations }}
+  annotations: {{- include "kvraft.strings" (list .) | nindent 4 }}
+  {{- end }}
+spec:
+  {{- with $ingress.className }}
+  ingressClassName: {{ quote . }}
+  {{- end }}
+  tls:
+    - hosts: [{{ quote $ingress.host }}]
+      secretName: {{ $ingress.tlsSecret | default (printf "%s-ingress-tls" $name) | quote }}
+  rules:
+    - host: {{ quote $ingress.host }}
+      http:
+        paths: [{path: /, pathType: Prefix, backend: {service: {name: {{ $name }}-gateway, port: {name: http}}}}]
+{{- end }}

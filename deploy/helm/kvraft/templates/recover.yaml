@@ -1,0 +1,48 @@
+{{- include "kvraft.eachCell" (list . "kvraft.recover") }}
+
+{{- define "kvraft.recover" -}}
+{{- with .Values.recover.pod }}
+{{- $prefix := include "kvraft.valuesPrefix" $ }}
+{{- if gt (int .) (int $.Values.replicas) }}
+{{- fail (printf "recover.pod is %v, but the cell has %v pods" . $.Values.replicas) }}
+{{- else if and $.Values.recover.acceptDataLoss $.Values.invitations }}
+{{- fail (printf "a recovery creates a new cluster: remove %sinvitations and set %sfounders to the number of replicas" $prefix $prefix) }}
+{{- end }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "kvraft.name" $ }}-{{ if $.Values.recover.acceptDataLoss }}recover{{ else }}inspect-{{ . }}{{ end }}
+  labels:
+    {{- include "kvraft.labels" $ | nindent 4 }}
+    kvraft/recover: {{ $.Release.Name | quote }}
+    kvraft/survivor: {{ quote . }}
+spec:
+  backoffLimit: 0
+  template: {{- include "kvraft.podOf" (list $ (include "kvraft.dataJobValues" $ | fromYaml) "kvraft.recoverPod") | nindent 4 }}
+{{- end }}
+{{- end }}
+
+{{- define "kvraft.recoverPod" }}
+{{- $pod := .Values.recover.pod }}
+metadata:
+  labels: {kvraft/recover: {{ .Release.Name | quote }}}
+spec:
+  restartPolicy: Never
+  # It waits until the node has stopped and released its volume.
+  affinity:
+    podAntiAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        - topologyKey: kubernetes.io/hostname
+          labelSelector: {matchLabels: {statefulset.kubernetes.io/pod-name: {{ include "kvraft.name" . }}-{{ $pod }}}}
+  containers:
+    - name: recover
+      {{- if .Values.recover.acceptDataLoss }}
+      args: [recover, /data, --config=/etc/kvraft/config/pod-{{ $pod }}.toml, --unsafe-new-cluster, --yes=acknowledged writes may be lost]
+      {{- else }}
+      args: [inspect, /data, --check]
+      {{- end }}
+      {{- include "kvraft.nodeContainer" . | trim | nindent 6 }}
+  volumes:
+    - {name: data, persistentVolumeClaim: {claimName: data-{{ include "kvraft.name" . }}-{{ $pod }}}}
+    {{- include "kvraft.nodeVolumes" . | trim | nindent 4 }}
+{{- end }}

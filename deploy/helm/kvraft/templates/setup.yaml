@@ -1,0 +1,75 @@
+{{- include "kvraft.complete" . }}
+{{- if and .Values.setupJob (include "kvraft.setupSteps" . | fromYamlArray) }}
+{{- $name := printf "%s-setup" (include "kvraft.name" .) }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  labels: {{- include "kvraft.labels" . | nindent 4 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}
+  labels: {{- include "kvraft.labels" . | nindent 4 }}
+rules: [{apiGroups: [""], resources: [secrets, persistentvolumeclaims], verbs: [create]}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}
+  labels: {{- include "kvraft.labels" . | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+subjects: [{kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }}}]
+---
+{{ include "kvraft.repeatedJob" (list . "setup" (include "kvraft.podOf" (list . (include "kvraft.jobValues" . | fromYaml) "kvraft.setupPod")) 2) }}
+{{- end }}
+
+{{- define "kvraft.setupPod" }}
+metadata:
+  labels: {kvraft/setup: {{ .Release.Name | quote }}}
+spec:
+  restartPolicy: Never
+  serviceAccountName: {{ include "kvraft.name" . }}-setup
+  automountServiceAccountToken: true
+  containers:
+    - name: setup
+      command: [python, -c, {{ .Files.Get "scripts/setup.py" | include "kvraft.literal" }}]
+      env: [{name: SETTINGS, value: {{ include "kvraft.setupSteps" . | fromYamlArray | toJson | include "kvraft.literal" }}}]
+      resources: {{ include "kvraft.jobResources" . }}
+{{- end }}
+
+{{- /* The input of scripts/setup.py. The keys lack the release's labels, by which some tools find what to prune. */}}
+{{- define "kvraft.setupSteps" }}
+{{- $keys := dict }}
+{{- if and .Values.backups.archive (not .Values.backups.keySecret) }}{{ $_ := set $keys "backup" true }}{{ end }}
+{{- if .Values.auth.issuer.generateKey }}{{ $_ := set $keys "signing" true }}{{ end }}
+{{- range $key, $_ := $keys }}
+{{- $name := printf "%s-%s-key" (include "kvraft.name" $) $key }}
+- key: {{ $key }}
+  object:
+    kind: Secret
+    immutable: true
+    metadata:
+      name: {{ $name }}
+      labels: {{ include "kvraft.strings" (list $.Values.commonLabels) | fromYaml | toJson }}
+      annotations: {{- include "kvraft.keep" $ | nindent 8 }}
+  {{- if and (eq $key "backup") (include "kvraft.restoreSource" $) }}
+  ifMissing: "the Secret {{ $name }} does not exist: create it from your copy of the key"
+  {{- end }}
+{{- end }}
+{{ include "kvraft.eachCell" (list . "kvraft.setupClaims") | replace "\n---\n" "\n" }}
+{{- end }}
+
+{{- /* The other pods' old data would form the old cluster again, beside the restored one. */}}
+{{- define "kvraft.setupClaims" }}
+{{- if include "kvraft.restoring" . }}
+{{- $claim := include "kvraft.restoredClaim" . | fromYaml }}
+{{- range $pod := untilStep 2 (int (add1 .Values.replicas)) 1 }}
+{{- $name := printf "data-%s-%d" (include "kvraft.name" $) $pod }}
+- object: {{ merge (dict "metadata" (dict "name" $name)) (deepCopy $claim) | toJson }}
+  ifPresent: "the claim {{ $name }} still exists: delete the cell's claims first (docs/operating/recovery.md)"
+{{- end }}
+- object: {{ toJson $claim }}
+{{- end }}
+{{- end }}
