@@ -8,9 +8,11 @@ cannot relay therefore rejects it, instead of responding in the other's place.""
 LEVEL = 3
 """The feature level from which all nodes relay and accept these calls."""
 STATUS = "/kvraft.v1.ClusterService/Status"
+OF_NODE = frozenset({STATUS, "/kvraft.v1.ClusterService/HashLog"})
+"""Reveal nothing that a peer does not know, so a node accepts them in any state, also if it is unsharded."""
 METHODS = frozenset(
     {
-        STATUS,
+        *OF_NODE,
         "/kvraft.v1.ClusterService/Backup",
         "/kvraft.v1.ClusterService/ListLargestOwners",
         "/kvraft.v1.CellService/GetShardMap",
@@ -21,5 +23,4 @@ METHODS = frozenset(
         "/kvraft.v1.AdminService/PreviewLifetimePolicy",
     }
 )
-"""The methods that kvctl must call in each cell. None of them changes keys, users, permissions or members. An
-unsharded cluster accepts only STATUS."""
+"""The methods that kvctl must call in each cell. None of them changes keys, users, permissions or members."""

@@ -65,6 +65,8 @@ class FakeNode:
     compiled: bool = False
     alarms: list[cluster_pb2.Alarm] = field(default_factory=list)
     advisory_alarms: list[cluster_pb2.Alarm] = field(default_factory=list)
+    members: list[cluster_pb2.Member] = field(default_factory=list)
+    """What its status lists, if not the default."""
     calls: list[tuple[str, object]] = field(default_factory=list)
     """(method, request) of everything that arrived."""
     failures: defaultdict[str, deque[Failure | None]] = field(default_factory=lambda: defaultdict(deque))
@@ -399,7 +401,8 @@ class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
             memory_table_bytes=1000,
             log_bytes=64 * 1024 * 1024,
             uptime_ms=5000,
-            members=[
+            members=self._node.members
+            or [
                 cluster_pb2.Member(
                     id=1,
                     client_address="127.0.0.1:7001",

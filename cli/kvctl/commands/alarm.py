@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 import click
 
 from kvctl.cluster.connection import connect
+from kvctl.cluster.endpoints import answering
 from kvctl.groups import CommandGroup
 from kvctl.printing.objects import fields_of
-from kvctl.printing.output import print_note, show, show_each, warn
+from kvctl.printing.output import print_note, show
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.sharding.cells import alarms_of_cells, connect_cell, known_map
+from kvctl.sharding.cells import alarms_of_cells, cells_of, known_map
+from kvctl.sharding.unlisted import statuses_at, unlisted, warn_of_missing
 
 if TYPE_CHECKING:
-    from kvraft.client import Alarm, ShardMap, SyncClient
+    from kvraft.client import Alarm, KvraftError
 
 
 @click.group(cls=CommandGroup)
@@ -37,37 +39,29 @@ def _line(each: Alarm) -> str:
 def list_(settings: Settings) -> None:
     """List active alarms, oldest first.
 
-    Queries every endpoint and merges duplicate alarms. List all nodes in --endpoints, because only the leader
-    detects some conditions. Active alarms do not affect the exit code; use 'kvctl status --check' for
-    monitoring. On a sharded cluster, it queries every cell, and reports those that are unavailable.
+    Queries every member of every cell, merges duplicate alarms, and warns about each node that does not
+    respond. Active alarms do not affect the exit code; use 'kvctl status --check' for monitoring.
 
     \b
     kvctl alarm list
     kvctl alarm list -o json | jq -r 'select(.kind == "no-space") | .member_id'
     """
+    from kvraft.client.cluster import alarms_of
+
     with connect(settings) as client:
-        alarms, shard_map = client.cluster.alarms(), known_map(client)
-        of_cells = _of_cells(settings, client, shard_map) if shard_map.is_sharded else []
-    covered = {(each.kind, each.member_id) for _, each in of_cells}
-    show_each(settings, [each for each in alarms if (each.kind, each.member_id) not in covered], _line)
-    for cell_id, each in of_cells:
-        show(
-            settings,
-            {**fields_of(each), "cell_id": cell_id},
-            _line(each) + (f" (cell {cell_id})" if each.member_id else ""),
-        )
-    if not (alarms or of_cells or settings.as_json):
+        answers = client.cluster.status_of_all()
+        if not answering(answers):
+            raise cast("KvraftError", next(iter(answers.values())))
+        shard_map = known_map(client)
+        found = alarms_of_cells(client) if shard_map.is_sharded else []
+    answers |= statuses_at(settings, unlisted(answers, shard_map.live_cells))
+    cells, statuses = cells_of(answers, shard_map), answering(answers)
+    for cell_id in dict.fromkeys(cells.values()):
+        own = [each for endpoint, each in statuses.items() if cells[endpoint] == cell_id]
+        found += [(cell_id, each) for each in alarms_of(own)]
+    for cell_id, each in sorted(found, key=lambda each: each[1].since):
+        in_cell = f" (cell {cell_id})" if each.member_id and cell_id is not None else ""
+        fields = fields_of(each) | ({"cell_id": cell_id} if shard_map.is_sharded else {})
+        show(settings, fields, _line(each) + in_cell)
+    if not (warn_of_missing(answers) or found or settings.as_json):
         print_note("no active alarms")
-
-
-def _of_cells(settings: Settings, client: SyncClient, shard_map: ShardMap) -> list[tuple[int | None, Alarm]]:
-    from kvraft.client import KvraftError
-
-    found = alarms_of_cells(client)
-    for cell in (each for each in shard_map.live_cells if each.endpoints):
-        with connect_cell(settings, cell) as own:
-            try:
-                found += [(cell.cell_id, each) for each in own.cluster.alarms()]
-            except KvraftError as error:
-                warn(f"cannot read the alarms of cell {cell.cell_id} ({error.reason})")
-    return sorted(found, key=lambda each: each[1].since)

@@ -21,6 +21,7 @@ from kvctl.printing.output import print_note, show
 from kvctl.printing.progress import bar
 from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.sharding.unlisted import statuses_at, unlisted
 from kvraft.api.addresses import parse_address
 from kvraft.version import __version__
 
@@ -80,17 +81,17 @@ def diagnose(settings: Settings, *, file: Path, ops_addresses: tuple[str, ...]) 
 
 
 def _add_nodes(bundle: tarfile.TarFile, settings: Settings) -> None:
-    from kvraft.client import KvraftError
+    from kvraft.client import KvraftError, ShardMap
 
     with connect(settings) as client:
-        endpoints = list(client.cluster.status_of_all())
+        shard_map = ShardMap()
         with suppress(KvraftError):  # the statuses show why
             shard_map = client.with_timeout(PROBE_S).cells.shard_map(linearizable=False)
-            endpoints += [each for cell in shard_map.live_cells for each in cell.endpoints]
-    with connect(settings, endpoints=",".join(dict.fromkeys(endpoints))) as client:
         first = client.cluster.status_of_all(with_load=True)
+        others = unlisted(first, shard_map.live_cells)
+        first |= statuses_at(settings, others, with_load=True)
         time.sleep(APART_S)
-        answers = client.cluster.status_of_all(with_load=True)
+        answers = client.cluster.status_of_all(with_load=True) | statuses_at(settings, others, with_load=True)
     for sample, found in (("first", first), ("second", answers)):
         shown = [to_object(each, hexadecimal=False, without=()) for each in objects_of(found)]
         _add(bundle, f"status-{sample}.json", json.dumps(shown, indent=1).encode())

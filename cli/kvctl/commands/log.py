@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -14,10 +14,12 @@ from kvctl.cluster.log_comparison import Comparison, Difference, compare
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, unavailable_error
 from kvctl.groups import CommandGroup
-from kvctl.printing.output import show
+from kvctl.printing.output import print_line, show
 from kvctl.printing.progress import bar
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.sharding.cells import endpoints_of
+from kvraft.api import text_files
 
 if TYPE_CHECKING:
     from kvraft.client import KvraftError, Status
@@ -38,21 +40,38 @@ def log() -> None:
 @log.command(cls=Command)
 @pass_settings
 def verify(settings: Settings) -> None:
-    """Compare the logs and states of all endpoints.
+    """Compare the logs and states of the nodes.
 
     Compares hashes of the committed entries that all nodes hold, and the state digests after the last such
     entry. On a mismatch, reports the first differing entry and the members that disagree with the majority,
-    and exits with code 1. If a node is unreachable, compares the others and exits with code 3.
+    and exits with code 1. If a node is unreachable, compares the others and exits with code 3. A single
+    endpoint stands for all members of each cell.
 
     \b
     kvctl log verify
     kvctl log verify -o json | jq .last_index
     """
-    run_async(_verify(settings))
+    run_async(_verify_all(settings))
 
 
-async def _verify(settings: Settings) -> None:
+async def _verify_all(settings: Settings) -> None:
+    if len(text_files.split_list(settings.endpoints)) > 1:
+        await _verify(settings, None, None)
+        return
     async with connect_async(settings) as client:
+        own = await client.cluster.status()
+        cells = (await client.cells.shard_map(linearizable=False)).live_cells if own.feature_level > 1 else ()
+    for cell in cells:
+        await _verify(settings, endpoints_of(cell), cell.cell_id)
+    if not cells:
+        await _verify(settings, ",".join(filter(None, (each.client_address for each in own.members))), None)
+
+
+async def _verify(settings: Settings, endpoints: str | None, cell_id: int | None) -> None:
+    in_cell = {} if cell_id is None else {"cell_id": cell_id}
+    if in_cell and not settings.as_json:
+        print_line(f"cell {cell_id}:")
+    async with connect_async(settings, endpoints=endpoints or None) as client:
         deadline = time.monotonic() + settings.timeout_s
         while True:
             found, silent = _sorted(authorized(await client.cluster.status_of_all()))
@@ -67,13 +86,13 @@ async def _verify(settings: Settings) -> None:
                 client, members, first, last, lambda until: tell(until - first + 1, f"entry {until:,}")
             )
     if compared.difference is not None:
-        raise _failure(compared.difference)
+        raise _failure(compared.difference, in_cell)
     same = {
         "members": sorted(members.values()),
         "first_index": compared.first_index,
         "last_index": compared.compared_until,
         "state_digest": next(iter(compared.digests.values()), None),
-    }
+    } | in_cell
     show(settings, same, _text(compared, sorted(members.values())))
     if silent:
         raise unavailable_error(f"unreachable nodes were not compared: {', '.join(silent)}")
@@ -87,7 +106,7 @@ def _sorted(answers: dict[str, Status | KvraftError]) -> tuple[dict[str, Status]
     for endpoint, answer in reachable.items():
         found.setdefault(answer.header.member_id, (endpoint, answer))
     if len(found) < 2:
-        raise unavailable_error("fewer than two nodes are reachable; list all nodes in --endpoints")
+        raise unavailable_error("fewer than two nodes are reachable")
     if len({answer.header.cluster_id for _, answer in found.values()}) > 1:
         raise Failure("the endpoints belong to different clusters", exit_code=ExitCode.USAGE, reason="USAGE")
     return dict(found.values()), [each for each in answers if each not in reachable]
@@ -103,7 +122,7 @@ def _text(compared: Comparison, members: list[int]) -> str:
     return f"members {names}: entries {compared.first_index}..{compared.compared_until} are equal, {states}"
 
 
-def _failure(difference: Difference) -> Failure:
+def _failure(difference: Difference, in_cell: dict[str, Any]) -> Failure:
     odd = ", ".join(map(str, difference.odd))
     if not difference.has_majority:
         advice = f"members {odd} differ, and no majority agrees"
@@ -122,4 +141,5 @@ def _failure(difference: Difference) -> Failure:
         index=difference.index,
         members=list(difference.odd),
         has_majority=difference.has_majority,
+        **in_cell,
     )

@@ -13,9 +13,10 @@ from kvctl.cluster.endpoints import answering
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.sharding.unlisted import statuses_at, unlisted, warn_of_missing
 
 if TYPE_CHECKING:
-    from kvraft.client import Member
+    from kvraft.client import Member, Status
 
 
 def _votes(member: Member) -> str:
@@ -79,18 +80,26 @@ def list_(settings: Settings) -> None:
     """List the cluster members.
 
     MATCH is the highest log index known to be replicated to a member. ACTIVE shows whether the member
-    responded recently. Only the leader reports these columns, so list all nodes in --endpoints.
+    responded recently. Only the leader reports these columns.
 
     \b
     kvctl member list
     kvctl member list -o json | jq -r 'select(.learner | not) | .client_address'
     """
     with connect(settings) as client:
-        answers = list(answering(client.cluster.status_of_all()).values())
-        if not answers:
-            answers = [client.cluster.status()]  # whose error says why nobody answers
-    known = max(answers, key=lambda each: (each.header.term, each.header.leader_id == each.header.member_id))
+        answers = client.cluster.status_of_all()
+        # Without a response, the further call raises the cause.
+        known = _most_current(list(answering(answers).values()) or [client.cluster.status()])
+    if known.header.leader_id not in (0, known.header.member_id):
+        leader = [each.client_address for each in known.members if each.id == known.header.leader_id]
+        further = statuses_at(settings, [each for each in unlisted(answers) if each in leader])
+        warn_of_missing(further)
+        known = _most_current([known, *answering(further).values()])
     show_each(settings, known.members, _COLUMNS)
+
+
+def _most_current(statuses: list[Status]) -> Status:
+    return max(statuses, key=lambda each: (each.header.term, each.header.leader_id == each.header.member_id))
 
 
 @member.command(cls=Command)

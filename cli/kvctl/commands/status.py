@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.cluster.connection import PROBE_S, connect
+from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answered, answering, authorized, healths, objects_of, unreachable
 from kvctl.failure import unavailable_error
 from kvctl.printing.output import Columns, Table, show, warn
@@ -17,13 +17,15 @@ from kvctl.sharding.cells import (
     cell_option,
     cells_of,
     endpoints_of,
+    map_if_available,
     selected,
     without_other_cells,
 )
 from kvctl.sharding.shard_plan import ids_text
+from kvctl.sharding.unlisted import statuses_at, unlisted, warn_of_missing
 
 if TYPE_CHECKING:
-    from kvraft.client import Cell, KvraftError, ShardMap, Status, SyncClient
+    from kvraft.client import Cell, KvraftError, ShardMap, Status
 
 COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
     "ENDPOINT": lambda row: row[0],
@@ -49,20 +51,24 @@ COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
     "--check",
     is_flag=True,
     help="Exit with code 3 (UNHEALTHY) if any node is unreachable, has no leader or has an alarm. Covers "
-    "all cells, or --cell; their nodes must be reachable from here only with --all-cells.",
+    "all cells, or --cell. Nodes other than the endpoints must be reachable from here only with --all-cells.",
 )
 @click.option(
-    "--all-cells", is_flag=True, help="Query every node in the shard map, in addition to the endpoints."
+    "--all-cells",
+    is_flag=True,
+    help="List every member of every cell in JSON too, and all unreachable nodes of the shard map.",
 )
 @cell_option
 @pass_settings
 def status(settings: Settings, *, check: bool, all_cells: bool, cell_id: int | None) -> None:
-    """Show the status, alarms and auth state of each endpoint.
+    """Show the status, alarms and auth state of each node.
 
-    Queries all endpoints concurrently and works without a leader. Healthy nodes with the same APPLIED index
-    have the same DIGEST. FILE is the size of the state file, and STATE is the part in use. A line for each
-    cell shows its data by kind; the rest of STATE is page overhead. Exits with code 3 if no endpoint
-    responds. Use 'kvctl health' to check cluster availability.
+    Queries the endpoints and then all other members, and works without a leader. JSON output has only the
+    endpoints, unless you use --check or --all-cells. Exits with code 3 if no endpoint responds. Use 'kvctl
+    health' to check cluster availability.
+
+    Healthy nodes with the same APPLIED index have the same DIGEST. FILE is the size of the state file, and
+    STATE is the part in use. A line for each cell shows its data by kind; the rest of STATE is page overhead.
 
     On a sharded cluster, IDs, indexes, revisions and digests are per cell.
 
@@ -72,16 +78,25 @@ def status(settings: Settings, *, check: bool, all_cells: bool, cell_id: int | N
     """
     with connect(settings) as client:
         answers = authorized(client.cluster.status_of_all())
-        shard_map = _shard_map(client, answers, is_required=all_cells or cell_id is not None)
+        shard_map = map_if_available(client, answers, is_required=all_cells or cell_id is not None)
         cells = [each for each in selected(shard_map, cell_id) if each] if answering(answers) else []
         alarms = alarms_of_cells(client, cell_id) if check and shard_map.is_sharded else []
-    others = ",".join(each for cell in cells for each in cell.endpoints if each not in answers)
+    required = ",".join(
+        each for cell in cells for each in cell.endpoints if all_cells and each not in answers
+    )
     if not (answers := without_other_cells(answers, shard_map, cell_id)):
-        others = endpoints_of(cells[0])
-    if others and (all_cells or check or not answers):
-        with connect(settings, endpoints=others) as client:
-            further = client.cluster.status_of_all()
-        answers |= further if all_cells or not answers else answering(further)
+        required = endpoints_of(cells[0])
+    if required:
+        with connect(settings, endpoints=required) as client:
+            answers |= client.cluster.status_of_all()
+    if check or all_cells or not settings.as_json:
+        further = statuses_at(settings, unlisted(answers, cells))
+        # The admin socket's node must reach all others. From elsewhere, a firewall may hide healthy ones.
+        if not settings.via:
+            warn_of_missing(further)
+        answers |= further if settings.via else answering(further)
+    elif others := unlisted(answers):
+        warn(f"members not shown: {', '.join(others)}; use --all-cells")
     _show(settings, answers, shard_map, cells)
     if not answering(answers):
         cause = next(iter(answers.values()))
@@ -92,23 +107,6 @@ def status(settings: Settings, *, check: bool, all_cells: bool, cell_id: int | N
         problems += [f"cell {each.cell_id} has no addresses" for each in cells if not each.endpoints]
     if check and problems:
         raise unavailable_error("\n".join(problems), "UNHEALTHY")
-
-
-def _shard_map(
-    client: SyncClient, answers: dict[str, Status | KvraftError], *, is_required: bool
-) -> ShardMap:
-    """Returns an endpoint's copy of the map, without delaying the status of a cluster that is down."""
-    from kvraft.client import KvraftError, ShardMap
-
-    if not any(each.feature_level > 1 for each in answering(answers).values()):
-        return ShardMap()
-    try:
-        return (client if is_required else client.with_timeout(PROBE_S)).cells.shard_map(linearizable=False)
-    except KvraftError as error:
-        if is_required:
-            raise
-        warn(f"cannot read the shard map ({error.reason}); the cluster may have other cells")
-        return ShardMap()
 
 
 def _show(

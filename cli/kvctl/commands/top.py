@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterator, Mapping
+from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -15,9 +16,11 @@ from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answering
 from kvctl.printing.output import Columns, show_each
 from kvctl.settings import Command, Settings, pass_settings
+from kvctl.sharding.cells import cells_of, map_if_available
+from kvctl.sharding.unlisted import statuses_at, unlisted, warn_of_missing
 
 if TYPE_CHECKING:
-    from kvraft.client import Status, SyncClient
+    from kvraft.client import ShardMap, Status, SyncClient
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +40,7 @@ class _Doing:
     state_bytes: int
     memory_table_bytes: int
     alarms: int
+    cell_id: int | None
 
 
 _COLUMNS: Columns[_Doing] = {
@@ -54,6 +58,7 @@ _COLUMNS: Columns[_Doing] = {
     "MEMORY MB": lambda each: f"{each.memory_table_bytes / 1e6:,.0f}",
     "ALARMS": lambda each: each.alarms or "none",
 }
+_SHARDED_COLUMNS: Columns[_Doing] = {"CELL": lambda each: each.cell_id, **_COLUMNS}
 
 
 @click.command(cls=Command)
@@ -70,50 +75,60 @@ _COLUMNS: Columns[_Doing] = {
 def top(settings: Settings, *, interval_s: float, once: bool) -> None:
     """Show live throughput and latency for each node.
 
-    For each reachable endpoint, shows operations per second, requests in flight, p50 and p99 command latency,
+    For each reachable node, shows operations per second, requests in flight, p50 and p99 command latency,
     log entries applied per second, committed entries not yet applied, and the numbers of receivers and
-    watches. Runs until Ctrl-C.
+    watches. JSON output has only the endpoints. Runs until Ctrl-C.
 
     \b
     kvctl top
     kvctl top --once -o json | jq '.p99_ms'
     """
-    with connect(settings) as client:
-        samples = _samples(client, interval_s)
+    with connect(settings) as client, ExitStack() as stack:
+        answers = client.cluster.status_of_all()
+        shard_map, clients = map_if_available(client, answers), [client]
+        further = {} if settings.as_json else statuses_at(settings, unlisted(answers, shard_map.live_cells))
+        warn_of_missing(further)
+        if reached := ",".join(answering(further)):
+            clients.append(stack.enter_context(connect(settings, endpoints=reached)))
+        columns = _SHARDED_COLUMNS if shard_map.is_sharded else _COLUMNS
+        samples = _samples(clients, shard_map, interval_s)
         if once or settings.as_json or not sys.stdout.isatty():
             for doing in samples:
-                show_each(settings, doing, _COLUMNS)
+                show_each(settings, doing, columns)
                 sys.stdout.flush()
                 if once:
                     return
-        _show_live(samples)
+        _show_live(samples, columns)
 
 
-def _samples(client: SyncClient, interval_s: float) -> Iterator[list[_Doing]]:
+def _samples(clients: list[SyncClient], shard_map: ShardMap, interval_s: float) -> Iterator[list[_Doing]]:
     """Yields what all nodes did in one interval after the other. Raises KvraftError if none answers."""
-    before, before_s = _statuses_with_load(client), time.monotonic()
+    before, before_s = _statuses_with_load(clients), time.monotonic()
     while True:
         time.sleep(interval_s)
-        now, now_s = _statuses_with_load(client), time.monotonic()
+        now, now_s = _statuses_with_load(clients), time.monotonic()
+        cells = cells_of(now, shard_map)
         yield [
-            _doing(before[endpoint], status, now_s - before_s)
+            _doing(before[endpoint], status, now_s - before_s, cells[endpoint])
             for endpoint, status in now.items()
             if endpoint in before
         ]
         before, before_s = now, now_s
 
 
-def _statuses_with_load(client: SyncClient) -> Mapping[str, Status]:
+def _statuses_with_load(clients: list[SyncClient]) -> Mapping[str, Status]:
     from kvraft.client import KvraftError
 
-    answers = client.cluster.status_of_all(with_load=True)
+    answers: dict[str, Status | KvraftError] = {}
+    for client in clients:
+        answers |= client.cluster.status_of_all(with_load=True)
     found = answering(answers)
     if not found:
         raise next(each for each in answers.values() if isinstance(each, KvraftError))
     return {endpoint: each for endpoint, each in found.items() if each.load is not None}  # older versions
 
 
-def _doing(before: Status, now: Status, seconds: float) -> _Doing:
+def _doing(before: Status, now: Status, seconds: float, cell_id: int | None) -> _Doing:
     from kvraft.client import Rates
 
     assert now.load is not None, "it was asked for"
@@ -132,16 +147,17 @@ def _doing(before: Status, now: Status, seconds: float) -> _Doing:
         state_bytes=now.state_bytes,
         memory_table_bytes=now.memory_table_bytes,
         alarms=len(now.alarms),
+        cell_id=cell_id,
     )
 
 
-def _show_live(samples: Iterator[list[_Doing]]) -> None:
+def _show_live(samples: Iterator[list[_Doing]], columns: Columns[_Doing]) -> None:
     from rich.live import Live
     from rich.table import Table
 
     with Live(auto_refresh=False, transient=False) as live:
         for doing in samples:
-            table = Table(*_COLUMNS, box=None, pad_edge=False, header_style="bold")
+            table = Table(*columns, box=None, pad_edge=False, header_style="bold")
             for each in doing:
-                table.add_row(*(str(value_of(each)) for value_of in _COLUMNS.values()))
+                table.add_row(*(str(value_of(each)) for value_of in columns.values()))
             live.update(table, refresh=True)

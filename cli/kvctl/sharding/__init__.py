@@ -1,6 +1,7 @@
 """Operations that span the cells of a sharded cluster.
 
 cells          a client for each cell
+unlisted       the nodes that --endpoints omits
 shard_plan     plans moves by the number of shards
 weighted_plan  plans moves by bytes or load
 shard_usage    reads those figures

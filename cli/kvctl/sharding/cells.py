@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import click
 
-from kvctl.cluster.connection import connect
+from kvctl.cluster.connection import PROBE_S, connect
 from kvctl.cluster.endpoints import answering
 from kvctl.failure import refuse, unavailable_error
 from kvctl.printing.output import warn
@@ -40,6 +40,23 @@ def known_map(client: SyncClient) -> ShardMap:
         return client.cells.shard_map(linearizable=False)
     except PermissionDenied:
         warn("the endpoint does not disclose the shard map; on a sharded cluster, this covers only one cell")
+        return ShardMap()
+
+
+def map_if_available(
+    client: SyncClient, answers: Mapping[str, Status | KvraftError], *, is_required: bool = False
+) -> ShardMap:
+    """Returns an endpoint's copy of the map, without delaying the status of a cluster that is down."""
+    from kvraft.client import KvraftError, ShardMap
+
+    if not any(each.feature_level > 1 for each in answering(answers).values()):
+        return ShardMap()
+    try:
+        return (client if is_required else client.with_timeout(PROBE_S)).cells.shard_map(linearizable=False)
+    except KvraftError as error:
+        if is_required:
+            raise
+        warn(f"cannot read the shard map ({error.reason}); the cluster may have other cells")
         return ShardMap()
 
 
